@@ -136,7 +136,7 @@ async def halve(store: FileChunkStore, place: Path, addresses: list[Address]) ->
     print(f"delete half: {deleting:.1f} s, {len(gone) / deleting:,.0f}/s")
     most = disk_bytes(place)
     started = time.perf_counter()
-    while await store.compact_a_little():
+    while await store.compact_step():
         most = max(most, disk_bytes(place))
     print(f"give their space back: {time.perf_counter() - started:.1f} s without pauses")
     left = (await store.usage()).stored_bytes

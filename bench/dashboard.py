@@ -145,7 +145,7 @@ async def record(path: Path) -> None:
     """Two minutes of a busy cluster of five nodes. Time goes by as fast as it can."""
     clock = HandClock()
     recorder = Recorder(path, clock)
-    watching = asyncio.create_task(GeneratedSource(GeneratedCluster(), clock).watch(recorder.take))
+    watching = asyncio.create_task(GeneratedSource(GeneratedCluster(), clock).watch(recorder.record))
     for _ in range(RECORDED_S):
         await asyncio.sleep(0)  # else it would not even begin
         await clock.advance(1.0)

@@ -20,7 +20,7 @@ from pathlib import Path
 from bench.transfers import Bench, Workload, fill, used_s
 from dfs_core.catalog.log import LogStore
 from dfs_core.client import Client
-from dfs_core.client.upload import new_store_id
+from dfs_core.client.upload import new_upload_id
 from dfs_core.encoding.commands import AnyCommand, Commit, encode_batch, encode_command
 from dfs_core.errors import DfsError
 from dfs_core.local import LocalCluster, LocalNode
@@ -38,7 +38,7 @@ def entry(index: int, commands: Sequence[AnyCommand], term: int) -> LogEntry:
 
 def commit(key: str) -> Commit:
     """A small file, sealed in its head."""
-    version_id, content = new_store_id(), os.urandom(32)
+    version_id, content = new_upload_id(), os.urandom(32)
     head = os.urandom(FILE_BYTES + 200)
     return Commit(version_id, version_id, key, FILE_BYTES, 1, 0o644, content, head, [], 0, 0, bytes(32), 1)
 

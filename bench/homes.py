@@ -18,13 +18,13 @@ from collections.abc import Awaitable, Callable, Sequence
 from math import inf
 from pathlib import Path
 
-from dfs_core.client.folders.common import GROUP_FILES, GROUPS_IN_FLIGHT
+from dfs_core.client.folders.common import BATCH_FILES, BATCHES_IN_FLIGHT
 from dfs_core.encoding.control_messages import FileStored
-from dfs_core.limits import CHUNK_BYTES_DEFAULT, GROUP_BYTES_MAX
+from dfs_core.limits import BATCH_BYTES_MAX, CHUNK_BYTES_DEFAULT
 from dfs_core.model.ids import NodeId, VersionId
-from dfs_core.replication.files.batch_reader import retrieved_together
-from dfs_core.replication.files.batch_writer import NewFile, store_together
-from dfs_core.replication.files.writer import BytesSource, StoreRequest
+from dfs_core.replication.files.batch_reader import read_batch
+from dfs_core.replication.files.batch_writer import NewFile, write_batch
+from dfs_core.replication.files.writer import BytesSource, UploadRequest
 from tests.simulation.cluster import SimCluster, SimNode, run_simulated
 from tests.support.memory_network import Pipe
 
@@ -107,13 +107,13 @@ class Homes:
         line_s, ratios = size / BYTES_S, (took * BYTES_S / size, up / size, (sum(sent.values()) - moved) / size)
         print(f"{what:<42} {line_s:>8.2f} {took:>8.2f} {' '.join(f'{each:>8.2f}' for each in ratios)}", flush=True)
 
-    def _request(self, key: str, size: int, min_copies: int = 0) -> StoreRequest:
+    def _request(self, key: str, size: int, min_copies: int = 0) -> UploadRequest:
         self._ids += 1
-        return StoreRequest(key, VersionId(self._ids.to_bytes(16, "big")), size, 1, 0o644, min_copies)
+        return UploadRequest(key, VersionId(self._ids.to_bytes(16, "big")), size, 1, 0o644, min_copies)
 
     async def store(self, place: SimNode, folder: str, count: int, size: int) -> None:
         """As `store -r`."""
-        slots = asyncio.Semaphore(GROUPS_IN_FLIGHT)
+        slots = asyncio.Semaphore(BATCHES_IN_FLIGHT)
         writer = place.ready.full.writer
 
         async def store(names: Sequence[int]) -> None:
@@ -121,11 +121,11 @@ class Homes:
                 contents = [memoryview(bytearray(os.urandom(size))) for _ in names]
                 requests = [self._request(f"{folder}/{name:06}", size) for name in names]
                 files = [NewFile(*each, lambda *_: None) for each in zip(requests, contents, strict=True)]
-                for stored in await self._cluster.ask(place, store_together(writer, files)):
+                for stored in await self._cluster.ask(place, write_batch(writer, files)):
                     assert isinstance(stored, FileStored), stored
                     self._stored[folder].append((stored.key, stored.version))
 
-        at_once = min(GROUP_FILES, GROUP_BYTES_MAX // size)
+        at_once = min(BATCH_FILES, BATCH_BYTES_MAX // size)
         await asyncio.gather(*(store(range(at, min(at + at_once, count))) for at in range(0, count, at_once)))
 
     async def store_one(self, place: SimNode, key: str, size: int, min_copies: int = 0) -> None:
@@ -136,17 +136,17 @@ class Homes:
 
     async def retrieve(self, place: SimNode, folder: str, size: int) -> None:
         """As `retrieve -r`."""
-        slots = asyncio.Semaphore(GROUPS_IN_FLIGHT)
+        slots = asyncio.Semaphore(BATCHES_IN_FLIGHT)
 
         async def get(files: Sequence[tuple[str, int]]) -> None:
-            async with retrieved_together(place.ready.full.reader, files, GROUP_BYTES_MAX) as found:
+            async with read_batch(place.ready.full.reader, files, BATCH_BYTES_MAX) as found:
                 assert all(found)
 
         async def retrieve(files: Sequence[tuple[str, int]]) -> None:
             async with slots:
                 await self._cluster.ask(place, get(files))
 
-        at_once, files = min(GROUP_FILES, GROUP_BYTES_MAX // size), self._stored[folder]
+        at_once, files = min(BATCH_FILES, BATCH_BYTES_MAX // size), self._stored[folder]
         await asyncio.gather(*(retrieve(files[at : at + at_once]) for at in range(0, len(files), at_once)))
 
 

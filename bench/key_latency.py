@@ -52,7 +52,7 @@ class Terminal(HeadlessDriver):
         self.written += data  # with all that the terminal shows already
         app = self._app
         assert isinstance(app, DfsApp)
-        app.screen_diff.sent(data)
+        app.screen_diff.diff(data)
 
     def flush(self) -> None:
         if self.wanted in self.written:
@@ -120,7 +120,7 @@ class Bench:
         await self.pilot.pause(0.1)
         times = []
         for number in range(self.rounds):
-            self.app.main(FilterLine, "#filter").value = "img-0"
+            self.app.main_widget(FilterLine, "#filter").value = "img-0"
             await self.pilot.pause(0.3)
             key = str(number % 10)
             times.append(await self.terminal.time(lambda key=key: self.press(key), f"/img-0{key}"))  # type: ignore[misc]
@@ -174,7 +174,7 @@ async def measured(rounds: int) -> list[Figure]:
         found.append(await bench.filter())
         # By what the menu does when a column is chosen: the menu itself would take the keys that are pressed below.
         found.append(await bench.median("sort 100,000 keys", 0, lambda n: arrange(app, COLUMNS[1 + n % 2])))
-        app.bridge.keys.arrange(Order(), 0.0)
+        app.bridge.keys.set_order(Order(), 0.0)
         app.bridge.folders.flat = False
         app.draw()
         await pilot.pause(0.3)
@@ -211,7 +211,7 @@ def _figure(name: str, times: list[Time], most: float) -> Figure:
 def arrange(app: DfsApp, column: str) -> None:
     """The list of all keys by this column, drawn."""
     app.bridge.folders.flat = True
-    app.bridge.keys.arrange(Order(column), app.bridge.wall())
+    app.bridge.keys.set_order(Order(column), app.bridge.wall())
     app.draw()
 
 

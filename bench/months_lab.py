@@ -45,7 +45,7 @@ from typing import Any, NamedTuple, Protocol
 
 from bench.homes_lab import HOMES, Lab
 from dfs_core.client.atomic_swap import exchange
-from dfs_core.client.local_writer import put_new
+from dfs_core.client.local_writer import rename_no_replace
 
 NAMES = {1: "desk", 2: "laptop", 3: "attic"}
 LAPTOP, ATTIC = 2, 3
@@ -461,13 +461,13 @@ class Month:
         while True:
             if (old := self._take(path)) is not None:
                 self._throw_away(old)
-            if put_new(new, path):
+            if rename_no_replace(new, path):
                 return
 
     def replace(self, machine: Machine, name: str, size: int = 0) -> None:
         """As most editors: the new file takes the old one's place at once."""
         new, path = self._new(machine, name, size), machine.folder / name
-        while not put_new(new, path):
+        while not rename_no_replace(new, path):
             if exchange(new, path):  # so it is certain what was replaced
                 self._throw_away(new)
                 return
@@ -505,7 +505,7 @@ class Month:
             return
         token = token_of(taken)
         self._moved.add(token)
-        while not put_new(taken, new):
+        while not rename_no_replace(taken, new):
             if (older := self._take(new)) is not None:
                 self._throw_away(older)
         self._tell(machine, name, "")

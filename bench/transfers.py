@@ -34,10 +34,10 @@ from blake3 import blake3
 from dfs_core.crypto.seal import seal
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.limits import (
+    BATCH_BYTES_MAX,
     CHUNK_BYTES_DEFAULT,
     CHUNK_BYTES_MAX,
     CHUNK_BYTES_MIN,
-    GROUP_BYTES_MAX,
     INLINE_BYTES_MAX,
     KIB,
     MIB,
@@ -93,7 +93,7 @@ def limits() -> list[Workload]:
     """Right below and right above each size at which the program does something else."""
     return [
         Workload(f"{size:,} bytes", [size] * min(2000, max(40, 100 * MIB // size)))
-        for limit in (INLINE_BYTES_MAX, CHUNK_BYTES_MIN, MIB, GROUP_BYTES_MAX // 2, GROUP_BYTES_MAX, CHUNK_BYTES_MAX)
+        for limit in (INLINE_BYTES_MAX, CHUNK_BYTES_MIN, MIB, BATCH_BYTES_MAX // 2, BATCH_BYTES_MAX, CHUNK_BYTES_MAX)
         for size in (limit - limit // 64, limit + limit // 64)
     ]
 

@@ -6,7 +6,7 @@ import os
 import sys
 
 from dfs_core import __version__
-from dfs_core.util.startup import importing, prepare
+from dfs_core.util.startup import begin_imports, prepare
 
 
 def main() -> None:
@@ -19,7 +19,7 @@ def main() -> None:
             os._exit(1)
         return
     try:
-        importing()
+        begin_imports()
         from dfs_core.cli.main import main as run
         from dfs_core.cli.run import end
     except KeyboardInterrupt:  # nothing was started yet

@@ -16,11 +16,11 @@ ARROW = " → "
 class Advice:
     """A message template that tells the user what to do. Call it to fill in the placeholders: `START(it="them")`."""
 
-    def __init__(self, words: str) -> None:
-        self.words = words
+    def __init__(self, template: str) -> None:
+        self.template = template
 
     def __call__(self, **names: object) -> str:
-        return self.words.format(**names)
+        return self.template.format(**names)
 
 
 # there is no node, or it is not running
@@ -34,9 +34,9 @@ AWAIT_LEADER = Advice("wait a moment, then try again: a leader is being elected"
 # Do not reword: this is part of `errors.MAYBE_STALE`, which clients of other releases look for in errors.
 SEE_HEALTH = Advice("'dfs-core health' says why; try again, or ask another full node")
 FORCE_NOW = Advice("stop a remaining full node and run 'dfs-core recovery force-quorum' there")
-FORCE = Advice(f"if you cannot bring {{it}} back, {FORCE_NOW.words}")
+FORCE = Advice(f"if you cannot bring {{it}} back, {FORCE_NOW.template}")
 RESTORE = Advice("if no full node is left, run 'dfs-core recovery restore' on a new machine to restore from the vaults")
-LET_GO = Advice("'dfs-core layout set {node} --away 3d'")
+ALLOW_OFFLINE = Advice("'dfs-core layout set {node} --away 3d'")
 
 # a node was rejected or removed, or runs another version of dfs
 REJOIN = Advice(
@@ -47,7 +47,7 @@ FORCE_FIRST = Advice(
     "stop it and the other full node, run 'dfs-core recovery force-quorum --destroyed {node}' there and start that one"
     " again, then let this machine join with an empty data directory ('dfs-core invite', 'dfs-core join')"
 )
-BEGIN_ANEW = Advice(
+REJOIN_AS_NEW_NODE = Advice(
     "let this machine join again with an empty data directory ('dfs-core invite' on another full node, 'dfs-core join'"
     " here), then 'dfs-core remove' the old node there. Keep the old directory until 'dfs-core health' says HEALTHY"
 )
@@ -57,7 +57,7 @@ RESTORE_SECRETS = Advice(
     "'dfs-core recovery show' on another full node prints SHEET, and 'dfs-core recovery restore SHEET --data-dir"
     " {folder}' restores it"
 )
-ASK_AGAIN = Advice("ask for a new one: 'dfs-core invite' on a node of the cluster")
+GET_NEW_INVITATION = Advice("ask for a new one: 'dfs-core invite' on a node of the cluster")
 UPGRADE = Advice("upgrade {it}")
 
 # too few copies or votes
@@ -72,14 +72,14 @@ LET_ANOTHER_VOTE = Advice(
     "to let another one vote, run 'dfs-core layout set {node} --no-witness' on a full node, then 'dfs-core invite"
     " --role witness'"
 )
-HEAL = Advice("do what 'dfs-core health' says, then repeat this")
+FOLLOW_HEALTH = Advice("do what 'dfs-core health' says, then repeat this")
 DRAIN = Advice("first run 'dfs-core drain {node}'")
-FORGET_LOST = Advice("if you cannot bring {it} back, these files are already lost; --force removes it anyway")
-LOOK_AGAIN = Advice("try again in a moment")
-NAME_FILES = Advice("'dfs-core health --items' lists the files")
-ASK_THERE = Advice("'dfs-core status' there says why")
+FORCE_REMOVE = Advice("if you cannot bring {it} back, these files are already lost; --force removes it anyway")
+RETRY_SOON = Advice("try again in a moment")
+SEE_HEALTH_ITEMS = Advice("'dfs-core health --items' lists the files")
+SEE_STATUS = Advice("'dfs-core status' there says why")
 FIND_DISK = Advice("reconnect any disk that you removed; 'dfs-core lost' lists the files")
-MEND_LOST = Advice(
+RESTORE_LOST = Advice(
     "reconnect any disk that you removed, or store an intact original again ('dfs-core store'); 'dfs-core lost KEY"
     " --version N --from FILE' restores an older version from a copy; if there is none, 'dfs-core lost --give-up'"
     " deletes what cannot be read"
@@ -90,11 +90,11 @@ ALLOW = Advice("'dfs-core peers allow {node}' lifts the ban")
 KEEP_SHEET = Advice("print it ('dfs-core recovery show'), then run 'dfs-core recovery confirm'")
 
 # access from other machines and programs
-CERTIFY = Advice("an operator certificate is needed: ask for 'dfs-core invite --role operator'")
+GET_CERTIFICATE = Advice("an operator certificate is needed: ask for 'dfs-core invite --role operator'")
 MAKE_KEY = Advice("'dfs-core access create NAME' creates one")
 
 # disks and files of this machine
-MAKE_ROOM = Advice("'dfs-core free' shows what can be deleted, or add a disk or a node: 'dfs-core invite'")
+FREE_SPACE = Advice("'dfs-core free' shows what can be deleted, or add a disk or a node: 'dfs-core invite'")
 FREE_DISK = Advice("delete other files on this node's disk; the node then resumes by itself")
 FIT_CAPACITY = Advice("'dfs-core layout set {node} --capacity {mib}M'")
 SEE_HELD = Advice("add a vault ('dfs-core invite --role vault'), or wait: 'dfs-core held' shows how long")
@@ -114,24 +114,24 @@ OPEN_PORT = Advice(
     "no action is needed behind a home router; for a more direct route, open TCP port {port} in the router and"
     " firewall, or set the right 'advertise' in {file}"
 )
-NAME_ADDRESS = Advice("also give it a dynamic DNS name: see 'A port that the router opens' in setting-up.md")
+USE_DYNAMIC_DNS = Advice("also give it a dynamic DNS name: see 'A port that the router opens' in setting-up.md")
 INSTALL_SERVICE = Advice("'dfs-core service install' lets the system start it")
 SEE_SERVICE = Advice("see 'dfs-core service status'")
 SEE_FOLDERS = Advice("'dfs-core folder list' on that machine shows what to run")
 STORE_AGAIN = Advice("fix the cause and run it again; 'dfs-core queue remove {job}' removes the job")
 
 
-def advised(problem: str, *steps: str) -> str:
+def with_advice(problem: str, *steps: str) -> str:
     """Join the description of a problem and its advice into one message: "problem → step; step"."""
     return ARROW.join(filter(None, (problem, "; ".join(filter(None, steps)))))
 
 
-def fact_of(reason: str) -> str:
+def strip_advice(reason: str) -> str:
     """Return only the problem from a message of the form "problem → advice"."""
     return reason.partition(ARROW)[0]
 
 
-def steps_of(reason: str) -> str:
+def advice_in(reason: str) -> str:
     """Return only the advice from a message of the form "problem → advice", or "" if it has none."""
     return reason.partition(ARROW)[2]
 

@@ -46,7 +46,7 @@ class SystemClock:
         await asyncio.sleep(seconds)
 
 
-class awake:  # noqa: N801 - named like `asyncio.timeout`
+class awake_timeout:  # noqa: N801 - named like `asyncio.timeout`
     """Like `asyncio.timeout(seconds)`, but time during which this process is suspended does not count."""
 
     __slots__ = ("_due", "_left_s", "_loop", "_scope", "_timer")

@@ -52,7 +52,19 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar
 
-from dfs_core.advice import ADD, AWAIT_LEADER, FORCE, HEAL, MAKE_ROOM, SEE_HEALTH, START, advised, fact_of, it, steps_of
+from dfs_core.advice import (
+    ADD,
+    AWAIT_LEADER,
+    FOLLOW_HEALTH,
+    FORCE,
+    FREE_SPACE,
+    SEE_HEALTH,
+    START,
+    advice_in,
+    it,
+    strip_advice,
+    with_advice,
+)
 
 
 class DfsError(Exception):
@@ -230,8 +242,8 @@ class NotEnoughCopies(DfsError):
 
     def __init__(self, needed: int, reached: int, failures: Mapping[str, str]) -> None:
         why = "; ".join(f"{node[:12]}: {reason}" for node, reason in failures.items()) or "no other node is known"
-        step = MAKE_ROOM() if NO_ROOM in failures.values() else HEAL() if failures else ADD()
-        super().__init__(advised(f"{reached} of {needed} needed copies could be made: {why}", step))
+        step = FREE_SPACE() if NO_ROOM in failures.values() else FOLLOW_HEALTH() if failures else ADD()
+        super().__init__(with_advice(f"{reached} of {needed} needed copies could be made: {why}", step))
         self.needed, self.reached, self.failures = needed, reached, dict(failures)
 
     @property
@@ -254,7 +266,7 @@ class NoMajority(DfsError):
         names, they = ", ".join(node[:12] for node in missing), it(len(missing))
         fact = f"no majority of the voters answers{detail}" + (f"; unreachable: {names}" if names else "")
         steps = [START(it=they), *([FORCE(it=they)] if lost else [])] if names else [AWAIT_LEADER()]
-        super().__init__(advised(fact_of(why) + detail, steps_of(why)) if why else advised(fact, *steps))
+        super().__init__(with_advice(strip_advice(why) + detail, advice_in(why)) if why else with_advice(fact, *steps))
         self.missing = list(missing)
 
 

@@ -35,7 +35,7 @@ from dfs_core.client import (
     VersionChanged,
 )
 from dfs_core.client.blocking import run
-from dfs_core.client.connection import concerns_all, lasting
+from dfs_core.client.connection import is_node_unreachable, with_reconnect
 from dfs_core.client.filenames import folder_key, is_folder_key
 from dfs_core.client.tree import FOLDER_MODE
 
@@ -79,7 +79,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
     def _with_failover(self, call: Callable[[Client], Awaitable[Result]]) -> Result:
         """Run `call`, reconnecting and retrying if the connection is lost. A failed call must have changed nothing."""
         client = self.client.client
-        result: Result = run(lasting(lambda: call(client)))
+        result: Result = run(with_reconnect(lambda: call(client)))
         return result
 
     @classmethod
@@ -350,7 +350,7 @@ class DfsFile(AbstractBufferedFile):  # type: ignore[misc]
                 if self.offset:
                     raise  # cannot retry: earlier blocks were sent and are no longer buffered
             except PeerUnreachable as error:  # nothing was stored
-                if self.offset or lost or not concerns_all(error):
+                if self.offset or lost or not is_node_unreachable(error):
                     raise
                 lost = True
             self._initiate_upload()

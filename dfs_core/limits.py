@@ -42,21 +42,21 @@ CONTROL_PATH_BYTES_MAX = 100  # a Unix socket's path is limited to 103 bytes (ma
 COPIES_DEFAULT = 3
 COPIES_MAX = 10
 VOTERS_MAX = 5
-STORE_WINDOW_BYTES = 6 * SEALED_BYTES_DEFAULT  # chunks in flight for one upload; all copies share one buffer
-STORES_WINDOW_BYTES = 16 * SEALED_BYTES_DEFAULT  # the same for all uploads of a node together
-HURRIED_BYTES = 32 * MIB  # past this offset in a file, copies beyond the write quorum fsync later
+UPLOAD_WINDOW_BYTES = 6 * SEALED_BYTES_DEFAULT  # chunks in flight for one upload; all copies share one buffer
+UPLOADS_WINDOW_BYTES = 16 * SEALED_BYTES_DEFAULT  # the same for all uploads of a node together
+DEFER_FSYNC_AFTER_BYTES = 32 * MIB  # past this offset in a file, copies beyond the write quorum fsync later
 UNSYNCED_BYTES_MAX = 512 * MIB  # copies whose fsync a holder has deferred; further ones are fsynced immediately
 UNSYNCED_S = 10.0  # after this time a holder fsyncs deferred copies unprompted, since the sender may be gone
-RETRIEVE_WINDOW_BYTES = 16 * MIB  # read-ahead of one download
-RETRIEVES_WINDOW_BYTES = 64 * MIB
+DOWNLOAD_WINDOW_BYTES = 16 * MIB  # read-ahead of one download
+DOWNLOADS_WINDOW_BYTES = 64 * MIB
 PEERS_WINDOW_BYTES = 16 * SEALED_BYTES_DEFAULT  # chunks that a node is receiving from or sending to its peers
 PEER_WINDOW_BYTES = 4 * SEALED_BYTES_DEFAULT  # the same for one peer, so that a slow peer cannot starve the others
-HANDED_OUT_BYTES = SEALED_BYTES_DEFAULT  # assumed size of a requested chunk until it is read
-MOVED_WINDOW_BYTES = 4 * SEALED_BYTES_DEFAULT  # chunks in flight for repair: enough to hide latency
+ASSUMED_CHUNK_BYTES = SEALED_BYTES_DEFAULT  # assumed size of a requested chunk until it is read
+REPAIR_WINDOW_BYTES = 4 * SEALED_BYTES_DEFAULT  # chunks in flight for repair: enough to hide latency
 ASK_CHUNKS_MAX = 1024  # addresses in one AskChunks
 CONFIRM_CHUNKS_MAX = 64  # addresses in one ConfirmChunks: each is re-read from disk before the response
 OWE_CHUNKS_MAX = 1024  # addresses in one OweChunks or ReleaseChunks
-BUCKET_PAGE_MAX = 4096  # chunks in one BucketListed (144 KiB): a whole partition on a node with 16 million
+PARTITION_PAGE_MAX = 4096  # chunks in one BucketListed (144 KiB): a whole partition on a node with 16 million
 
 # -- the wire
 FRAME_BYTES_MAX = 256 * KIB  # payload of one DATA frame: a heartbeat is delayed by at most one frame
@@ -69,18 +69,18 @@ FRAME_TIMEOUT_S = 20.0  # from a frame's first byte to its last
 PING_INTERVAL_S = 1.0
 LINK_SILENT_S = 10.0  # a link is closed after this long without data or pings (not before DOWN_AFTER_S)
 SEND_QUEUE_BYTES_MAX = 16 * MIB  # queued on one link; beyond this, one-way messages are dropped and others wait
-RETURN_S = 10.0  # how long a disconnected node is expected back, as after a restart or network change
+RECONNECT_WAIT_S = 10.0  # how long a disconnected node is expected back, as after a restart or network change
 DIAL_BACKOFF_S_MIN = 0.2  # short, since a restarting peer is back soon
 DIAL_BACKOFF_S_MAX = 10.0  # long, so that an offline peer costs only an occasional packet
 STREAM_STALL_S = 60.0  # maximum time without progress on a peer's stream; local clients may pause indefinitely
-STRANGER_MESSAGE_BYTES_MAX = 64 * KIB  # from a joining node, whose only message is far smaller
-STRANGER_REQUESTS_MAX = 4
+JOINER_MESSAGE_BYTES_MAX = 64 * KIB  # from a joining node, whose only message is far smaller
+JOINER_REQUESTS_MAX = 4
 REQUEST_TIMEOUT_S = 10.0  # for requests without an explicit timeout
 LINKS_MAX = 512  # open at the same time, including lanes
 LANES_PER_LINK = 4  # in each direction: concurrent chunk transfers to one peer
 LANES_MAX = 64  # in each direction, each with a thread; in larger clusters, links carry the rest
 LANE_IDLE_S = 30.0  # a lane is closed after being idle for this long
-LANE_REST_S = 60.0  # delay before opening another lane after one has failed
+LANE_BACKOFF_S = 60.0  # delay before opening another lane after one has failed
 LANE_WAIT_S = 0.5  # wait for the first lane (up to three round trips) before sending the chunk over the link
 RELAYS_MAX = 64  # connections between other members that a node relays at the same time
 RELAYS_PER_MEMBER = 16  # the same for any one member, including lanes
@@ -90,13 +90,13 @@ RECORD_BYTES_MAX = 256 * KIB  # encrypted in one call: small enough to stay in t
 # -- the log
 ENTRY_BYTES_MAX = 4 * MIB  # one batch of commands
 ENTRY_COMMANDS_MAX = 1024
-FAR_ENTRY_BYTES = 128 * KIB  # entry size if voters are at several sites: a heartbeat may queue behind an entry
+WAN_ENTRY_BYTES = 128 * KIB  # entry size if voters are at several sites: a heartbeat may queue behind an entry
 LOG_KEPT_BYTES = 64 * MIB  # applied entries kept by compaction, which runs when the log reaches twice this size
 SNAPSHOT_CHUNK_BYTES = MIB  # chunk size of a catalog snapshot, which shares most chunks with the previous one
 SNAPSHOT_PAGE_BYTES = 2 * MIB  # for sending a snapshot to another node: a page never delays a heartbeat for long
 SMALL_FILES_MAX = 512  # files in one batch message; if all are inlined in the catalog, they fill half an entry
-FOUND_FILES_MAX = 64  # keys whose current versions one message may request
-GROUP_BYTES_MAX = 8 * MIB  # total size of the file contents that follow a batch message
+LOOKUP_KEYS_MAX = 64  # keys whose current versions one message may request
+BATCH_BYTES_MAX = 8 * MIB  # total size of the file contents that follow a batch message
 PROPOSALS_PENDING_MAX = 4096  # beyond that a proposer waits
 EXPIRE_VERSIONS_MAX = 64  # in one command: each may drop many manifest pages, and applying it blocks the log
 CONDEMN_CHUNKS_MAX = 1024  # in one command: every holder must delete them all before it reports progress
@@ -104,17 +104,17 @@ COMMIT_TIMEOUT_S = 8.0  # without a majority, an upload fails within the 10 s th
 
 # -- the control API
 LIST_PAGE_MAX = 10_000
-LENT_FILES_MAX = 64  # descriptors passed by clients and not yet used; further files are sent as data
+PASSED_FILES_MAX = 64  # descriptors passed by clients and not yet used; further files are sent as data
 EVENTS_PENDING_MAX = 2048  # per watcher; the oldest are dropped first, and the watcher receives their count
 EVENTS_KEPT_MAX = 500  # recent events kept for watchers that connect later
 
 # -- the client
 CLIENT_BLOCK_BYTES = MIB  # size of one read or write of a local file; a transfer holds two blocks
 FILES_IN_FLIGHT = 16  # per directory tree: hides commit latency without crowding out other clients
-DECISIONS_IN_FLIGHT = 256  # for commands that transfer no files: the leader batches them into one entry
+METADATA_OPS_IN_FLIGHT = 256  # for commands that transfer no files: the leader batches them into one entry
 CLIENT_REPLY_TIMEOUT_S = 60.0  # from the last byte sent to the response: the node times out long before
 NODE_SILENT_S = 5.0  # after this long without a sign of life from a local node, a client switches to another
-DIAL_ALONE_S = 1.0  # a client also dials the next node if the previous one has not responded by then
+DIAL_STAGGER_S = 1.0  # a client also dials the next node if the previous one has not responded by then
 SETTLE_TIMEOUT_S = 20.0  # how long a client tries to reconnect to learn the outcome of an upload
 
 # -- clusters on this machine
@@ -122,7 +122,7 @@ NODE_START_TIMEOUT_S = 90.0  # from spawning a node to its readiness line; a ver
 NODE_STOP_TIMEOUT_S = 10.0  # from SIGTERM to SIGKILL
 LOCAL_LOCK_TIMEOUT_S = 60.0  # another `up` may take as long as its slowest node
 LOCAL_DOWN_TIMEOUT_S = 30.0  # how long `down` waits for another process's lock before stopping nodes anyway
-LOCAL_AGAIN_TIMEOUT_S = 2.0  # the same for each later attempt, while that process starts more nodes
+LOCAL_RETRY_TIMEOUT_S = 2.0  # the same for each later attempt, while that process starts more nodes
 NODE_LOG_BYTES_MAX = 16 * MIB  # the log file is rotated at this size, and one old file is kept
 
 # -- members
@@ -153,8 +153,8 @@ assert HEAD_BYTES_MAX >= 2 * INLINE_BYTES_MAX, "an inlined file fits its head"
 assert LARGE_HEAD_BYTES_MAX >= HEAD_BYTES_MAX + 4 * ATTRIBUTES_BYTES_MAX + 14 * PARTS_MAX, "a head must fit all parts"
 assert STREAM_CREDIT_BYTES >= 2 * FRAME_BYTES_MAX, "a sender can fill one frame while another is acknowledged"
 assert RESERVE_BYTES_MIN >= 2 * SEALED_BYTES_MAX, "a few chunks written concurrently cannot use up the reserve"
-assert FOUND_FILES_MAX * (KEY_BYTES_MAX + INLINE_BYTES_MAX + 4 * ATTRIBUTES_BYTES_MAX) <= MESSAGE_BYTES_MAX, "all fit"
+assert LOOKUP_KEYS_MAX * (KEY_BYTES_MAX + INLINE_BYTES_MAX + 4 * ATTRIBUTES_BYTES_MAX) <= MESSAGE_BYTES_MAX, "all fit"
 assert SEND_QUEUE_BYTES_MAX >= 2 * MESSAGE_BYTES_MAX, "one large message does not fill the queue"
 assert LINK_SILENT_S >= DOWN_AFTER_S, "a link is not closed before its peer counts as down"
-assert STORE_WINDOW_BYTES >= 2 * SEALED_BYTES_MAX, "an upload can have two of the largest chunks in flight"
+assert UPLOAD_WINDOW_BYTES >= 2 * SEALED_BYTES_MAX, "an upload can have two of the largest chunks in flight"
 assert PING_INTERVAL_S < SUSPECT_AFTER_S < DOWN_AFTER_S, "one late ping does not make a node suspect"

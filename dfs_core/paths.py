@@ -26,7 +26,7 @@ MARKER_NAME = "marker"  # marks a node's data directory (`store.data_dir`)
 DATA_NAME = "data"  # the data directory, inside the directory of a local node
 
 
-class Meant(NamedTuple):
+class SelectedNode(NamedTuple):
     """The node that a client should connect to: the first of the control `sockets` that responds.
 
     `advice` tells the user what to do if none responds. `folder` is the data directory of one of these nodes, or None
@@ -38,7 +38,7 @@ class Meant(NamedTuple):
     folder: Path | None = None
 
 
-def given_path(text: str | os.PathLike[str]) -> Path:
+def expand_path(text: str | os.PathLike[str]) -> Path:
     """Convert a path from an option, environment variable or setting, expanding a leading ~ or ~user.
 
     Shells expand it in `--data-dir ~/node`, but not in `--data-dir=~/node`. For a directory named ~, use `./~`. Raises
@@ -107,14 +107,14 @@ def own_node() -> Path | None:
     return data_dir if os.environ.get("DFS_DATA_DIR") or _exists(data_dir) else None
 
 
-def meant_node(data_dir: str | os.PathLike[str] | None = None) -> Meant:
+def meant_node(data_dir: str | os.PathLike[str] | None = None) -> SelectedNode:
     """Choose the node to connect to: the node in `data_dir` if given, else this machine's own node, else a local
     cluster's.
 
     This reads a few small files and does not connect. Raises ConfigError or StoreError if they cannot be read.
     """
     if data_dir is not None:
-        return _node_in(given_path(data_dir).absolute())
+        return _node_in(expand_path(data_dir).absolute())
     own = own_node()
     if own is None:
         return _local_node(local_root())
@@ -195,22 +195,22 @@ def _is_node(directory: Path) -> bool:
         return False
 
 
-def _local_node(root: Path) -> Meant:
+def _local_node(root: Path) -> SelectedNode:
     from dfs_core.transport.control_socket import find_control_socket  # other callers need no sockets
 
     nodes = _local_data_dirs(root)
     if not nodes and _exists(operator_dir()):
-        return Meant((), "to reach the cluster that you operate, add --connect HOST:PORT")
+        return SelectedNode((), "to reach the cluster that you operate, add --connect HOST:PORT")
     if not nodes:
-        return Meant((), f"{MAKE_NODE()}, or try it out with 'dfs-core local up'")
+        return SelectedNode((), f"{MAKE_NODE()}, or try it out with 'dfs-core local up'")
     sockets = tuple(find_control_socket(node) for node in nodes)
-    return Meant(sockets, "start the local cluster with 'dfs-core local up'", nodes[0])
+    return SelectedNode(sockets, "start the local cluster with 'dfs-core local up'", nodes[0])
 
 
-def _node_in(data_dir: Path) -> Meant:
+def _node_in(data_dir: Path) -> SelectedNode:
     from dfs_core.transport.control_socket import find_control_socket
 
-    return Meant((find_control_socket(data_dir),), _how_to_start(data_dir), data_dir)
+    return SelectedNode((find_control_socket(data_dir),), _how_to_start(data_dir), data_dir)
 
 
 def _how_to_start(data_dir: Path) -> str:
@@ -247,7 +247,7 @@ def _quoted(directory: str) -> str:
 
 def _from_environment(name: str) -> Path | None:
     chosen = os.environ.get(name)
-    return given_path(chosen).absolute() if chosen else None
+    return expand_path(chosen).absolute() if chosen else None
 
 
 def _exists(path: Path) -> bool:

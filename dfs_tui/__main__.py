@@ -25,7 +25,9 @@ if TYPE_CHECKING:
 NODES = 3
 LOCAL = "local"  # label of the cluster of `dfs-core local`
 
-OWN = "this machine"  # label of the cluster of the node that 'dfs-core init' or 'join' created on this machine
+OWN_NODE_LABEL = (
+    "this machine"  # label of the cluster of the node that 'dfs-core init' or 'join' created on this machine
+)
 
 EPILOG = """\
 Without options, dfs-tui shows this machine's own node, if 'dfs-core init' or 'dfs-core join' has created one.
@@ -52,9 +54,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
         print(markdown(), end="")
         return 0
     if options.print_settings:
-        from dfs_tui.app.config import printed
+        from dfs_tui.app.config import default_settings_text
 
-        print(printed(), end="")
+        print(default_settings_text(), end="")
         return 0
     if options.web is not None:
         from dfs_tui.web import serve
@@ -148,7 +150,7 @@ def _run(options: argparse.Namespace) -> int:
     recorder = _recorder(options.record) if options.record else None
     if options.record and recorder is None:
         return 2
-    plain = options.ascii or not (in_browser(os.environ) or speaks_unicode(os.environ))
+    plain = options.ascii or not (in_browser(os.environ) or locale_is_unicode(os.environ))
     glyphs = ASCII if plain else UNICODE
     Terminal.ascii_only = plain
     splash = SplashScreen(first_label(options), glyphs, os.environ)
@@ -170,38 +172,38 @@ def _run(options: argparse.Namespace) -> int:
             return 2
         app = DfsApp(Bridge(clusters[0].make(clock), clock, read_only=options.read_only), glyphs)
         app.read_only = options.read_only
-        app.clusters.nodes_afterwards = "leave" if options.detached else "stop" if options.owned else ""
+        app.clusters.nodes_on_exit = "leave" if options.detached else "stop" if options.owned else ""
         app.clusters.operator_folder = options.operator_dir
         app.preferences.configure()
-        places = {each.place or each.label for each in clusters}
-        others = [each for each in others_of(options, app.settings.clusters) if each.place not in places]
+        places = {each.location or each.label for each in clusters}
+        others = [each for each in others_of(options, app.settings.clusters) if each.location not in places]
         for each in (*clusters, *others):
             if each.label not in app.clusters.known:
                 app.clusters.known[each.label] = partial(each.make, clock)
-                app.clusters.places[each.label] = each.label if each.place is None else each.place
+                app.clusters.locations[each.label] = each.label if each.location is None else each.location
         app.preferences.load()
         app.takes_mouse = app.settings.mouse and not options.no_mouse
         capabilities = Capabilities(app.settings.pictures, os.environ)
         if not plain and not app.no_color:
             Terminal.graphics = capabilities.graphics
-        app.driver_class, app.clear_pictures = splash.driver(capabilities) or app.driver_class, capabilities.clear
+        app.driver_class, app.clear_images = splash.driver(capabilities) or app.driver_class, capabilities.clear
         if in_browser(os.environ):
             from dfs_tui.web.driver import BrowserDriver
 
             app.driver_class = BrowserDriver
         if recorder is not None:
-            app.bridge.tap = recorder.take
+            app.bridge.tap = recorder.record
         tells_nodes = any(each.label == LOCAL for each in clusters) and not in_browser(os.environ)
-        shutdown.last_message = partial(last_message, app, tells_nodes=tells_nodes)
+        shutdown.last_message = partial(last_message, app, list_nodes=tells_nodes)
         run.run(app, splash, shutdown)
     if recorder is not None:
         recorder.close()
-        if recorder.trouble:
-            print(f"dfs-tui: the recording is incomplete: {recorder.trouble}", file=sys.stderr)
+        if recorder.error:
+            print(f"dfs-tui: the recording is incomplete: {recorder.error}", file=sys.stderr)
     return shutdown.code or app.return_code or 0
 
 
-def last_message(app: DfsApp, *, tells_nodes: bool) -> str:
+def last_message(app: DfsApp, *, list_nodes: bool) -> str:
     """Return the text to print on exit: opened files whose changes are not stored, and the nodes that still run."""
     from dfs_core.util.format import escaped
     from dfs_tui.startup.shutdown import still_running
@@ -210,7 +212,7 @@ def last_message(app: DfsApp, *, tells_nodes: bool) -> str:
         f"dfs-tui: your changes are not stored; copy this file before the machine restarts: {escaped(str(path))}"
         for path in app.transfers.unstored
     ]
-    return "\n".join([*unstored, *filter(None, [still_running() if tells_nodes else ""])])
+    return "\n".join([*unstored, *filter(None, [still_running() if list_nodes else ""])])
 
 
 def _recorder(path: str) -> Recorder | None:
@@ -237,7 +239,7 @@ class Cluster:
 
     label: str
     make: Callable[[Clock], Source]
-    place: str | None = None
+    location: str | None = None
 
 
 def _as_path(name: str) -> str:
@@ -280,7 +282,7 @@ def clusters_of(options: argparse.Namespace) -> list[Cluster]:
 def _own_cluster(data_dir: Path) -> Cluster:
     from dfs_tui.cluster.connect import attached
 
-    return Cluster(OWN, partial(attached, data_dir=str(data_dir), label=OWN), str(data_dir))
+    return Cluster(OWN_NODE_LABEL, partial(attached, data_dir=str(data_dir), label=OWN_NODE_LABEL), str(data_dir))
 
 
 def _local_cluster(options: argparse.Namespace) -> Cluster:
@@ -335,7 +337,7 @@ def without_web(arguments: Sequence[str]) -> list[str]:
     return left
 
 
-def speaks_unicode(variables: Mapping[str, str]) -> bool:
+def locale_is_unicode(variables: Mapping[str, str]) -> bool:
     """Return whether the locale in the environment `variables` uses a Unicode encoding."""
     locale = variables.get("LC_ALL") or variables.get("LC_CTYPE") or variables.get("LANG") or ""
     return "utf" in locale.lower()

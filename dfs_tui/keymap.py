@@ -26,12 +26,12 @@ VIEWS = (
 )
 BOARD = "recovery board"
 PAST = "past"  # mode of the Keys view: it shows an earlier point in time, or deleted keys
-BESIDE = "beside"  # mode of the Keys view: the local file pane is open next to the cluster's files
+TWO_PANES = "beside"  # mode of the Keys view: the local file pane is open next to the cluster's files
 MACHINE = "machine"  # the local file pane has the focus, so only its own bindings work
-OWN_COMMANDS = "Your commands"  # help group of the commands from the user's settings
+USER_COMMANDS = "Your commands"  # help group of the commands from the user's settings
 RECONNECTING, UNCONNECTED = "reconnecting", "not connected"  # modes that any view can be in; see `overlay`
 _LOST = (RECONNECTING, UNCONNECTED)
-WITHIN = {BOARD: "cluster", PAST: "keys", BESIDE: "keys"}  # the view to whose bindings each mode adds its own
+BASE_VIEW = {BOARD: "cluster", PAST: "keys", TWO_PANES: "keys"}  # the view to whose bindings each mode adds its own
 SIDE_VIEWS = (  # tabs that appear only while open
     ("folders", "8", "Folders"),
     ("timeline", "t", "Timeline"),
@@ -65,14 +65,14 @@ class Action:
         return tuple(self.bound.split())
 
 
-Reads = partial(Action, reads=True)
+ReadAction = partial(Action, reads=True)
 
 
 def _group(name: str, *actions: Action) -> tuple[Action, ...]:
     return tuple(replace(action, group=name) for action in actions)
 
 
-def where(action: Action, joint: str = ", ") -> str:
+def describe_scope(action: Action, joint: str = ", ") -> str:
     """Return a phrase that describes where an action works, such as "in Keys" or "while no node answers"."""
     if BOARD in action.views:
         return "in Cluster while a node is offline"
@@ -80,7 +80,7 @@ def where(action: Action, joint: str = ", ") -> str:
         return "in Keys with past (a) or deleted (d) keys"
     if set(_LOST) & set(action.views):
         return "while no node answers"
-    views = [view.capitalize() for view in action.views if view not in (BESIDE, MACHINE)]
+    views = [view.capitalize() for view in action.views if view not in (TWO_PANES, MACHINE)]
     if action.views and not views:
         return "in Keys with the local pane (m)"
     return f"in {joint.join(views)}" if views else "everywhere"
@@ -97,7 +97,7 @@ _NODES = ("cluster", "nodes")
 _KEYS, _PEERS, _TRANSFERS, _LOGS, _REPAIR = ("keys",), ("peers",), ("transfers",), ("logs",), ("repair",)
 _BOARD = (BOARD,)
 _FOLDERS = ("folders",)
-_BOTH_PANES = (BESIDE, MACHINE)
+_BOTH_PANES = (TWO_PANES, MACHINE)
 _SORTED = ("keys", "nodes", "peers", "transfers", "repair", "activity", "gateways", "clusters", "folders", MACHINE)
 _MOVING = ("cluster", "transfers")
 _MARKED = ("keys", "nodes", "peers", "transfers", "repair", "cluster", MACHINE)  # views with rows that can be marked
@@ -106,13 +106,13 @@ ACTIONS: tuple[Action, ...] = (
     *_group(
         "Files",
         Action("store", "s", "Store", "store files or a folder; or drop them on the window", hint=10),
-        Reads("retrieve", "r", "Retrieve", "download the marked keys, or the selected one", hint=12),
-        Reads("look", "i", "Look", "preview the file: text, an image, an archive's contents", _KEYS, 11),
-        Reads("open_key", "l", "Open", "open the file in its default app; offer to store changes", _KEYS, 36),
+        ReadAction("retrieve", "r", "Retrieve", "download the marked keys, or the selected one", hint=12),
+        ReadAction("look", "i", "Look", "preview the file: text, an image, an archive's contents", _KEYS, 11),
+        ReadAction("open_key", "l", "Open", "open the file in its default app; offer to store changes", _KEYS, 36),
         Action("rename", "M", "Move", "rename or move the marked keys, or the selected one", _KEYS, 37),
         Action("duplicate", "C", "Copy to", "copy the marked keys, or the selected one, to a new name", _KEYS, 38),
-        Reads("history", "h", "History", "list versions to compare, restore or retrieve", _KEYS, 16),
-        Reads("trash", "d", "Deleted", "show or hide the keys deleted in the last 30 days", _KEYS, 34),
+        ReadAction("history", "h", "History", "list versions to compare, restore or retrieve", _KEYS, 16),
+        ReadAction("trash", "d", "Deleted", "show or hide the keys deleted in the last 30 days", _KEYS, 34),
         Action(
             "restore",
             "R",
@@ -131,7 +131,7 @@ ACTIONS: tuple[Action, ...] = (
     ),
     *_group(
         "This machine",
-        Reads(
+        ReadAction(
             "machine",
             "m",
             "Machine",
@@ -139,7 +139,7 @@ ACTIONS: tuple[Action, ...] = (
             (*_KEYS, MACHINE),
             18,
         ),
-        Reads(  # with --read-only, it only downloads
+        ReadAction(  # with --read-only, it only downloads
             "across",
             "c f5",
             "Copy",
@@ -147,7 +147,7 @@ ACTIONS: tuple[Action, ...] = (
             _BOTH_PANES,
             5,
         ),
-        Reads(
+        ReadAction(
             "compare",
             "equals_sign",
             "Compare",
@@ -164,9 +164,9 @@ ACTIONS: tuple[Action, ...] = (
             7,
         ),
         Action("store_these", "s", "Store", "upload like Copy, with a choice of names and excludes", (MACHINE,), 10),
-        Reads("look_here", "i", "Look", "preview the file", (MACHINE,), 11),
-        Reads("open_here", "l", "Open", "open the directory, or the file in its default app", (MACHINE,), 36),
-        Reads("leave_here", "backspace h", "Leave", "go to the parent directory", (MACHINE,)),
+        ReadAction("look_here", "i", "Look", "preview the file", (MACHINE,), 11),
+        ReadAction("open_here", "l", "Open", "open the directory, or the file in its default app", (MACHINE,), 36),
+        ReadAction("leave_here", "backspace h", "Leave", "go to the parent directory", (MACHINE,)),
     ),
     *_group(
         "Nodes",
@@ -188,7 +188,7 @@ ACTIONS: tuple[Action, ...] = (
         Action("add", "a", "Add node", "create and start one more local node", _NODES, 20),
         Action("restart", "ctrl+t", "Restart", "restart the marked local nodes one by one", _NODES),
         Action("remove_node", "ctrl+d", "Remove", "remove the node from the cluster permanently", _NODES, 44),
-        Reads("node_log", "l", "Log", "show the end of the node's own log", _NODES, 28),
+        ReadAction("node_log", "l", "Log", "show the end of the node's own log", _NODES, 28),
         Action("actions", "x", "Actions", "list all actions for the selected row", _NODES, 34),
     ),
     *_group(
@@ -216,34 +216,34 @@ ACTIONS: tuple[Action, ...] = (
     ),
     *_group(
         "Lists",
-        Reads("filter", "slash", "Filter", "show only what matches, as you type", hint=14),
-        Reads("mark", "space insert", "Mark", "mark or unmark this row", _MARKED, 24),
-        Reads("range", "v", "Range", "start marking a range of rows, or end it here", _MARKED, 44),
-        Reads("mark_to", "ctrl+@", "Mark to", "mark from the last mark to here", _MARKED),
-        Reads("invert", "asterisk", "Invert", "invert the marks", _MARKED),
-        Reads("folders", "e", "Folders", "switch between folders and a flat list of all keys", _KEYS, 32),
-        Reads("leave", "backspace", "Leave", "go to the parent folder (or ←); enter or → opens one", _KEYS),
-        Reads("moment", "a", "Past", "show the keys as they were earlier; esc returns to now", _KEYS, 33),
-        Reads("sort", "o", "Sort", "choose the column to sort by; or click a heading", _SORTED, 30),
-        Reads("reverse", "O", "Reverse", "reverse the order", _SORTED),
-        Reads("record", "x", "Record", "show the whole line (or press enter)", _LOGS),
-        Reads("node_lines", "n", "Node", "show only the selected node's lines, then the next node's", _LOGS, 31),
-        Reads("follow", "s", "Follow", "start or stop following the end of the log", _LOGS, 28),
-        Reads("wrap", "w", "Wrap", "wrap long lines", _LOGS, 32),
-        Reads("times", "t", "Time", "switch timestamps: time, date and time, age, none", _LOGS, 36),
-        Reads("window", "0", "Window", "show only the last minutes or hours", _LOGS, 33),
-        Reads("place_mark", "m", "Mark", "put a mark into the log", _LOGS, 34),
-        Reads("save_log", "ctrl+s", "Save", "write these lines to a file", _LOGS, 35),
-        Reads("level", "L", "Level", "show everything, warnings and errors, or errors", _LOGS, 30),
-        Reads("copy", "y", "Copy", "copy the key, hash, path, id or command of this row", hint=50),
-        Reads("freeze", "f", "Freeze", "freeze the screen, or resume", hint=66),
+        ReadAction("filter", "slash", "Filter", "show only what matches, as you type", hint=14),
+        ReadAction("mark", "space insert", "Mark", "mark or unmark this row", _MARKED, 24),
+        ReadAction("range", "v", "Range", "start marking a range of rows, or end it here", _MARKED, 44),
+        ReadAction("mark_to", "ctrl+@", "Mark to", "mark from the last mark to here", _MARKED),
+        ReadAction("invert", "asterisk", "Invert", "invert the marks", _MARKED),
+        ReadAction("folders", "e", "Folders", "switch between folders and a flat list of all keys", _KEYS, 32),
+        ReadAction("leave", "backspace", "Leave", "go to the parent folder (or ←); enter or → opens one", _KEYS),
+        ReadAction("moment", "a", "Past", "show the keys as they were earlier; esc returns to now", _KEYS, 33),
+        ReadAction("sort", "o", "Sort", "choose the column to sort by; or click a heading", _SORTED, 30),
+        ReadAction("reverse", "O", "Reverse", "reverse the order", _SORTED),
+        ReadAction("record", "x", "Record", "show the whole line (or press enter)", _LOGS),
+        ReadAction("node_lines", "n", "Node", "show only the selected node's lines, then the next node's", _LOGS, 31),
+        ReadAction("follow", "s", "Follow", "start or stop following the end of the log", _LOGS, 28),
+        ReadAction("wrap", "w", "Wrap", "wrap long lines", _LOGS, 32),
+        ReadAction("times", "t", "Time", "switch timestamps: time, date and time, age, none", _LOGS, 36),
+        ReadAction("window", "0", "Window", "show only the last minutes or hours", _LOGS, 33),
+        ReadAction("place_mark", "m", "Mark", "put a mark into the log", _LOGS, 34),
+        ReadAction("save_log", "ctrl+s", "Save", "write these lines to a file", _LOGS, 35),
+        ReadAction("level", "L", "Level", "show everything, warnings and errors, or errors", _LOGS, 30),
+        ReadAction("copy", "y", "Copy", "copy the key, hash, path, id or command of this row", hint=50),
+        ReadAction("freeze", "f", "Freeze", "freeze the screen, or resume", hint=66),
     ),
     *_group(
         "Transfers",
-        Reads("hold", "p", "Pause", "pause or resume the marked transfers, or the selected one", _MOVING, 35),
-        Reads("cancel", "x", "Cancel", "cancel the marked transfers, or the selected one", _TRANSFERS, 36),
-        Reads("open", "enter", "Open", "open the retrieved file in its default app", _TRANSFERS, 34),
-        Reads(
+        ReadAction("hold", "p", "Pause", "pause or resume the marked transfers, or the selected one", _MOVING, 35),
+        ReadAction("cancel", "x", "Cancel", "cancel the marked transfers, or the selected one", _TRANSFERS, 36),
+        ReadAction("open", "enter", "Open", "open the retrieved file in its default app", _TRANSFERS, 34),
+        ReadAction(
             "transfer_detail",
             "l",
             "Details",
@@ -251,16 +251,16 @@ ACTIONS: tuple[Action, ...] = (
             _TRANSFERS,
             38,
         ),
-        Reads("retry", "R", "Retry", "retry transfers that failed or were cancelled", _TRANSFERS, 37),
-        Reads(
+        ReadAction("retry", "R", "Retry", "retry transfers that failed or were cancelled", _TRANSFERS, 37),
+        ReadAction(
             "sooner", "less_than_sign", "Sooner", "raise the priority of this transfer's queued files", _TRANSFERS, 38
         ),
-        Reads(
+        ReadAction(
             "later", "greater_than_sign", "Later", "lower the priority of this transfer's queued files", _TRANSFERS, 38
         ),
-        Reads("tab_before", "left_square_bracket", "Tab", "go to the previous tab", _TRANSFERS),
-        Reads("tab_after", "right_square_bracket", "Tab", "go to the next tab", _TRANSFERS, 40),
-        Reads("clear", "c", "Clear", "clear the list of finished transfers", _TRANSFERS, 39),
+        ReadAction("tab_before", "left_square_bracket", "Tab", "go to the previous tab", _TRANSFERS),
+        ReadAction("tab_after", "right_square_bracket", "Tab", "go to the next tab", _TRANSFERS, 40),
+        ReadAction("clear", "c", "Clear", "clear the list of finished transfers", _TRANSFERS, 39),
     ),
     *_group(
         "Synced folders",
@@ -271,32 +271,34 @@ ACTIONS: tuple[Action, ...] = (
     ),
     *_group(
         "Views",
-        *(Reads(f"view_{name}", key, title, f"show the {title} view") for name, key, title in VIEWS),
-        Reads("view_folders", "8", "Folders", "list the synced folders of this machine"),
-        Reads("view_timeline", "t", "Timeline", "show what has happened since a node went offline", hint=62),
-        Reads("view_activity", "at", "Activity", "list your actions in this dashboard, as commands", hint=64),
-        Reads("view_gateways", "b", "Gateways", "list the S3 gateways and their access keys"),
-        Reads("view_clusters", "w", "Clusters", "list all clusters with health and space; enter opens one", hint=65),
-        Reads("go_back", "left_square_bracket", "Back", "go back to the previous view"),
-        Reads("go_forward", "right_square_bracket", "Forward", "go forward to the next view"),
-        Reads("last", "minus", "Last", "switch between the last two views"),
-        Reads("larger", "plus", "More", "enlarge the detail box"),
-        Reads("smaller", "underscore", "Less", "shrink or hide the detail box"),
-        Reads("refresh", "ctrl+r", "Refresh", "redraw the screen, reload all data, reconnect to nodes"),
-        Reads("theme", "T", "Theme", "switch to the next colour theme"),
+        *(ReadAction(f"view_{name}", key, title, f"show the {title} view") for name, key, title in VIEWS),
+        ReadAction("view_folders", "8", "Folders", "list the synced folders of this machine"),
+        ReadAction("view_timeline", "t", "Timeline", "show what has happened since a node went offline", hint=62),
+        ReadAction("view_activity", "at", "Activity", "list your actions in this dashboard, as commands", hint=64),
+        ReadAction("view_gateways", "b", "Gateways", "list the S3 gateways and their access keys"),
+        ReadAction(
+            "view_clusters", "w", "Clusters", "list all clusters with health and space; enter opens one", hint=65
+        ),
+        ReadAction("go_back", "left_square_bracket", "Back", "go back to the previous view"),
+        ReadAction("go_forward", "right_square_bracket", "Forward", "go forward to the next view"),
+        ReadAction("last", "minus", "Last", "switch between the last two views"),
+        ReadAction("larger", "plus", "More", "enlarge the detail box"),
+        ReadAction("smaller", "underscore", "Less", "shrink or hide the detail box"),
+        ReadAction("refresh", "ctrl+r", "Refresh", "redraw the screen, reload all data, reconnect to nodes"),
+        ReadAction("theme", "T", "Theme", "switch to the next colour theme"),
     ),
     *_group(
         "General",
-        Reads("command", "colon", "Command", "open the command line, with completion and history", hint=61),
-        Reads("palette", "ctrl+p", "Palette", "search for an action by its description"),
-        Reads("try_now", "r", "Try now", "reconnect now, even if retries were stopped", _LOST, 1),
-        Reads("edit_place", "e", "Edit address", "connect to the cluster at another address", _LOST, 2),
-        Reads("stop_trying", "escape", "Stop trying", "stop reconnecting until you press r", (RECONNECTING,), 3),
+        ReadAction("command", "colon", "Command", "open the command line, with completion and history", hint=61),
+        ReadAction("palette", "ctrl+p", "Palette", "search for an action by its description"),
+        ReadAction("try_now", "r", "Try now", "reconnect now, even if retries were stopped", _LOST, 1),
+        ReadAction("edit_place", "e", "Edit address", "connect to the cluster at another address", _LOST, 2),
+        ReadAction("stop_trying", "escape", "Stop trying", "stop reconnecting until you press r", (RECONNECTING,), 3),
         Action("recovery", "E", "Recovery sheet", "show the sheet and its QR code; confirm that it is kept safe"),
-        Reads("suspend", "ctrl+z", "Suspend", "suspend to the shell; fg resumes"),
-        Reads("help", "question_mark f1", "Help", "list all key bindings", hint=90),
-        Reads("back", "escape", "Back", "go back one step: field, marks, filter, detail, view"),
-        Reads("quit", "q ctrl+q ctrl+c", "Quit", "quit; asks about running nodes and transfers", hint=80),
+        ReadAction("suspend", "ctrl+z", "Suspend", "suspend to the shell; fg resumes"),
+        ReadAction("help", "question_mark f1", "Help", "list all key bindings", hint=90),
+        ReadAction("back", "escape", "Back", "go back one step: field, marks, filter, detail, view"),
+        ReadAction("quit", "q ctrl+q ctrl+c", "Quit", "quit; asks about running nodes and transfers", hint=80),
     ),
 )
 
@@ -309,13 +311,24 @@ MOVES: tuple[tuple[str, str], ...] = (
 )
 
 # The first footer hints of each view; little more fits into 80 columns. The others follow in the order of `hint`.
-FIRST: dict[str, tuple[str, ...]] = {
+FIRST_HINTS: dict[str, tuple[str, ...]] = {
     "cluster": ("store", "retrieve", "filter", "kill", "drain", "start", "node_log", "add", "mark", "command"),
     BOARD: ("start", "add", "limit_less", "limit_more", "view_timeline", "node_log", "actions", "filter", "kill"),
     "nodes": ("filter", "start", "stop", "kill", "drain", "add", "node_log", "mark", "actions", "remove_node", "sort"),
     "peers": ("disconnect", "ban", "filter", "mark", "sort", "copy", "command", "start"),
     PAST: ("restore", "retrieve", "look", "filter", "mark", "trash", "moment", "folders", "sort", "copy"),
-    BESIDE: ("across", "compare", "synchronise", "mark", "retrieve", "look", "filter", "machine", "rename", "remove"),
+    TWO_PANES: (
+        "across",
+        "compare",
+        "synchronise",
+        "mark",
+        "retrieve",
+        "look",
+        "filter",
+        "machine",
+        "rename",
+        "remove",
+    ),
     MACHINE: (
         "across",
         "compare",
@@ -361,7 +374,7 @@ def key_name(key: str) -> str:
     return _NAMES.get(key, key)
 
 
-def key_of(written: str) -> str:
+def parse_key(written: str) -> str:
     """Return Textual's name for a key as the user writes it, such as "slash" for "/", or "" if there is no such key."""
     if written in _WRITTEN or _LONG.fullmatch(written) or (len(written) == 1 and written.isalnum()):
         return _WRITTEN.get(written, written)
@@ -383,7 +396,7 @@ def in_view(action: Action, view: str) -> bool:
     return not action.views or bool(set(_layers(view)) & set(action.views))
 
 
-def over(mode: str, view: str) -> str:
+def overlay(mode: str, view: str) -> str:
     """Return the name of the context in which the bindings of `mode` (RECONNECTING, UNCONNECTED) overlay `view`."""
     return f"{mode}/{view}"
 
@@ -391,7 +404,7 @@ def over(mode: str, view: str) -> str:
 def _layers(view: str) -> tuple[str, ...]:
     """Return the names of the view and mode whose bindings apply in the context `view`, highest precedence first."""
     own, _, below = view.partition("/")
-    return tuple(filter(None, (own, below or WITHIN.get(own, ""))))
+    return tuple(filter(None, (own, below or BASE_VIEW.get(own, ""))))
 
 
 class KeyTable:
@@ -429,11 +442,11 @@ class KeyTable:
         shown = [action for action in shown if action.id not in on_screen]
         if (mode := _layers(view)[0]) in _LOST:  # while disconnected, no other action has an effect
             shown = [action for action in shown if mode in action.views or action.id in ("help", "quit")]
-        first = {name: position - len(FIRST[view]) for position, name in enumerate(FIRST.get(view, ()))}
+        first = {name: position - len(FIRST_HINTS[view]) for position, name in enumerate(FIRST_HINTS.get(view, ()))}
         user_position = 2.5 - len(first)  # user commands go after the three most important hints
         return tuple(
             sorted(
-                shown, key=lambda each: user_position if each.group == OWN_COMMANDS else first.get(each.id, each.hint)
+                shown, key=lambda each: user_position if each.group == USER_COMMANDS else first.get(each.id, each.hint)
             )
         )
 
@@ -459,7 +472,7 @@ def _hint_width(action: Action) -> int:
     return len(key_name(action.keys[0])) + 1 + len(action.label)
 
 
-USUAL = KeyTable()
+DEFAULT_KEY_TABLE = KeyTable()
 
 
 def markdown() -> str:
@@ -475,7 +488,7 @@ def markdown() -> str:
         for action in ACTIONS:
             if action.group != group:
                 continue
-            lines.append(f"| `{shown_keys(action)}` | {action.label}: {action.text} | {where(action)} |")
+            lines.append(f"| `{shown_keys(action)}` | {action.label}: {action.text} | {describe_scope(action)} |")
     lines += ["", "## Moving", "", "| key | what it does |", "|---|---|"]
     lines += [f"| `{keys}` | {text} |" for keys, text in MOVES]
     return "\n".join(lines) + "\n"

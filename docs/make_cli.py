@@ -16,7 +16,7 @@ from dfs_core.cli.commands.queue import Job
 from dfs_core.cli.main import ALIASES, SECTIONS, dfs_core_command
 from dfs_core.cli.run import EXIT_CODES, MEANINGS
 from dfs_core.client.folders.check import Mismatch
-from dfs_core.client.folders.sync_run import Synced
+from dfs_core.client.folders.sync_run import SyncOutcome
 from dfs_core.client.sync_service.state import FolderState
 from dfs_core.encoding.admin_messages import (
     AccessEntry,
@@ -63,8 +63,8 @@ INTRODUCTION = """# The command line
 
 <!-- Made by docs/make_cli.py from the code; edit it there. -->
 
-`dfs-core COMMAND --help` describes a command in full. `python -m dfs_core` is the same program. [json.md](json.md) has the
-fields of `--json`.
+`dfs-core COMMAND --help` describes a command in full. `python -m dfs_core` is the same program. [json.md](json.md) has
+the fields of `--json`.
 
 ## Which node a command uses
 
@@ -84,12 +84,12 @@ the folders. `dfs_core.client.Client.connect()` uses the same order from 5 on.
 
 `init`, `join` and `node` use `--data-dir`, else `DFS_DATA_DIR`, else `node` below `DFS_HOME`.
 
-**From another machine.** `dfs-core invite --role operator` on a node prints an invitation. `dfs-core join INVITATION` on any
-machine makes an operator's folder of it (`--data-dir`, else `DFS_OPERATOR_DIR`, else `operator` below `DFS_HOME`). With
-it, every command accepts `--connect HOST:PORT` and talks to that node over TLS, after checking that it is a member. Of
-several addresses (`--connect A:7000,B:7000`, also in `DFS_CONNECT`), and with `--operator-dir` alone, it uses the first
-node that answers. An operator may do what its invitation allows (`--can`), except what needs the machine of a full
-node: inviting full nodes, secrets, and who gets alerts. `dfs-core remove` ends the access.
+**From another machine.** `dfs-core invite --role operator` on a node prints an invitation. `dfs-core join INVITATION`
+on any machine creates an operator directory (`--data-dir`, else `DFS_OPERATOR_DIR`, else `operator` below `DFS_HOME`).
+With it, every command accepts `--connect HOST:PORT` and talks to that node over TLS, if it is a member.
+Of several addresses (`--connect A:7000,B:7000`, also in `DFS_CONNECT`), and with `--operator-dir` alone, it uses the
+first node that answers. An operator may do what its invitation allows (`--can`), except what needs the machine of a
+full node: inviting full nodes, secrets, and who gets alerts. `dfs-core remove` ends the access.
 
 **When a node ends or hangs,** `sync --watch`, `serve s3` and the dashboard go on with another one of the local cluster.
 With an operator's folder, `sync` and the dashboard use the whole cluster. `--data-dir` and `--control` name one node,
@@ -500,7 +500,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "path": "its path; empty if it is only in the store",
         "newer": "of a changed file: the side with the later date, `folder` or `store`; empty: neither",
     },
-    Synced: {
+    SyncOutcome: {
         "act": (
             "`store` and `retrieve` (copied to the other side), `rename`, `touch` (only time and permissions were set"
             " on disk), `remove` (in the store), `delete` (on disk), `conflict` (the file on disk was set aside)"
@@ -562,7 +562,7 @@ PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
         {"path": "the path that was read", "unchanged": "it was already stored and skipped"},
     ),
     ("`check --json`: one object a file that is not the same", Mismatch, {}),
-    ("`sync --json`: one object a file that was not the same, also with `--dry-run`", Synced, {}),
+    ("`sync --json`: one object a file that was not the same, also with `--dry-run`", SyncOutcome, {}),
     ("`status --json`: one object", NodeStatus, {}),
     ("An item of `transfers` in `status --json`", Transfer, {}),
     ("`peers --json`: one object a member", PeerStatus, {}),

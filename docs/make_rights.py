@@ -7,10 +7,10 @@ from pathlib import Path
 from typing import Any, cast
 
 from dfs_core.encoding.message import OPERATOR
-from dfs_core.encoding.messages import ALL_MESSAGES, right_for, senders_of, tag_of
+from dfs_core.encoding.messages import ALL_MESSAGES, permission_for, senders_of, tag_of
 from dfs_core.gateway.operations import ACTIONS, OBJECT
-from dfs_core.gateway.request import Granted, S3Request
-from dfs_core.model.member import RIGHTS
+from dfs_core.gateway.request import GrantedAccess, S3Request
+from dfs_core.model.member import PERMISSIONS
 
 PLACE = Path(__file__).with_name("rights.md")
 INTRODUCTION = """# Who may do what
@@ -44,8 +44,8 @@ def row_of(kind: str, method: str, what: str) -> str:
     """The table row of an operation."""
     key, body = ("a/b" if kind == OBJECT else ""), cast(Any, None)
     query = {what: "", "prefix": "a/"} if what else {"prefix": "a/"}
-    keys = [Granted(name="key", **cast(Any, limits)) for limits in LIMITS]
-    may = [S3Request(method, "bucket", key, query, {}, access, body).may_itself(what) for access in keys]
+    keys = [GrantedAccess(name="key", **cast(Any, limits)) for limits in LIMITS]
+    may = [S3Request(method, "bucket", key, query, {}, access, body).key_allows(what) for access in keys]
     path = f"/BUCKET{'/KEY' * bool(key)}{what and f'?{what}'}"
     return f"| `{method} {path}` | `{ACTIONS[kind, method, what]}` | {' | '.join('–✓'[each] for each in may)} |\n"
 
@@ -56,9 +56,9 @@ def document() -> str:
     for message in ALL_MESSAGES:
         if roles := senders_of(message):
             named = [f"`{role}`" for role in sorted(roles - OPERATOR)]
-            named += [f"operator with `{right_for(message)}`"] * (roles >= OPERATOR)
+            named += [f"operator with `{permission_for(message)}`"] * (roles >= OPERATOR)
             senders[", ".join(named)].append(tag_of(message))
-    first = [f"`local`, operator with `{right}`" for right in RIGHTS]
+    first = [f"`local`, operator with `{right}`" for right in PERMISSIONS]
     groups = [*first, *sorted(senders.keys() - set(first))]
     rows = [f"| {who} | {', '.join(f'`{tag}`' for tag in sorted(senders[who]))} |\n" for who in groups]
     return INTRODUCTION + "".join(row_of(*each) for each in ACTIONS) + MESSAGES + "".join(rows)

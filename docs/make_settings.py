@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import MISSING, fields
 from pathlib import Path
 
-from dfs_core.catalog.settings import SETTINGS, amount, smallest
+from dfs_core.catalog.settings import SETTINGS, format_setting, user_minimums
 from dfs_core.server.config import CONFIG_NAME, NodeConfig
 
 PLACE = Path(__file__).with_name("settings.md")
@@ -51,8 +51,10 @@ def document() -> str:
         text += f"| `{item.name}` | `DFS_{item.name.upper()}` | {shown(default)} | {meaning} |\n"
     text += CLUSTER
     for name, setting in SETTINGS.items():
-        least = " or ".join(amount(name, value) for value in smallest(setting))
-        text += f"| `{name}` | {amount(name, setting.default)} | {least} | {amount(name, setting.most)} |"
+        least = " or ".join(format_setting(name, value) for value in user_minimums(setting))
+        text += (
+            f"| `{name}` | {format_setting(name, setting.default)} | {least} | {format_setting(name, setting.most)} |"
+        )
         text += f" {setting.means} |\n"
     return text
 

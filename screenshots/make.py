@@ -245,7 +245,7 @@ async def take(home: Path, size: tuple[int, int], *, first: bool) -> None:
     async with camera(size) as shot:
         await storing(shot, home, first=first)
         await shot.press("4", "slash", *"photos", "enter", "j", "j")
-        await shot.until(lambda: shot.app.bridge.looked is not None or not shot.app.keys.pane.detail.display)
+        await shot.until(lambda: shot.app.bridge.preview is not None or not shot.app.keys.pane.detail.display)
         await shot.snap("keys")
         await shot.press("r")
         await shot.snap("retrieve")
@@ -295,7 +295,7 @@ async def clusters(shot: Camera, home: Path) -> None:
             await client.store(name, content(name, size))
     known = shot.app.clusters
     known.known = {"home": lambda: shot.app.bridge.source, "office": lambda: shot.app.bridge.source}
-    known.places = {"office": str(node.control)}
+    known.locations = {"office": str(node.control)}
     await shot.press("w")
     await shot.until(lambda: shot.shows("AT RISK"))
     await shot.rest()

@@ -29,7 +29,7 @@ from dfs_core.limits import CHUNK_BYTES_MIN, GIB, MIB
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.replication.events import Subscription
 from dfs_core.server import Node, NodeConfig
-from dfs_core.server.cluster_init import Founded, init
+from dfs_core.server.cluster_init import InitResult, init
 from dfs_core.server.cluster_join import join
 from dfs_core.server.environment import Environment
 from dfs_core.store.base import ChunkStore, Durability
@@ -80,7 +80,7 @@ class _Yes(io.StringIO):
 class World:
     """The node, its client, and what can happen between them."""
 
-    founded: Founded
+    founded: InitResult
     node: Node
     client: Client
 

@@ -29,7 +29,7 @@ from typing import Any
 from dfs_core.catalog import apply_cluster, apply_files, apply_gc, apply_object_lock, content_index, folder_copies
 from dfs_core.catalog import apply_cluster as apply_objects
 from dfs_core.catalog import apply_cluster as apply_recovery
-from dfs_core.catalog.apply_context import VOID, Applied, Outcomes, Step
+from dfs_core.catalog.apply_context import VOID, Applied, ApplyContext, Outcomes
 from dfs_core.catalog.schema import (
     CHECKPOINT_PAGES,
     CLUSTER,
@@ -44,7 +44,7 @@ from dfs_core.catalog.schema import (
     Rows,
     open_catalog,
 )
-from dfs_core.db.connection import open_writable, replace_content, sync_committed, transaction, translated
+from dfs_core.db.connection import fsync_committed, open_writable, replace_content, transaction, translate_errors
 from dfs_core.encoding.commands import (
     Abandon,
     Admit,
@@ -82,7 +82,7 @@ from dfs_core.encoding.commands import (
 )
 from dfs_core.errors import CatalogHalted, ChunksCondemned, Refused, RemoteProtocolError, StoreError, StoreFull
 from dfs_core.limits import MIB
-from dfs_core.model.ids import BUCKET_COUNT
+from dfs_core.model.ids import PARTITION_COUNT
 from dfs_core.model.raft_types import COMMAND, CONFIGURATION, NOOP, Configuration, LogEntry, SnapshotPlace
 
 __all__ = ["Applied", "Applier"]
@@ -94,8 +94,8 @@ SHORT_BYTES = 64 * 1024  # entries up to this total size are applied within a fe
 DIGESTS_KEPT = 256
 CACHE_BYTES = 8 * MIB  # SQLite's page cache; eight times as much is not measurably faster
 
-_HANDLERS: dict[type[Any], Callable[[Step, Any], Outcome]] = {
-    Found: apply_cluster.found,
+_HANDLERS: dict[type[Any], Callable[[ApplyContext, Any], Outcome]] = {
+    Found: apply_cluster.create_cluster,
     Admit: apply_cluster.admit,
     SetMember: apply_cluster.set_member,
     SetSetting: apply_cluster.set_setting,
@@ -149,11 +149,11 @@ class Applier:
             marker=MARKER,
             schema_version=SCHEMA_VERSION,
             schema=SCHEMA,
-            synced=False,
+            durable=False,
             page_bytes=PAGE_BYTES,
             newest_version=NEWEST_VERSION,
         )
-        with translated(self._path):
+        with translate_errors(self._path):
             self._connection.execute(f"PRAGMA cache_size = -{CACHE_BYTES // 1024}")
             self._connection.set_wal_hook(self._on_wal_commit)  # replaces SQLite's automatic checkpoints
             self._connection.execute(f"PRAGMA journal_size_limit = {CHECKPOINT_PAGES * PAGE_BYTES}")
@@ -162,13 +162,13 @@ class Applier:
 
     def _reload(self) -> None:
         """Load the in-memory state from the database, after opening it and after a rollback."""
-        with translated(self._path):
+        with translate_errors(self._path):
             self._connection.execute(FOLDER_INDEX)
             content_index.prepare(self._connection)
             self._rows = Rows(self._connection)
             self._references = References(self._rows)
             self._outcomes = Outcomes(self._rows)
-            self._unindexed = content_index.Newest(self._rows)
+            self._unindexed = content_index.UnindexedVersions(self._rows)
         self._cluster_exists = False  # not checked yet; once true, it stays true
         self._publish_state()
 
@@ -216,7 +216,7 @@ class Applier:
     def _checkpoint(self) -> None:
         """Checkpoint the write-ahead log into the database file if it has grown long."""
         if self._wal_pages >= CHECKPOINT_PAGES:
-            with suppress(StoreFull), translated(self._path):
+            with suppress(StoreFull), translate_errors(self._path):
                 self._connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
             self._wal_pages = 0  # if a reader blocked the checkpoint, the next commit reports the real size
 
@@ -259,12 +259,12 @@ class Applier:
             if index != self.applied_index:
                 self._references.flush()
                 self._rows.finish(index, term)
-                self._unindexed.add_if_many()
+                self._unindexed.index_if_batch_full()
 
     @contextmanager
     def _run(self) -> Iterator[None]:
         try:
-            with translated(self._path), transaction(self._connection):
+            with translate_errors(self._path), transaction(self._connection):
                 yield
         except BaseException:
             self._reload()
@@ -291,14 +291,14 @@ class Applier:
             raise CatalogHalted(entry.index, str(error)) from error
         log_ms = self._rows.count("log_ms", min(max(batch.elapsed_ms, 0), ELAPSED_MS_MAX))
         for command in commands:
-            context = Step(self._rows, self._references, self._outcomes, entry.index, log_ms)
+            context = ApplyContext(self._rows, self._references, self._outcomes, entry.index, log_ms)
             outcome = self._outcomes.find(command.id)
             if outcome is None:
                 outcome = self._execute(context, command)
                 if self._needs_outcome_row(command, outcome):
                     self._outcomes.add(command.id, outcome, log_ms)
             results.append(Applied(entry.index, command.id, outcome, tuple(context.changes)))
-        self._outcomes.forget(log_ms)
+        self._outcomes.delete_expired(log_ms)
 
     @staticmethod
     def _needs_outcome_row(command: AnyCommand, outcome: Outcome) -> bool:
@@ -312,7 +312,7 @@ class Applier:
             return command.id != command.version_id
         return not (isinstance(command, Commit | Refer) and outcome.reason in CONDEMNED_REASONS)
 
-    def _execute(self, context: Step, command: AnyCommand) -> Outcome:
+    def _execute(self, context: ApplyContext, command: AnyCommand) -> Outcome:
         if isinstance(command, Tick):
             return context.applied()
         if isinstance(command, Settle):
@@ -329,7 +329,7 @@ class Applier:
             addresses = refused.addresses if isinstance(refused, ChunksCondemned) else []
             return Outcome(refused.reason, str(refused), 0, context.index, bytes.fromhex("".join(addresses)))
 
-    def _settle(self, context: Step, command: Settle) -> Outcome:
+    def _settle(self, context: ApplyContext, command: Settle) -> Outcome:
         """Return the outcome of the target command. If it has none yet, void it so that it can never be applied."""
         outcome = self._outcomes.find(command.target)
         if outcome is None:
@@ -342,7 +342,7 @@ class Applier:
         """Fsync the applied state, and return the log index up to which it is durable. Does not wait for readers."""
         with self._applying:
             index = self.applied_index
-        sync_committed(self._path)  # without the lock, so that applying can continue
+        fsync_committed(self._path)  # without the lock, so that applying can continue
         self.durable_index = max(self.durable_index, index)
         return index
 
@@ -352,7 +352,7 @@ class Applier:
         This is one transaction: readers, and the next start after a crash, see either the old catalog or the new one.
         Raises StoreError, leaving the catalog unchanged, if the snapshot is unreadable or not newer than the catalog.
         """
-        with closing(open_catalog(snapshot)) as source, translated(snapshot):
+        with closing(open_catalog(snapshot)) as source, translate_errors(snapshot):
             (index,) = source.execute("SELECT log_index FROM applied").fetchone()
         with self._applying:
             if index <= self.applied_index:
@@ -360,14 +360,14 @@ class Applier:
             replace_content(self._connection, snapshot)
             self._reload()
             with self._touched_lock:
-                self._touched = set(range(BUCKET_COUNT))
+                self._touched = set(range(PARTITION_COUNT))
             # Fsync now, since the caller may compact the log next. A checkpoint would have to wait for readers.
-            sync_committed(self._path)
+            fsync_committed(self._path)
             self.durable_index = self.applied_index
 
     def configuration(self) -> tuple[int, Configuration]:
         """Return the log index and content of the newest applied Raft configuration, or 0 and an empty one."""
-        with self._applying, translated(self._path):
+        with self._applying, translate_errors(self._path):
             row = self._rows.get(VOTING, 1)
         return (row[2], Configuration.decode(row[1])) if row else (0, Configuration())
 
@@ -377,7 +377,7 @@ class Applier:
         Until the configuration first changes, the node that created the cluster is the only voter.
         """
         since, configuration = self.configuration()
-        with self._applying, translated(self._path):
+        with self._applying, translate_errors(self._path):
             cluster = self._rows.get(CLUSTER, 1)
         if not since and cluster is not None:
             configuration = Configuration.of([cluster[2]])
@@ -385,5 +385,5 @@ class Applier:
 
     def close(self) -> None:
         """Wait for the current transaction, then close the file. Idempotent."""
-        with self._applying, translated(self._path):
+        with self._applying, translate_errors(self._path):
             self._connection.close()

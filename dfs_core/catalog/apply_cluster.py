@@ -12,11 +12,11 @@ from typing import Any
 
 from dfs_core.catalog.apply_context import (
     INTEGER_MAX,
+    ApplyContext,
     KeyChanged,
     MembersChanged,
     RecoveryChanged,
     SettingChanged,
-    Step,
     require,
     require_level,
     require_valid,
@@ -34,7 +34,7 @@ from dfs_core.catalog.apply_files import (
     report_unreferenced,
     set_current,
 )
-from dfs_core.catalog.apply_gc import check_not_held
+from dfs_core.catalog.apply_gc import check_gc_not_paused
 from dfs_core.catalog.schema import (
     ACCESS,
     ADDED_TABLES,
@@ -81,8 +81,15 @@ from dfs_core.limits import (
     ZONE_BYTES_MAX,
 )
 from dfs_core.model.ids import ClusterId, NodeId, VersionId, check_key
-from dfs_core.model.layout import COMES_AND_GOES, KEEPS_ON_VAULTS, LEVEL, LIMITS_RIGHTS, SERVES_OBJECTS, TAKES_SECRETS
-from dfs_core.model.member import RIGHTS, ROLES, STATES, check_addresses
+from dfs_core.model.layout import (
+    FEATURE_LEVEL,
+    LEVEL_IMPORTED_SECRETS,
+    LEVEL_INTERMITTENT_NODES,
+    LEVEL_PERMISSIONS,
+    LEVEL_S3,
+    LEVEL_VAULT_COPIES,
+)
+from dfs_core.model.member import PERMISSIONS, ROLES, STATES, check_addresses
 
 REMOVED = "removed"
 
@@ -91,7 +98,7 @@ _ROLE, _STATE = MEMBER.names.index("role"), MEMBER.names.index("state")
 _CERTIFICATE, _JOINED_AT = MEMBER.names.index("certificate"), MEMBER.names.index("joined_at")
 
 
-def found(context: Step, command: Found) -> Outcome:
+def create_cluster(context: ApplyContext, command: Found) -> Outcome:
     """Create the cluster, with `command.founder` as its first member."""
     if context.rows.get(CLUSTER, 1) is not None:
         raise Refused("founded", "this log has founded a cluster already")
@@ -107,7 +114,7 @@ def found(context: Step, command: Found) -> Outcome:
     return context.applied()
 
 
-def admit(context: Step, command: Admit) -> Outcome:
+def admit(context: ApplyContext, command: Admit) -> Outcome:
     """Add a member and mark its invitation as used. Idempotent."""
     record = command.member
     _check_member(record)
@@ -128,26 +135,26 @@ def admit(context: Step, command: Admit) -> Outcome:
     if spent is None and (inviter is None or inviter[_STATE] == REMOVED):
         raise Refused("inviter", "who sent the invitation is not a member; ask a member for a new one")
     level = context.rows.counter("level")
-    runs_no_node = record.role == "operator" and level >= LIMITS_RIGHTS  # so it may run an older release
+    runs_no_node = record.role == "operator" and level >= LEVEL_PERMISSIONS  # so it may run an older release
     if command.level < level and not runs_no_node:  # above level 0, all full nodes know this field
         raise Refused("level", "this cluster needs a newer dfs than the one that wants to join: upgrade that one first")
-    if level >= LIMITS_RIGHTS:  # older releases ignore this field
-        require(record.can in ("", *RIGHTS), f"an operator can {', '.join(RIGHTS)}")
+    if level >= LEVEL_PERMISSIONS:  # older releases ignore this field
+        require(record.can in ("", *PERMISSIONS), f"an operator can {', '.join(PERMISSIONS)}")
     if spent is None:
         context.rows.insert(SPENT, (command.secret_hash, record.node, context.index))
     if member is not None:
         return Outcome(revision=member[_JOINED_AT])
     _add_member(context, record)
-    if level >= LIMITS_RIGHTS:
+    if level >= LEVEL_PERMISSIONS:
         _record_grant(context, record.node, record.can, "", record.invited_by or command.invited_by)
     return context.applied()
 
 
-def _record_grant(context: Step, subject: bytes, can: str, prefix: str, made_by: bytes) -> None:
+def _record_grant(context: ApplyContext, subject: bytes, can: str, prefix: str, made_by: bytes) -> None:
     context.rows.insert(GRANT, (subject, can, prefix, made_by))
 
 
-def set_member(context: Step, command: SetMember) -> Outcome:
+def set_member(context: ApplyContext, command: SetMember) -> Outcome:
     """Change a member's zone, capacity or state."""
     require(0 <= command.capacity <= CAPACITY_BYTES_MAX, f"a capacity is 0 to {CAPACITY_BYTES_MAX} bytes")
     require({command.state, command.expects} <= {"", *STATES}, f"a member is {', '.join(STATES)}")
@@ -181,12 +188,12 @@ def set_member(context: Step, command: SetMember) -> Outcome:
     return context.applied()
 
 
-def _revoke_grants_of(context: Step, operator: bytes) -> None:
+def _revoke_grants_of(context: ApplyContext, operator: bytes) -> None:
     """Revoke what a removed operator granted: the operators that it invited, recursively, and all their access keys.
 
     Vaults are kept, since they may have the only copy of a chunk.
     """
-    revoked = [operator] if context.rows.counter("level") >= LIMITS_RIGHTS else []
+    revoked = [operator] if context.rows.counter("level") >= LEVEL_PERMISSIONS else []
     for creator in revoked:  # the list grows during the loop
         made = context.rows.execute("SELECT subject FROM granted WHERE made_by = ? ORDER BY subject", (creator,))
         for (subject,) in made.fetchall():
@@ -199,7 +206,7 @@ def _revoke_grants_of(context: Step, operator: bytes) -> None:
                 revoked.append(subject)
 
 
-def set_setting(context: Step, command: SetSetting) -> Outcome:
+def set_setting(context: ApplyContext, command: SetSetting) -> Outcome:
     """Change a cluster setting."""
     if why := refusal(command.name, command.value):
         raise Refused("setting", why)
@@ -217,7 +224,7 @@ def set_setting(context: Step, command: SetSetting) -> Outcome:
     return context.applied()
 
 
-def _add_member(context: Step, record: MemberRecord) -> None:
+def _add_member(context: ApplyContext, record: MemberRecord) -> None:
     row: tuple[Any, ...] = (
         record.node,
         record.certificate,
@@ -232,7 +239,7 @@ def _add_member(context: Step, record: MemberRecord) -> None:
     layout_changed(context, record.node)
 
 
-def layout_changed(context: Step, node: bytes) -> None:
+def layout_changed(context: ApplyContext, node: bytes) -> None:
     """Record a new revision of the layout. `node` is the id of the changed member, or empty if there is none."""
     context.rows.set_counter("layout", context.index)
     context.changes.append(MembersChanged(context.index, node))
@@ -257,15 +264,15 @@ def _check_zone(zone: str) -> None:
     require(fits, f"a zone is at most {ZONE_BYTES_MAX} bytes of text without control characters")
 
 
-def raise_level(context: Step, command: RaiseLevel) -> Outcome:
+def raise_level(context: ApplyContext, command: RaiseLevel) -> Outcome:
     """Raise the cluster's feature level. Raises CatalogHalted if this release does not support the new level.
 
     The level is also written to the header of the catalog file, so that older releases refuse to open the catalog or a
     snapshot of it.
     """
-    if command.level > LEVEL:
+    if command.level > FEATURE_LEVEL:
         raise CatalogHalted(
-            context.index, f"the cluster is at level {command.level} from here on, this dfs knows {LEVEL}"
+            context.index, f"the cluster is at level {command.level} from here on, this dfs knows {FEATURE_LEVEL}"
         )
     level = context.rows.counter("level")
     if command.level <= level:
@@ -281,9 +288,9 @@ def raise_level(context: Step, command: RaiseLevel) -> Outcome:
     return context.applied()
 
 
-def place_on_vaults(context: Step, command: PlaceOnVaults) -> Outcome:
+def place_on_vaults(context: ApplyContext, command: PlaceOnVaults) -> Outcome:
     """Set how many copies of each chunk belong on vaults. This creates a new revision of the layout."""
-    require_level(context, KEEPS_ON_VAULTS)
+    require_level(context, LEVEL_VAULT_COPIES)
     require(0 <= command.copies <= COPIES_MAX, f"copies on vaults are 0 to {COPIES_MAX}")
     if command.copies != context.rows.counter("vault_copies"):
         context.rows.set_counter("vault_copies", command.copies)
@@ -291,9 +298,9 @@ def place_on_vaults(context: Step, command: PlaceOnVaults) -> Outcome:
     return context.applied()
 
 
-def set_presence(context: Step, command: SetPresence) -> Outcome:
+def set_presence(context: ApplyContext, command: SetPresence) -> Outcome:
     """Set how long an intermittent node may be offline, and whether a vault is a witness. This changes the layout."""
-    require_level(context, COMES_AND_GOES)
+    require_level(context, LEVEL_INTERMITTENT_NODES)
     require(0 <= command.away_ms <= AWAY_S_MAX * 1000, f"a node may be away for up to {AWAY_S_MAX / 86400:.0f} days")
     member = context.rows.get(MEMBER, command.node)
     if member is None or member[_ROLE] == "operator" or member[_STATE] == REMOVED:
@@ -311,12 +318,12 @@ def set_presence(context: Step, command: SetPresence) -> Outcome:
     return context.applied()
 
 
-def grant_access(context: Step, command: GrantAccess) -> Outcome:
+def grant_access(context: ApplyContext, command: GrantAccess) -> Outcome:
     """Add an S3 access key. Raises Refused("taken") if a key with this name or id exists. Needs feature level 2.
 
     The key's secret is derived from the cluster secret of `command.epoch`, or sealed with it (`crypto/access_keys.py`).
     """
-    require_level(context, SERVES_OBJECTS)
+    require_level(context, LEVEL_S3)
     _check_text(command.access_key_id, "an access key's id")
     _check_text(command.name, "an access key's name")
     require(0 <= command.wall_ms <= INTEGER_MAX, "a time is not negative")
@@ -330,7 +337,7 @@ def grant_access(context: Step, command: GrantAccess) -> Outcome:
     ).fetchone()
     if taken is not None:
         raise Refused("taken", f"there is an access key with the name '{command.name}' or the same id already")
-    limits_rights = context.rows.counter("level") >= LIMITS_RIGHTS
+    limits_rights = context.rows.counter("level") >= LEVEL_PERMISSIONS
     if limits_rights:
         require(command.can in ("", "add"), "an access key can do everything, or 'add'")
         require(len(command.prefix.encode()) <= KEY_BYTES_MAX, f"a prefix has at most {KEY_BYTES_MAX} bytes")
@@ -338,40 +345,40 @@ def grant_access(context: Step, command: GrantAccess) -> Outcome:
     context.rows.insert(ACCESS, row)
     if limits_rights:
         _record_grant(context, command.access_key_id.encode(), command.can, command.prefix, command.made_by)
-    if command.sealed and context.rows.counter("level") >= TAKES_SECRETS:  # older releases ignore this field
+    if command.sealed and context.rows.counter("level") >= LEVEL_IMPORTED_SECRETS:  # older releases ignore this field
         context.rows.insert(GIVEN_SECRET, (command.access_key_id, command.sealed))
     return context.applied()
 
 
-def revoke_access(context: Step, command: RevokeAccess) -> Outcome:
+def revoke_access(context: ApplyContext, command: RevokeAccess) -> Outcome:
     """Delete an access key."""
-    require_level(context, SERVES_OBJECTS)
+    require_level(context, LEVEL_S3)
     if not _delete_access(context, command.access_key_id):
         raise Refused("missing", "there is no such access key")
     return context.applied()
 
 
-def _delete_access(context: Step, access_key_id: str) -> bool:
+def _delete_access(context: ApplyContext, access_key_id: str) -> bool:
     """Delete an access key with its permissions and stored secret. Return False if it does not exist."""
     row = context.rows.get(ACCESS, access_key_id)
     if row is None:
         return False
     context.rows.delete(ACCESS, row)
-    if context.rows.counter("level") >= LIMITS_RIGHTS:
+    if context.rows.counter("level") >= LEVEL_PERMISSIONS:
         grant = context.rows.get(GRANT, access_key_id.encode())
         if grant is not None:
             context.rows.delete(GRANT, grant)
-    if context.rows.counter("level") >= TAKES_SECRETS:
+    if context.rows.counter("level") >= LEVEL_IMPORTED_SECRETS:
         given = context.rows.get(GIVEN_SECRET, access_key_id)
         if given is not None:
             context.rows.delete(GIVEN_SECRET, given)
     return True
 
 
-def end_one_version(context: Step, command: EndVersion) -> Outcome:
+def end_one_version(context: ApplyContext, command: EndVersion) -> Outcome:
     """Permanently delete one version or tombstone. The newest remaining one becomes the key's current state."""
-    require_level(context, SERVES_OBJECTS)
-    check_not_held(context)
+    require_level(context, LEVEL_S3)
+    check_gc_not_paused(context)
     require_valid(lambda: check_key(command.key))
     require(0 < command.number <= INTEGER_MAX, "a version number is 1 or more")
     version = context.rows.get(VERSION, command.key, command.number)
@@ -404,7 +411,7 @@ HASH_BYTES = 32
 _CONFIRMED = SECRET_EPOCH.names.index("confirmed")
 
 
-def secret_epoch(context: Step, command: SecretEpoch) -> Outcome:
+def secret_epoch(context: ApplyContext, command: SecretEpoch) -> Outcome:
     """Start a new secret epoch, whose recovery sheet is not confirmed yet."""
     require(len(command.hash) == HASH_BYTES, f"a secret's hash is {HASH_BYTES} bytes")
     require(
@@ -418,7 +425,7 @@ def secret_epoch(context: Step, command: SecretEpoch) -> Outcome:
     return context.applied()
 
 
-def confirm_sheet(context: Step, command: ConfirmSheet) -> Outcome:
+def confirm_sheet(context: ApplyContext, command: ConfirmSheet) -> Outcome:
     """Record that the recovery sheet of this epoch was printed. Idempotent."""
     epoch = context.rows.get(SECRET_EPOCH, command.epoch)
     if epoch is None:
@@ -429,7 +436,7 @@ def confirm_sheet(context: Step, command: ConfirmSheet) -> Outcome:
     return context.applied()
 
 
-def keep_snapshot(context: Step, command: KeepSnapshot) -> Outcome:
+def keep_snapshot(context: ApplyContext, command: KeepSnapshot) -> Outcome:
     """Register a catalog snapshot and add references to its chunks.
 
     The chunks are listed in manifest pages like those of a version, so they are placed, repaired, scrubbed and garbage
@@ -477,7 +484,7 @@ def keep_snapshot(context: Step, command: KeepSnapshot) -> Outcome:
     return context.applied()
 
 
-def drop_snapshot(context: Step, command: DropSnapshot) -> Outcome:
+def drop_snapshot(context: ApplyContext, command: DropSnapshot) -> Outcome:
     """Delete a catalog snapshot and its references. Raises Refused("kept") if it is one of the newest SNAPSHOTS_KEPT.
 
     The proposer has checked that every node knows a newer snapshot.

@@ -18,7 +18,7 @@ INTEGER_MAX = 2**63 - 1  # the largest value of a SQLite column
 
 
 @dataclass(slots=True)
-class Step:
+class ApplyContext:
     """Everything that a command in the log entry at `index` may read and change while it is applied."""
 
     rows: Rows
@@ -41,7 +41,7 @@ def require(condition: bool, text: str) -> None:
         raise Refused("invalid", text)
 
 
-def require_level(context: Step, level: int) -> None:
+def require_level(context: ApplyContext, level: int) -> None:
     """Refuse the command if the cluster's feature level is below `level`."""
     if context.rows.counter("level") < level:
         raise Refused("level", f"the cluster is at level {context.rows.counter('level')}, and this needs {level}")
@@ -108,7 +108,7 @@ class ChunksUnreferenced:
 
 
 @dataclass(frozen=True, slots=True)
-class Condemned:
+class DeletionRecorded:
     """Notification that the log entry at `index` condemned chunks, which their holders may now delete."""
 
     index: int
@@ -121,7 +121,9 @@ class RecoveryChanged:
     """Notification that the secret epochs, recovery sheets, catalog snapshots or the log's generation changed."""
 
 
-Change = MembersChanged | SettingChanged | KeyChanged | UploadEnded | ChunksUnreferenced | Condemned | RecoveryChanged
+Change = (
+    MembersChanged | SettingChanged | KeyChanged | UploadEnded | ChunksUnreferenced | DeletionRecorded | RecoveryChanged
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,7 +192,7 @@ class Outcomes:
         if self._rows.execute("SELECT 1 FROM outcome WHERE command = ?", (version_id,)).fetchone() is None:
             self.add(version_id, Outcome(version=number, revision=index), log_ms)
 
-    def forget(self, log_ms: int) -> None:
+    def delete_expired(self, log_ms: int) -> None:
         """Delete expired outcomes. Call this after each entry, since transaction boundaries differ between nodes."""
         while self._oldest is not None and self._is_expired(*self._oldest, log_ms):
             row = self._rows.get(OUTCOME, self._oldest[0])

@@ -18,15 +18,15 @@ from collections.abc import Iterator, Sequence
 from dfs_core.catalog import content_index
 from dfs_core.catalog.apply_context import (
     INTEGER_MAX,
+    ApplyContext,
     ChunksUnreferenced,
     KeyChanged,
-    Step,
     UploadEnded,
     require,
     require_valid,
 )
-from dfs_core.catalog.apply_gc import check_not_held, clear_verdicts, verdicts
-from dfs_core.catalog.folder_copies import check_version, copies_now, count_page, waited_for_fewer
+from dfs_core.catalog.apply_gc import check_gc_not_paused, clear_deletion_records, deletion_records
+from dfs_core.catalog.folder_copies import count_page, effective_copies, had_smaller_quorum, recount_if_changed
 from dfs_core.catalog.schema import CURRENT, HEAD, LOCKED, PAGE, UPLOAD, VERSION, Row
 from dfs_core.catalog.settings import SETTINGS
 from dfs_core.encoding.commands import Abandon, Commit, Expire, ManifestPage, Outcome, Refer, Remove
@@ -43,8 +43,8 @@ from dfs_core.limits import (
     SEALED_BYTES_MAX,
 )
 from dfs_core.model.ids import NodeId, VersionId, check_key, split_addresses
-from dfs_core.model.layout import CHOOSES_COPIES, SERVES_OBJECTS
-from dfs_core.model.version_retention import Aged, Policy, expired
+from dfs_core.model.layout import LEVEL_FOLDER_COPIES, LEVEL_S3
+from dfs_core.model.version_retention import Policy, VersionAge, expired
 
 ADDRESS_BYTES = 32
 PAGES_MAX = FILE_BYTES_MAX // (CHUNK_BYTES_MIN * PAGE_CHUNKS_MAX)
@@ -56,14 +56,14 @@ _MODE, _ENDS_MS, _HOLD = (LOCKED.names.index(name) for name in ("mode", "ends_ms
 GOVERNANCE, COMPLIANCE = "governance", "compliance"  # the retention modes of S3 Object Lock
 
 
-def refer(context: Step, command: Refer) -> Outcome:
+def refer(context: ApplyContext, command: Refer) -> Outcome:
     """Store a manifest page of an upload in progress. Repeating a page only keeps the upload from timing out."""
     rows = context.rows
     require(len(command.upload) == VersionId.size, "an upload's id is 16 bytes")
     check_page(command.page)
     if is_committed(context, command.upload):
         raise Refused("committed", "this store is a version already")
-    copies = command.copies if rows.counter("level") >= CHOOSES_COPIES else 0  # older releases ignore this field
+    copies = command.copies if rows.counter("level") >= LEVEL_FOLDER_COPIES else 0  # older releases ignore this field
     require(0 <= copies <= COPIES_MAX, f"copies are 0 to {COPIES_MAX}")
     fresh = new_pages(context, command.upload, [command.page], command.as_of, copies)
     chunks = store_pages(context, command.upload, fresh, copies)
@@ -79,7 +79,7 @@ def refer(context: Step, command: Refer) -> Outcome:
     return context.applied()
 
 
-def abandon(context: Step, command: Abandon) -> Outcome:
+def abandon(context: ApplyContext, command: Abandon) -> Outcome:
     """Abort an unfinished upload and remove its chunk references."""
     upload = context.rows.get(UPLOAD, command.upload)
     if upload is None:
@@ -91,7 +91,7 @@ def abandon(context: Step, command: Abandon) -> Outcome:
     return context.applied()
 
 
-def commit(context: Step, command: Commit) -> Outcome:
+def commit(context: ApplyContext, command: Commit) -> Outcome:
     """Create a version and make it the current version of its key."""
     _check_commit(command, context.rows.counter("level"))
     # If a version had the command's own id, it would have been found as its outcome, and this would not run.
@@ -99,10 +99,10 @@ def commit(context: Step, command: Commit) -> Outcome:
         raise Refused("committed", "this store is a version already")
     replaced = current_of(context, command.key)
     _check_expected(context, command, replaced)
-    copies = copies_now(context, command.key)
+    copies = effective_copies(context, command.key)
     chunks = adopt_pages(context, command.version_id, command.pages, command.page_count, command.as_of, copies)
     number = _store_version(context, command, chunks)
-    check_version(context, command.key, command.version_id, copies, command.page_count)
+    recount_if_changed(context, command.key, command.version_id, copies, command.page_count)
     set_current(context, command.key, replaced, (number, command.size))
     context.changes.append(KeyChanged(command.key, number, removed=False))
     if command.moves:
@@ -112,7 +112,7 @@ def commit(context: Step, command: Commit) -> Outcome:
     return context.applied(number)
 
 
-def _store_version(context: Step, command: Commit, chunks: int) -> int:
+def _store_version(context: ApplyContext, command: Commit, chunks: int) -> int:
     rows = context.rows
     number = rows.count("version", 1)
     row = (
@@ -138,7 +138,7 @@ def _store_version(context: Step, command: Commit, chunks: int) -> int:
     return number
 
 
-def set_current(context: Step, key: str, before: tuple[int, int] | None, after: tuple[int, int] | None) -> None:
+def set_current(context: ApplyContext, key: str, before: tuple[int, int] | None, after: tuple[int, int] | None) -> None:
     """Change a key's current version from `before` to `after`, and update the totals.
 
     Each is (number, size), or None if the key has no current version.
@@ -155,7 +155,7 @@ def set_current(context: Step, key: str, before: tuple[int, int] | None, after: 
     rows.count("bytes", (after[1] if after else 0) - (before[1] if before else 0))
 
 
-def remove(context: Step, command: Remove) -> Outcome:
+def remove(context: ApplyContext, command: Remove) -> Outcome:
     """Remove a key by adding a tombstone or, if `command.purge` is set, permanently delete all its versions."""
     require_valid(lambda: check_key(command.key))
     require(0 <= command.wall_ms <= INTEGER_MAX, "a time is not negative")
@@ -167,7 +167,7 @@ def remove(context: Step, command: Remove) -> Outcome:
     return context.applied(add_tombstone(context, command.key, current, command.wall_ms))
 
 
-def add_tombstone(context: Step, key: str, current: tuple[int, int] | None, wall_ms: int) -> int:
+def add_tombstone(context: ApplyContext, key: str, current: tuple[int, int] | None, wall_ms: int) -> int:
     rows = context.rows
     number = rows.count("version", 1)
     rows.insert(VERSION, (key, number, b"", 0, 0, 0, wall_ms, 0, 1, 0, b"", b"", context.index, context.log_ms))
@@ -177,7 +177,7 @@ def add_tombstone(context: Step, key: str, current: tuple[int, int] | None, wall
     return number
 
 
-def _purge(context: Step, key: str, current: tuple[int, int] | None) -> Outcome:
+def _purge(context: ApplyContext, key: str, current: tuple[int, int] | None) -> Outcome:
     rows = context.rows
     versions = rows.execute("SELECT * FROM version WHERE key = ? ORDER BY number", (key,)).fetchall()
     if not versions:
@@ -194,7 +194,7 @@ def _purge(context: Step, key: str, current: tuple[int, int] | None) -> Outcome:
     return context.applied()
 
 
-def end_version(context: Step, version: Row) -> list[bytes]:
+def end_version(context: ApplyContext, version: Row) -> list[bytes]:
     """Delete one version or tombstone, and return the chunks that lost their last reference.
 
     The caller must update the key's current version. The outcome of the version's commit is kept, so that the commit
@@ -204,7 +204,7 @@ def end_version(context: Step, version: Row) -> list[bytes]:
     unreferenced: list[bytes] = []
     if not version[_REMOVED]:
         context.outcomes.add_ended(version[_VERSION_ID], version[1], version[_INDEX], context.log_ms)
-        content_index.forget(rows, version)
+        content_index.remove(rows, version)
         unreferenced = delete_pages(context, version[_VERSION_ID])
         head = rows.get(HEAD, version[1])
         assert head is not None, "every version except a tombstone has a head"
@@ -218,7 +218,7 @@ def end_version(context: Step, version: Row) -> list[bytes]:
     return unreferenced
 
 
-def is_locked(context: Step, number: int, *, bypass: bool = False) -> bool:
+def is_locked(context: ApplyContext, number: int, *, bypass: bool = False) -> bool:
     """Return whether Object Lock forbids deleting this version. `bypass` ignores a lock in governance mode."""
     if not context.rows.counter("locked"):
         return False
@@ -228,13 +228,13 @@ def is_locked(context: Step, number: int, *, bypass: bool = False) -> bool:
     return row[_HOLD] == 1 or (row[_ENDS_MS] > context.log_ms and not (bypass and row[_MODE] == GOVERNANCE))
 
 
-def report_unreferenced(context: Step, addresses: list[bytes]) -> None:
+def report_unreferenced(context: ApplyContext, addresses: list[bytes]) -> None:
     """Notify this node's workers of the chunks that lost their last reference."""
     if addresses:
         context.changes.append(ChunksUnreferenced(tuple(addresses)))
 
 
-def _end_upload(context: Step, upload: bytes, *, committed: bool) -> None:
+def _end_upload(context: ApplyContext, upload: bytes, *, committed: bool) -> None:
     row = context.rows.get(UPLOAD, upload)
     assert row is not None, "the caller has checked that the upload exists"
     context.rows.delete(UPLOAD, row)
@@ -242,7 +242,7 @@ def _end_upload(context: Step, upload: bytes, *, committed: bool) -> None:
     context.changes.append(UploadEnded(upload, committed))
 
 
-def current_of(context: Step, key: str) -> tuple[int, int] | None:
+def current_of(context: ApplyContext, key: str) -> tuple[int, int] | None:
     """Return the number and size of a key's current version, or None if it has none."""
     found: tuple[int, int] | None = context.rows.execute(
         "SELECT number, size FROM current JOIN version USING (key, number) WHERE key = ?", (key,)
@@ -250,7 +250,7 @@ def current_of(context: Step, key: str) -> tuple[int, int] | None:
     return found
 
 
-def _check_expected(context: Step, command: Commit, current: tuple[int, int] | None) -> None:
+def _check_expected(context: ApplyContext, command: Commit, current: tuple[int, int] | None) -> None:
     number = current[0] if current is not None else 0
     if command.expects >= 0 and command.expects != number:
         raise Refused("changed", f"the key's current version is {number}, not {command.expects}")
@@ -266,7 +266,7 @@ def _check_expected(context: Step, command: Commit, current: tuple[int, int] | N
 
 
 def _check_commit(command: Commit, level: int) -> None:
-    head_bytes_max = HEAD_BYTES_MAX if level < SERVES_OBJECTS else LARGE_HEAD_BYTES_MAX
+    head_bytes_max = HEAD_BYTES_MAX if level < LEVEL_S3 else LARGE_HEAD_BYTES_MAX
     require(len(command.version_id) == VersionId.size, "a version id is 16 bytes")
     require_valid(lambda: check_key(command.key))
     require(0 <= command.size <= FILE_BYTES_MAX, f"a file has 0 to {FILE_BYTES_MAX} bytes")
@@ -294,12 +294,12 @@ def _check_commit(command: Commit, level: int) -> None:
 # the settings and the log time at that entry, so an outdated proposal deletes nothing that should be kept.
 
 
-def expire(context: Step, command: Expire) -> Outcome:
+def expire(context: ApplyContext, command: Expire) -> Outcome:
     """Delete the listed versions, except those that are locked or kept by the retention policy.
 
     Raises Refused("kept") if none can be deleted.
     """
-    check_not_held(context)
+    check_gc_not_paused(context)
     require_valid(lambda: check_key(command.key))
     numbers = command.numbers
     require(0 < len(numbers) <= EXPIRE_VERSIONS_MAX, f"1 to {EXPIRE_VERSIONS_MAX} versions expire at once")
@@ -317,14 +317,14 @@ def expire(context: Step, command: Expire) -> Outcome:
     return context.applied()
 
 
-def _history(context: Step, key: str) -> list[Aged]:
+def _history(context: ApplyContext, key: str) -> list[VersionAge]:
     found: Iterator[tuple[int, int, int]] = context.rows.execute(
         "SELECT number, log_ms, removed FROM version WHERE key = ? ORDER BY number", (key,)
     )
-    return [Aged(number, log_ms, removed == 1) for number, log_ms, removed in found]
+    return [VersionAge(number, log_ms, removed == 1) for number, log_ms, removed in found]
 
 
-def _policy(context: Step) -> Policy:
+def _policy(context: ApplyContext) -> Policy:
     settings = {name: setting.default for name, setting in SETTINGS.items()}
     settings.update(context.rows.execute("SELECT name, value FROM setting"))
     return Policy.of(settings)
@@ -336,7 +336,7 @@ def _policy(context: Step) -> Policy:
 # under the same page number is a bug in the proposer, and is refused.
 
 
-def is_committed(context: Step, version_id: bytes, *, as_version: bool = True) -> bool:
+def is_committed(context: ApplyContext, version_id: bytes, *, as_version: bool = True) -> bool:
     """Return whether `version_id` belongs to a catalog snapshot or, if `as_version` is set, to a version."""
     execute, values = context.rows.execute, (version_id,)
     if as_version and execute("SELECT 1 FROM version WHERE version_id = ? AND removed = 0", values).fetchone():
@@ -356,7 +356,7 @@ def check_page(page: ManifestPage) -> None:
 
 
 def new_pages(
-    context: Step, version_id: bytes, pages: Sequence[ManifestPage], as_of: int, copies: int
+    context: ApplyContext, version_id: bytes, pages: Sequence[ManifestPage], as_of: int, copies: int
 ) -> list[ManifestPage]:
     """Return those of `pages` that are not stored yet.
 
@@ -374,7 +374,7 @@ def new_pages(
     return fresh
 
 
-def _check_as_of(context: Step, pages: Sequence[ManifestPage], as_of: int, copies: int) -> None:
+def _check_as_of(context: ApplyContext, pages: Sequence[ManifestPage], as_of: int, copies: int) -> None:
     """Refuse pages whose chunks may have been deleted since their holders confirmed them.
 
     The holders had applied the log up to `as_of` when they responded. A chunk that was condemned later may be deleted
@@ -385,12 +385,12 @@ def _check_as_of(context: Step, pages: Sequence[ManifestPage], as_of: int, copie
     require(0 <= as_of < context.index, "as_of is a log index before this one")
     if as_of < context.rows.counter("horizon"):
         raise ChunksCondemned("stale", "too old an answer of the holders to count; ask them again")
-    if as_of < context.rows.counter("condemned_at") and waited_for_fewer(context, pages, copies):
+    if as_of < context.rows.counter("condemned_at") and had_smaller_quorum(context, pages, copies):
         raise ChunksCondemned("stale", "others have waited for fewer copies of a chunk; ask its holders again")
     if not context.rows.counter("condemned"):
         return
     condemned = [
-        row[0] for page in pages for row in verdicts(context, split_addresses(page.addresses)) if row[1] > as_of
+        row[0] for page in pages for row in deletion_records(context, split_addresses(page.addresses)) if row[1] > as_of
     ]
     if condemned:
         text = f"{len(condemned)} chunks were condemned meanwhile; send them again"
@@ -398,7 +398,12 @@ def _check_as_of(context: Step, pages: Sequence[ManifestPage], as_of: int, copie
 
 
 def adopt_pages(
-    context: Step, version_id: bytes, pages: Sequence[ManifestPage], page_count: int, as_of: int, copies: int = 0
+    context: ApplyContext,
+    version_id: bytes,
+    pages: Sequence[ManifestPage],
+    page_count: int,
+    as_of: int,
+    copies: int = 0,
 ) -> int:
     """Store the last pages of a manifest and adopt those already stored by its upload. Return the number of chunks.
 
@@ -422,12 +427,12 @@ def adopt_pages(
     return chunks
 
 
-def store_pages(context: Step, version_id: bytes, pages: Sequence[ManifestPage], copies: int) -> int:
+def store_pages(context: ApplyContext, version_id: bytes, pages: Sequence[ManifestPage], copies: int) -> int:
     """Store manifest pages and add a reference for each chunk in them. Return the number of references added."""
     chunks = 0
     for page in pages:
         addresses = split_addresses(page.addresses)
-        clear_verdicts(context, addresses)
+        clear_deletion_records(context, addresses)
         context.rows.insert(PAGE, _row(version_id, page))
         context.references.add(addresses, page.sizes())
         count_page(context, version_id, page.number, addresses, copies)
@@ -435,7 +440,7 @@ def store_pages(context: Step, version_id: bytes, pages: Sequence[ManifestPage],
     return chunks
 
 
-def delete_pages(context: Step, version_id: bytes) -> list[bytes]:
+def delete_pages(context: ApplyContext, version_id: bytes) -> list[bytes]:
     """Delete all manifest pages of a version or upload. Return the chunks that lost their last reference."""
     unreferenced: list[bytes] = []
     number = 0

@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import pairwise
 
-from dfs_core.catalog.apply_context import Condemned, RecoveryChanged, Step, require
+from dfs_core.catalog.apply_context import ApplyContext, DeletionRecorded, RecoveryChanged, require
 from dfs_core.catalog.schema import CONDEMNED, GENERATION, Row
 from dfs_core.encoding.commands import BeginGeneration, Condemn, Forget, LiftHold, Outcome
 from dfs_core.errors import Refused
@@ -29,12 +29,12 @@ _LIFTED = GENERATION.names.index("lifted")
 _QUERY_ROWS = 1024  # rows per query
 
 
-def condemn(context: Step, command: Condemn) -> Outcome:
+def condemn(context: ApplyContext, command: Condemn) -> Outcome:
     """Write deletion records for those of the listed chunks that are unreferenced, so that holders may delete them.
 
     Raises Refused("referenced") if all of them are referenced.
     """
-    check_not_held(context)
+    check_gc_not_paused(context)
     count, rest = divmod(len(command.addresses), Address.size)
     require(rest == 0 and 0 < count <= CONDEMN_CHUNKS_MAX, f"1 to {CONDEMN_CHUNKS_MAX} addresses are condemned at once")
     addresses = split_addresses(command.addresses)
@@ -46,25 +46,25 @@ def condemn(context: Step, command: Condemn) -> Outcome:
     if not taken:
         raise Refused("referenced", "something refers to all of these chunks")
     sizes = {address: proposed_sizes[address] if known is None else known for address, known in taken.items()}
-    clear_verdicts(context, list(sizes))  # the new record replaces an older one
+    clear_deletion_records(context, list(sizes))  # the new record replaces an older one
     for address, size in sizes.items():
         context.rows.insert(CONDEMNED, (address, context.index, size))
     context.rows.count("condemned", len(sizes))
     context.rows.count("condemned_bytes", sum(sizes.values()))
     context.rows.set_counter("condemned_at", context.index)
-    context.changes.append(Condemned(context.index, len(sizes), sum(sizes.values())))
+    context.changes.append(DeletionRecorded(context.index, len(sizes), sum(sizes.values())))
     return context.applied()
 
 
-def take_unreferenced(context: Step, addresses: Sequence[bytes]) -> dict[bytes, int | None]:
+def take_unreferenced(context: ApplyContext, addresses: Sequence[bytes]) -> dict[bytes, int | None]:
     """Remove those of the chunks that are unreferenced from the `reference` table, and return their sizes by address.
 
     The size is None for a chunk that the catalog does not know.
     """
-    return context.references.take_out(addresses)
+    return context.references.remove_unreferenced(addresses)
 
 
-def forget(context: Step, command: Forget) -> Outcome:
+def forget(context: ApplyContext, command: Forget) -> Outcome:
     """Drop the deletion records up to `command.horizon`. From then on, uploads with an older `as_of` are refused."""
     rows = context.rows
     require(0 < command.horizon <= rows.counter("condemned_at"), "the horizon is at or before the newest verdict")
@@ -77,7 +77,7 @@ def forget(context: Step, command: Forget) -> Outcome:
     return context.applied()
 
 
-def verdicts(context: Step, addresses: Sequence[bytes]) -> list[Row]:
+def deletion_records(context: ApplyContext, addresses: Sequence[bytes]) -> list[Row]:
     """Return the deletion records of these chunks, as rows of the table `condemned`."""
     found: list[Row] = []
     for start in range(0, len(addresses), _QUERY_ROWS):
@@ -87,13 +87,13 @@ def verdicts(context: Step, addresses: Sequence[bytes]) -> list[Row]:
     return found
 
 
-def clear_verdicts(context: Step, addresses: Sequence[bytes]) -> None:
+def clear_deletion_records(context: ApplyContext, addresses: Sequence[bytes]) -> None:
     """Drop the deletion records of these chunks."""
     if context.rows.counter("condemned"):
-        _drop(context, verdicts(context, addresses))
+        _drop(context, deletion_records(context, addresses))
 
 
-def _drop(context: Step, found: Sequence[Row]) -> None:
+def _drop(context: ApplyContext, found: Sequence[Row]) -> None:
     for row in found:
         context.rows.delete(CONDEMNED, row)
     context.rows.count("condemned", -len(found))
@@ -107,7 +107,7 @@ def _drop(context: Step, found: Sequence[Row]) -> None:
 # collection is therefore paused: no chunk is condemned and no version expires until an operator lifts the pause.
 
 
-def begin_generation(context: Step, command: BeginGeneration) -> Outcome:
+def begin_generation(context: ApplyContext, command: BeginGeneration) -> Outcome:
     """Start a new generation of the log after a forced recovery, with garbage collection paused."""
     require(len(command.generation_id) == ID_BYTES, f"a generation's id is {ID_BYTES} bytes")
     newest = _newest_generation(context)
@@ -118,7 +118,7 @@ def begin_generation(context: Step, command: BeginGeneration) -> Outcome:
     return context.applied()
 
 
-def lift_hold(context: Step, command: LiftHold) -> Outcome:
+def lift_hold(context: ApplyContext, command: LiftHold) -> Outcome:
     """End the GC pause of the newest generation, so that deletions can resume. Idempotent."""
     row = context.rows.get(GENERATION, command.number)
     if row is None or command.number != _newest_generation(context):
@@ -129,13 +129,13 @@ def lift_hold(context: Step, command: LiftHold) -> Outcome:
     return context.applied()
 
 
-def check_not_held(context: Step) -> None:
+def check_gc_not_paused(context: ApplyContext) -> None:
     """Raise Refused("held") if garbage collection is still paused after a forced recovery."""
     row = context.rows.get(GENERATION, _newest_generation(context))
     if row is not None and not row[_LIFTED]:
         raise Refused("held", "nothing is deleted after a forced recovery, until 'dfs-core recovery lift'")
 
 
-def _newest_generation(context: Step) -> int:
+def _newest_generation(context: ApplyContext) -> int:
     (newest,) = context.rows.execute("SELECT coalesce(max(number), 0) FROM generation").fetchone()
     return int(newest)

@@ -6,22 +6,22 @@ off. A locked version is kept even if its key is removed and its history would o
 
 from __future__ import annotations
 
-from dfs_core.catalog.apply_context import INTEGER_MAX, Step, require, require_level, require_valid
+from dfs_core.catalog.apply_context import INTEGER_MAX, ApplyContext, require, require_level, require_valid
 from dfs_core.catalog.apply_files import COMPLIANCE, GOVERNANCE, add_tombstone, current_of
 from dfs_core.catalog.schema import LOCKED, VERSION
 from dfs_core.encoding.commands import LockVersion, MarkRemoved, Outcome
 from dfs_core.errors import Refused
 from dfs_core.model.ids import check_key
-from dfs_core.model.layout import LOCKS_VERSIONS
+from dfs_core.model.layout import LEVEL_OBJECT_LOCK
 
 UNCHANGED = "-"
 FOR_MS_MAX = 1000 * 366 * 86_400_000
 _REMOVED = VERSION.names.index("removed")
 
 
-def mark_removed(context: Step, command: MarkRemoved) -> Outcome:
+def mark_removed(context: ApplyContext, command: MarkRemoved) -> Outcome:
     """Add a tombstone (an S3 delete marker), even if the key does not exist or is already removed."""
-    require_level(context, LOCKS_VERSIONS)
+    require_level(context, LEVEL_OBJECT_LOCK)
     require_valid(lambda: check_key(command.key))
     require(0 <= command.wall_ms <= INTEGER_MAX, "a time is not negative")
     require(-1 <= command.expects <= INTEGER_MAX, "an expected version is -1 or more")
@@ -32,9 +32,9 @@ def mark_removed(context: Step, command: MarkRemoved) -> Outcome:
     return context.applied(add_tombstone(context, command.key, current, command.wall_ms))
 
 
-def lock_version(context: Step, command: LockVersion) -> Outcome:
+def lock_version(context: ApplyContext, command: LockVersion) -> Outcome:
     """Set or change the Object Lock of a version. Raises Refused("locked") if that would weaken an active lock."""
-    require_level(context, LOCKS_VERSIONS)
+    require_level(context, LEVEL_OBJECT_LOCK)
     require_valid(lambda: check_key(command.key))
     require(0 < command.number <= INTEGER_MAX, "a version number is 1 or more")
     require(command.mode in ("", GOVERNANCE, COMPLIANCE, UNCHANGED), "a lock is in governance or compliance mode")

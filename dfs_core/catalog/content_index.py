@@ -60,7 +60,7 @@ def prepare(connection: Connection) -> None:
                 connection.execute(statement)
 
 
-class Newest:
+class UnindexedVersions:
     """Tracks the newest versions, which are not in the content index yet. After a rollback, create a new instance."""
 
     def __init__(self, rows: Rows) -> None:
@@ -69,7 +69,7 @@ class Newest:
         self._number: int
         self._upto, self._number = rows.execute("SELECT log_index, number FROM content_upto").fetchone()
 
-    def add_if_many(self) -> None:
+    def index_if_batch_full(self) -> None:
         """Add the unindexed versions to the content index if they fill a batch. Call this last in a transaction."""
         rows = self._rows
         newest = rows.counter("version")
@@ -79,6 +79,6 @@ class Newest:
             rows.execute("UPDATE content_upto SET log_index = ?, number = ?", (self._upto, newest))
 
 
-def forget(rows: Rows, version: Row) -> None:
+def remove(rows: Rows, version: Row) -> None:
     """Remove a version that is being deleted from the content index."""
     rows.execute(_DELETE, (version[_TOKEN][:_PREFIX_BYTES], version[_INDEX], version[_NUMBER]))

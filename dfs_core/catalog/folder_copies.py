@@ -16,16 +16,16 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
-from dfs_core.catalog.apply_context import Step, require, require_level, require_valid
+from dfs_core.catalog.apply_context import ApplyContext, require, require_level, require_valid
 from dfs_core.catalog.schema import CHUNK_COPIES, FOLDER_COPIES, PAGE_COPIES, RECOUNT, SETTING, Row, Rows, Table
 from dfs_core.db.connection import Connection, Cursor
 from dfs_core.encoding.commands import ManifestPage, Outcome, Recount, SetCopies
 from dfs_core.errors import Refused
 from dfs_core.limits import COPIES_DEFAULT, COPIES_MAX, PAGE_CHUNKS_MAX
-from dfs_core.model.ids import UPLOADS, bucket_of, check_key, split_addresses
-from dfs_core.model.layout import CHOOSES_COPIES
+from dfs_core.model.ids import UPLOADS, check_key, partition_of, split_addresses
+from dfs_core.model.layout import LEVEL_FOLDER_COPIES
 
-BEHIND = "0"  # the character after "/": `folder` + AFTER_SLASH sorts after all keys in the folder
+AFTER_SLASH = "0"  # the character after "/": `folder` + AFTER_SLASH sorts after all keys in the folder
 
 NEXT = (
     "SELECT key, number, version_id, page_count FROM version"
@@ -39,32 +39,32 @@ NUMBERS = (
 )
 
 
-def set_copies(context: Step, command: SetCopies) -> Outcome:
+def set_copies(context: ApplyContext, command: SetCopies) -> Outcome:
     """Set the number of copies for a folder or key. 0 removes the override."""
-    require_level(context, CHOOSES_COPIES)
+    require_level(context, LEVEL_FOLDER_COPIES)
     require_valid(lambda: check_key(command.path))
     require(0 <= command.copies <= COPIES_MAX, f"copies are 0 to {COPIES_MAX}")
     before = context.rows.get(FOLDER_COPIES, command.path)
     after = (command.path, command.copies) if command.copies else None
     if before != after:
         _write(context.rows, FOLDER_COPIES, before, after)
-        count_again(context, command.path)
+        schedule_recount(context, command.path)
         if "/" not in command.path:  # it may be a bucket, whose number applies to its multipart uploads
-            count_again(context, UPLOADS.rstrip("/"))
+            schedule_recount(context, UPLOADS.rstrip("/"))
     return context.applied()
 
 
-def count_again(context: Step, path: str) -> None:
+def schedule_recount(context: ApplyContext, path: str) -> None:
     """Schedule a recount, from the beginning, of all manifest pages of the key `path` and the keys below it."""
     _write(context.rows, RECOUNT, context.rows.get(RECOUNT, path), (path, path, 0, 0))
 
 
-def recount(context: Step, command: Recount) -> Outcome:
+def recount(context: ApplyContext, command: Recount) -> Outcome:
     """Recount the next manifest pages under their keys' current number of copies.
 
     Raises Refused("counted") if no recount is pending.
     """
-    require_level(context, CHOOSES_COPIES)
+    require_level(context, LEVEL_FOLDER_COPIES)
     rows = context.rows
     before: Row | None = rows.execute("SELECT * FROM recount ORDER BY path LIMIT 1").fetchone()
     if before is None:
@@ -72,7 +72,7 @@ def recount(context: Step, command: Recount) -> Outcome:
     path, key, number, page = before
     left = PAGE_CHUNKS_MAX  # one page of a large file, or as many small files
     while left > 0:
-        version = rows.execute(NEXT, (key, number, path + BEHIND)).fetchone()
+        version = rows.execute(NEXT, (key, number, path + AFTER_SLASH)).fetchone()
         if version is None:
             _write(rows, RECOUNT, before, None)
             return context.applied()
@@ -103,12 +103,12 @@ def copies_for(execute: Callable[[str, tuple[str]], Cursor], key: str) -> int:
     return 0
 
 
-def copies_now(context: Step, key: str) -> int:
+def effective_copies(context: ApplyContext, key: str) -> int:
     """Return the number of copies that applies to `key` at this log entry, or 0 for the cluster setting."""
     return copies_for(context.rows.execute, key) if context.rows.counter(FOLDER_COPIES.name) else 0
 
 
-def count_page(context: Step, version_id: bytes, number: int, addresses: Sequence[bytes], copies: int) -> None:
+def count_page(context: ApplyContext, version_id: bytes, number: int, addresses: Sequence[bytes], copies: int) -> None:
     """Move the chunk references of manifest page `number` to the target `copies`; 0 means the cluster setting."""
     rows = context.rows
     before = rows.get(PAGE_COPIES, version_id, number) if rows.counter(PAGE_COPIES.name) else None
@@ -122,10 +122,10 @@ def count_page(context: Step, version_id: bytes, number: int, addresses: Sequenc
                 row = rows.get(CHUNK_COPIES, address, each)
                 total = by + (row[2] if row else 0)
                 _write(rows, CHUNK_COPIES, row, (address, each, total) if total else None)
-        context.references.touched.add(bucket_of(address))
+        context.references.touched.add(partition_of(address))
 
 
-def waited_for_fewer(context: Step, pages: Sequence[ManifestPage], copies: int) -> bool:
+def had_smaller_quorum(context: ApplyContext, pages: Sequence[ManifestPage], copies: int) -> bool:
     """Return whether an earlier upload of a chunk in `pages` may have had a smaller write quorum than `copies` needs.
 
     The write quorum for N copies is ⌊N/2⌋ + 1.
@@ -146,13 +146,13 @@ def waited_for_fewer(context: Step, pages: Sequence[ManifestPage], copies: int) 
     return False
 
 
-def check_version(context: Step, key: str, version_id: bytes, copies: int, pages: int) -> None:
+def recount_if_changed(context: ApplyContext, key: str, version_id: bytes, copies: int, pages: int) -> None:
     """Schedule a recount of `key` if its number of copies changed during the upload of this version."""
     if copies or context.rows.counter(PAGE_COPIES.name):
         query = "SELECT copies, count(*) FROM page_copies WHERE version_id = ? GROUP BY copies"
         found = context.rows.execute(query, (version_id,)).fetchall()
         if found != ([(copies, pages)] if copies and pages else []):
-            count_again(context, key)
+            schedule_recount(context, key)
 
 
 def _write(rows: Rows, table: Table, before: Row | None, after: Row | None) -> None:
@@ -167,7 +167,9 @@ def _write(rows: Rows, table: Table, before: Row | None, after: Row | None) -> N
         rows.count(table.name, -1)
 
 
-def numbers(connection: Connection, default: int, where: str, values: Iterable[bytes]) -> Iterator[tuple[bytes, int]]:
+def target_copies(
+    connection: Connection, default: int, where: str, values: Iterable[bytes]
+) -> Iterator[tuple[bytes, int]]:
     """Yield (address, target number of copies) for the chunks that are referenced from a folder with an override.
 
     `default` is the cluster setting. `where` is an SQL condition on the address, with `values` as its parameters.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Generator
 from typing import Any, NamedTuple
 
-from dfs_core.catalog.listing import behind, chosen
+from dfs_core.catalog.listing import key_range, select_versions
 from dfs_core.catalog.schema import IS_FOLDER, VERSION
 from dfs_core.db.connection import Connection
 from dfs_core.model.ids import UPLOADS
@@ -25,7 +25,9 @@ class FolderSum(NamedTuple):
     bytes: int
 
 
-def sums(connection: Connection, prefix: str, after: str, keys: int, at_ms: int = 0) -> tuple[list[FolderSum], str]:
+def sum_folders(
+    connection: Connection, prefix: str, after: str, keys: int, at_ms: int = 0
+) -> tuple[list[FolderSum], str]:
     """Add up about `keys` keys following `after`, grouped by the folders directly below `prefix`.
 
     Returns the totals and the last key read, which is empty if no key follows. Files directly in `prefix` are counted
@@ -33,8 +35,8 @@ def sums(connection: Connection, prefix: str, after: str, keys: int, at_ms: int 
     """
     found: dict[str, FolderSum] = {}
     while keys > 0:
-        where, values = behind(prefix, after)
-        block = f"{chosen('key, size', at_ms=at_ms)}{where} ORDER BY key LIMIT {BLOCK_KEYS}"
+        where, values = key_range(prefix, after)
+        block = f"{select_versions('key, size', at_ms=at_ms)}{where} ORDER BY key LIMIT {BLOCK_KEYS}"
         folder = f"substr(key, 1, {len(prefix)} + instr(substr(key, {len(prefix) + 1}), '/'))"
         rows = connection.execute(
             f"SELECT {folder}, sum(NOT {IS_FOLDER}), sum(size), count(*), max(key) FROM ({block}) GROUP BY 1", values
@@ -49,10 +51,10 @@ def sums(connection: Connection, prefix: str, after: str, keys: int, at_ms: int 
     return list(found.values()), after
 
 
-def hidden(connection: Connection) -> tuple[int, int]:
+def count_hidden(connection: Connection) -> tuple[int, int]:
     """Return the number and size of current keys that are not user files: folder entries and multipart upload parts."""
     (folders,) = connection.execute(f"SELECT count(*) FROM current WHERE {IS_FOLDER}").fetchone()
-    where, values = behind(UPLOADS, "")
+    where, values = key_range(UPLOADS, "")
     query = f"SELECT count(*), coalesce(sum(size), 0) FROM current JOIN version USING (key, number) WHERE {where}"
     parts, size = connection.execute(f"{query} AND NOT {IS_FOLDER}", values).fetchone()
     return folders + parts, size
@@ -65,7 +67,7 @@ def changes(
 
     Only keys that start with `prefix` and follow `after` are considered. A `to_ms` of 0 means now.
     """
-    where, values = behind(prefix, after)
+    where, values = key_range(prefix, after)
     until = f" AND stored_ms <= {to_ms:d}" if to_ms else ""
     newest = " ORDER BY version.number DESC LIMIT 1"
     touched = f"SELECT DISTINCT key FROM version WHERE {where} AND stored_ms > ?{until} ORDER BY key"

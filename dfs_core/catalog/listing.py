@@ -19,7 +19,7 @@ _COLUMNS = ", ".join(f"version.{name}" for name in VERSION.names)
 _SURROGATES = range(0xD800, 0xE000)
 
 
-def chosen(columns: str = _COLUMNS, *, at_ms: int = 0, removed: bool = False) -> str:
+def select_versions(columns: str = _COLUMNS, *, at_ms: int = 0, removed: bool = False) -> str:
     """Return an SQL SELECT of one version per key: the current one, or the newest stored up to `at_ms`.
 
     The caller must append a condition on `key`. If `removed` is set, the tombstones of removed keys are selected
@@ -34,14 +34,14 @@ def chosen(columns: str = _COLUMNS, *, at_ms: int = 0, removed: bool = False) ->
     )
 
 
-def behind(prefix: str, after: str) -> tuple[str, tuple[str, ...]]:
+def key_range(prefix: str, after: str) -> tuple[str, tuple[str, ...]]:
     """Return an SQL condition, with its parameters, for the keys that start with `prefix` and follow `after`."""
     compare, start = (">", after) if after >= prefix else (">=", prefix)
-    end = key_behind(prefix)
+    end = prefix_upper_bound(prefix)
     return (f"key {compare} ?", (start,)) if end is None else (f"key {compare} ? AND key < ?", (start, end))
 
 
-def rows_of_level(
+def rows_with_delimiter(
     connection: Connection, query: str, prefix: str, after: str, delimiter: str
 ) -> Generator[str | tuple[Any, ...], None, None]:
     """Yield the rows and folder names of a listing with a delimiter, following `after` in UTF-8 byte order.
@@ -49,11 +49,11 @@ def rows_of_level(
     `query` comes from `select_versions`. A folder's name ends with the delimiter. If `after` is a folder's name, the
     whole folder is skipped.
     """
-    end = key_behind(prefix)
+    end = prefix_upper_bound(prefix)
     start: str | None = after if after >= prefix else prefix
     compare = ">" if after >= prefix else ">="
     if after and after == _folder(after, prefix, delimiter):
-        start, compare = key_behind(after), ">="
+        start, compare = prefix_upper_bound(after), ">="
     while start is not None:
         bound = (start,) if end is None else (start, end)
         rows = connection.execute(f"{query} key {compare} ?{'' if end is None else ' AND key < ?'} ORDER BY key", bound)
@@ -61,7 +61,7 @@ def rows_of_level(
         for row in rows:
             if folder := _folder(row[0], prefix, delimiter):
                 yield folder
-                start, compare = key_behind(folder), ">="
+                start, compare = prefix_upper_bound(folder), ">="
                 break
             yield row
         rows.close()
@@ -73,7 +73,7 @@ def _folder(key: str, prefix: str, delimiter: str) -> str:
     return key[: at + len(delimiter)] if at >= 0 else ""
 
 
-def key_behind(prefix: str) -> str | None:
+def prefix_upper_bound(prefix: str) -> str | None:
     """Return the smallest string that sorts after all strings starting with `prefix`, or None if there is none.
 
     Strings are compared by their UTF-8 bytes.
@@ -85,13 +85,13 @@ def key_behind(prefix: str) -> str | None:
     return kept[:-1] + chr(_SURROGATES.stop if following in _SURROGATES else following)
 
 
-def silent_parts(connection: Connection, latest_ms: int, limit: int) -> list[str]:
+def stale_multipart_parts(connection: Connection, latest_ms: int, limit: int) -> list[str]:
     """Return up to `limit` part keys of multipart uploads that have had no new part since log time `latest_ms`."""
     found: list[str] = []
-    uploads = list(rows_of_level(connection, chosen(), UPLOADS, "", "/"))
+    uploads = list(rows_with_delimiter(connection, select_versions(), UPLOADS, "", "/"))
     for upload in uploads:
         first = upload if isinstance(upload, str) else upload[0]
-        below = (first, key_behind(first))
+        below = (first, prefix_upper_bound(first))
         (newest_ms,) = connection.execute(
             "SELECT max(log_ms) FROM version WHERE key >= ? AND key < ?", below
         ).fetchone()

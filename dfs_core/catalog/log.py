@@ -29,16 +29,16 @@ from pathlib import Path
 
 from blake3 import blake3
 
-from dfs_core.catalog.log_end_marker import LogEnd, LogPosition
+from dfs_core.catalog.log_end_marker import LogEndMarker, LogPosition
 from dfs_core.db.connection import (
     Connection,
     check_pages,
-    damaged,
     open_readonly,
     open_writable,
+    record_damage,
     snapshot,
     transaction,
-    translated,
+    translate_errors,
 )
 from dfs_core.errors import StoreError
 from dfs_core.limits import MIB
@@ -115,14 +115,14 @@ class LogStore:
 
     def __init__(self, path: Path | str) -> None:
         self._path = Path(path)
-        self._end_markers = [LogEnd(self._path.with_suffix(".end"))]
+        self._end_markers = [LogEndMarker(self._path.with_suffix(".end"))]
         is_new = not self._path.exists()
         self._writer = open_writable(
-            self._path, marker=MARKER, schema_version=SCHEMA_VERSION, schema=SCHEMA, synced=True
+            self._path, marker=MARKER, schema_version=SCHEMA_VERSION, schema=SCHEMA, durable=True
         )
         self._reader = open_readonly(self._path, marker=MARKER, schema_version=SCHEMA_VERSION)
         self._writing, self._reading = threading.Lock(), threading.Lock()
-        with translated(self._path):
+        with translate_errors(self._path):
             if not self._writer.execute("SELECT 1 FROM sqlite_schema WHERE name = 'seal'").fetchall():
                 with transaction(self._writer):  # the file is from an older release
                     self._writer.execute(_SEAL)
@@ -131,9 +131,9 @@ class LogStore:
         before = self._end_markers[0].read()
         self.start = before.start if before is not None else 0  # the last incarnation to use this log; 0 if unknown
         reached = self.reached
-        if before is not None and not is_new and reached.lacks(before):
+        if before is not None and not is_new and reached.is_behind(before):
             self.close()
-            raise damaged(
+            raise record_damage(
                 self._path,
                 f"it ends at entry {reached.entry} in term {reached.term}, but had already reached entry"
                 f" {before.entry} in term {before.term}",
@@ -180,7 +180,7 @@ class LogStore:
         Raises StoreError if the log already has entries or a different configuration.
         """
         data = configuration.encode()
-        with self._writing, translated(self._path), transaction(self._writer):
+        with self._writing, translate_errors(self._path), transaction(self._writer):
             (found,) = self._writer.execute("SELECT configuration FROM cut").fetchone()
             if found == data:
                 return
@@ -196,7 +196,7 @@ class LogStore:
         `term` must be a term in which this node has acknowledged nothing. `voters` are all nodes that may have been
         voters when the old log was lost. `entries` are any salvaged entries that follow `place`.
         """
-        with self._writing, translated(self._path):
+        with self._writing, translate_errors(self._path):
             with transaction(self._writer):
                 self._start_after(place.index, place.term, place.configuration.encode())
                 self._writer.execute("UPDATE hard_state SET term = ?, vote = NULL", (term,))
@@ -212,7 +212,7 @@ class LogStore:
         `term` is a term that this node is known to have reached. `voters` are all nodes that may have the missing
         entries; it is empty if the loss is only suspected.
         """
-        with self._writing, translated(self._path):
+        with self._writing, translate_errors(self._path):
             term = max(term, self.term) + TERMS_SKIPPED
             with transaction(self._writer):
                 self._writer.execute("UPDATE hard_state SET term = ?, vote = NULL", (term,))
@@ -234,15 +234,15 @@ class LogStore:
             self.start = number
             self._write_end_markers(self.reached)
             with suppress(StoreError):
-                second = LogEnd(also)
+                second = LogEndMarker(also)
                 before = second.read()
-                (second.write_synced if before and self.reached.lacks(before) else second.write)(self.reached)
+                (second.write_synced if before and self.reached.is_behind(before) else second.write)(self.reached)
                 self._end_markers.append(second)
 
     def is_whole(self) -> bool:
         """Return whether the log contains everything that this node has acknowledged (see `HardState.whole_from`)."""
         if self._whole_from:
-            with self._reading, translated(self._path):
+            with self._reading, translate_errors(self._path):
                 (term,) = self._reader.execute("SELECT max(term) FROM term_start").fetchone()
             if (term or 0) >= self._whole_from:
                 self._whole_from = 0
@@ -253,7 +253,7 @@ class LogStore:
 
         Raises FileDamaged if the log does not cover that index, which means that entries were lost.
         """
-        with self._reading, translated(self._path), snapshot(self._reader):
+        with self._reading, translate_errors(self._path), snapshot(self._reader):
             term, vote = self._reader.execute("SELECT term, vote FROM hard_state").fetchone()
             first_index, before_term, before = self._reader.execute(
                 "SELECT first_index, before_term, configuration FROM cut"
@@ -269,13 +269,13 @@ class LogStore:
             whole_from, voters = _lost(self._reader)
         last_index = first_index - 1 if newest is None else newest
         if not first_index - 1 <= applied <= last_index:
-            raise damaged(
+            raise record_damage(
                 self._path,
                 f"it holds entries {first_index} to {last_index}, but the catalog has applied {applied}:"
                 " files in the data directory were lost or replaced",
             )
         if term > max([before_term, *(each for _, each in terms)]) + TERM_JUMP_MAX:
-            raise damaged(self._path, f"its term {term} is impossibly high")
+            raise record_damage(self._path, f"its term {term} is impossibly high")
         history = [(first_index - 1, before), *changes]
         kept = [place for place, (index, _) in enumerate(history) if index <= applied][-1]
         return LoadedLog(
@@ -291,7 +291,7 @@ class LogStore:
         they would leave a gap, or begin in the part of the log that was compacted.
         """
         self._check(entries)
-        with self._writing, translated(self._path):
+        with self._writing, translate_errors(self._path):
             if entries and entries[-1].index < self._last_index:
                 self._write_end_markers(self.reached._replace(entry=entries[-1].index))
             size_bytes = self.size_bytes
@@ -352,7 +352,7 @@ class LogStore:
     def tail_start(self, bytes_kept: int) -> int:
         """Return the first index of the longest tail of the log that fits in `bytes_kept` bytes."""
         start, remaining = self._last_index + 1, bytes_kept
-        with self._reading, translated(self._path):
+        with self._reading, translate_errors(self._path):
             rows = self._reader.execute('SELECT "index", length(data) FROM entry ORDER BY "index" DESC')
             for index, data_bytes in rows:
                 remaining -= data_bytes + ENTRY_OVERHEAD_BYTES
@@ -367,7 +367,7 @@ class LogStore:
 
         Idempotent. Raises ValueError if `index` is beyond the end of the log.
         """
-        with self._writing, translated(self._path):
+        with self._writing, translate_errors(self._path):
             if index < self.first_index:
                 return
             if index > self._last_index:
@@ -405,7 +405,7 @@ class LogStore:
 
         Later entries are kept if `place.keeps_tail` is set and the log contains the snapshot's last entry.
         """
-        with self._writing, translated(self._path):
+        with self._writing, translate_errors(self._path):
             self._write_end_markers(self.reached._replace(entry=min(self._last_index, place.index)))
             with transaction(self._writer):
                 found = self._writer.execute('SELECT term FROM entry WHERE "index" = ?', (place.index,)).fetchone()
@@ -429,13 +429,13 @@ class LogStore:
         """
         entries: list[LogEntry] = []
         remaining = bytes_max
-        with self._reading, translated(self._path), snapshot(self._reader):
+        with self._reading, translate_errors(self._path), snapshot(self._reader):
             if low < self._reader.execute("SELECT first_index FROM cut").fetchone()[0]:
                 return []
             found = self._verified_entries('entry."index" BETWEEN ? AND ?', (low, high))
             for entry in found:
                 if entry.index != low + len(entries):
-                    raise damaged(self._path, f"entry {low + len(entries)} is missing")
+                    raise record_damage(self._path, f"entry {low + len(entries)} is missing")
                 remaining -= entry.size_bytes
                 if remaining < 0 and entries:
                     break
@@ -462,12 +462,12 @@ class LogStore:
         for *row, seal in rows:
             entry = LogEntry(*row)
             if hash_of(entry) != seal:
-                raise damaged(self._path, f"entry {entry.index} does not match its checksum")
+                raise record_damage(self._path, f"entry {entry.index} does not match its checksum")
             yield entry
 
     def close(self) -> None:
         """Close the file. Idempotent."""
-        with self._reading, self._writing, translated(self._path):
+        with self._reading, self._writing, translate_errors(self._path):
             self._reader.close()
             self._writer.close()
             for end in self._end_markers:

@@ -22,7 +22,7 @@ from typing import NamedTuple
 from blake3 import blake3
 
 from dfs_core.disk import fsync
-from dfs_core.disk.errors import content_of, our_errors
+from dfs_core.disk.errors import read_or_empty, translate_os_errors
 from dfs_core.disk.safe_open import open_file
 
 _log = logging.getLogger(__name__)
@@ -44,18 +44,18 @@ class LogPosition(NamedTuple):
     voted: bool
     start: int = 0  # 0 if unknown
 
-    def lacks(self, other: LogPosition) -> bool:
+    def is_behind(self, other: LogPosition) -> bool:
         """Return whether a log at this position has lost an entry, term or vote compared to position `other`."""
         return self.entry < other.entry or (self.term, self.voted) < (other.term, other.voted)
 
 
-class LogEnd:
+class LogEndMarker:
     """An open end marker file, which records how far the log has reached. Does blocking I/O; not thread-safe."""
 
     def __init__(self, path: Path) -> None:
         """Open or create the file. Raises StoreError on failure."""
         self._path = path
-        with our_errors(path):
+        with translate_os_errors(path):
             self._file = open_file(path, os.O_RDWR | os.O_CREAT)
 
     def read(self) -> LogPosition | None:
@@ -73,9 +73,9 @@ class LogEnd:
 
     def write_synced(self, position: LogPosition) -> None:
         """Overwrite the marker and fsync it. Raises StoreError on failure."""
-        with our_errors(self._path):
+        with translate_os_errors(self._path):
             self._write(position)
-            fsync.sync_file(self._file)
+            fsync.fsync_file(self._file)
 
     def _write(self, position: LogPosition) -> None:
         parts = _POSITION.pack(*position[:3]), _START.pack(position.start)
@@ -88,10 +88,10 @@ class LogEnd:
             self._file = -1
 
 
-def read_note(path: Path) -> LogPosition:
+def read_end_marker(path: Path) -> LogPosition:
     """Return the position in the end marker at `path`, or a zero position if it is missing, empty or damaged."""
     try:
-        return _decode(content_of(path, _BYTES)) or LogPosition(0, 0, False)
+        return _decode(read_or_empty(path, _BYTES)) or LogPosition(0, 0, False)
     except OSError:
         return LogPosition(0, 0, False)
 

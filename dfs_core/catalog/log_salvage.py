@@ -13,7 +13,7 @@ from pathlib import Path
 import apsw
 
 from dfs_core.catalog.log import hash_of
-from dfs_core.db.page_checksums import fits
+from dfs_core.db.page_checksums import checksum_matches
 from dfs_core.db.wal_check import Wal
 from dfs_core.disk.safe_open import read_data
 from dfs_core.model.raft_types import LogEntry
@@ -43,7 +43,7 @@ def _merged_image(log: Path, wal: Path, *, include_damaged: bool) -> bytearray:
             most = len(data) + frames.size
             for number, page in frames.pages():
                 start = (number - 1) * _PAGE_BYTES
-                if 0 <= start < most and (include_damaged or fits(page)):
+                if 0 <= start < most and (include_damaged or checksum_matches(page)):
                     data.extend(bytes(max(0, start - len(data))))
                     data[start : start + _PAGE_BYTES] = page
     for span, value in (_NO_WAL, _SIZE_UNKNOWN):

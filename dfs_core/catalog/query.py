@@ -20,19 +20,26 @@ from typing import Any, NamedTuple
 from dfs_core.catalog import content_index
 from dfs_core.catalog import folder_copies as copies
 from dfs_core.catalog.apply_context import find_outcome
-from dfs_core.catalog.folder_queries import FolderSum, changes, hidden, sums
-from dfs_core.catalog.listing import behind, chosen, rows_of_level, silent_parts
+from dfs_core.catalog.folder_queries import FolderSum, changes, count_hidden, sum_folders
+from dfs_core.catalog.listing import key_range, rows_with_delimiter, select_versions, stale_multipart_parts
 from dfs_core.catalog.schema import GIVEN_UP_BEFORE, LOST_BEFORE, VERSION, check_rows, open_catalog
 from dfs_core.catalog.settings import SETTINGS
-from dfs_core.db.connection import Connection, damaged, in_groups, snapshot, translated
+from dfs_core.db.connection import Connection, batched_in_clauses, record_damage, snapshot, translate_errors
 from dfs_core.encoding.commands import ManifestPage, Outcome
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.limits import COPIES_DEFAULT
 from dfs_core.model.ids import NodeId, split_addresses
-from dfs_core.model.layout import COMES_AND_GOES, LIMITS_RIGHTS, LOCKS_VERSIONS, SERVES_OBJECTS, TAKES_SECRETS, Layout
-from dfs_core.model.member import STATES, Member, check_right, check_role
+from dfs_core.model.layout import (
+    LEVEL_IMPORTED_SECRETS,
+    LEVEL_INTERMITTENT_NODES,
+    LEVEL_OBJECT_LOCK,
+    LEVEL_PERMISSIONS,
+    LEVEL_S3,
+    Layout,
+)
+from dfs_core.model.member import STATES, Member, check_permission, check_role
 from dfs_core.model.version import Version, VersionsLost
-from dfs_core.model.version_retention import Aged
+from dfs_core.model.version_retention import VersionAge
 
 _COLUMNS = ", ".join(f"version.{name}" for name in VERSION.names)
 _WITH_HEAD = f"SELECT {_COLUMNS}, head.sealed FROM version LEFT JOIN head USING (number)"
@@ -72,7 +79,7 @@ class CatalogReader:
         if connection is None:
             connection = self._open()
         try:
-            with translated(self._path), snapshot(connection):
+            with translate_errors(self._path), snapshot(connection):
                 yield connection
         finally:
             with self._lock:
@@ -90,7 +97,7 @@ class CatalogReader:
         for connection in idle:
             connection.close()
         for connection in list(self._checking):
-            with suppress(StoreError), translated(self._path):  # the check may have just finished
+            with suppress(StoreError), translate_errors(self._path):  # the check may have just finished
                 connection.interrupt()
 
     def check(self) -> None:
@@ -103,7 +110,7 @@ class CatalogReader:
             try:
                 check_rows(connection, self._path.name)
             except StoreError as error:
-                raise damaged(self._path, str(error)) from error
+                raise record_damage(self._path, str(error)) from error
             finally:
                 self._checking.remove(connection)
 
@@ -115,7 +122,7 @@ class CatalogReader:
             index, term = connection.execute("SELECT log_index, term FROM applied").fetchone()
         return index, term
 
-    def cluster(self) -> ClusterFacts | None:
+    def cluster(self) -> ClusterInfo | None:
         """Return the cluster's identity and settings, or None if the cluster has not been created yet."""
         with self._borrowed() as connection:
             row = connection.execute("SELECT cluster, founder, log_index FROM cluster").fetchone()
@@ -125,7 +132,7 @@ class CatalogReader:
         if row is None:
             return None
         cluster, founder, founded_at = row
-        return ClusterFacts(cluster, founder, founded_at, settings["copies"], settings["chunk_bytes"], settings, log_ms)
+        return ClusterInfo(cluster, founder, founded_at, settings["copies"], settings["chunk_bytes"], settings, log_ms)
 
     def members(self) -> tuple[int, tuple[Member, ...]]:
         """Return the log index of the layout's revision, and all members ordered by node id.
@@ -148,7 +155,7 @@ class CatalogReader:
                 _member(row, granted.get(row[0], _UNRESTRICTED), *presence.get(row[0], (0, False))) for row in rows
             )
         except InvalidInput as error:  # only valid members are ever written
-            raise damaged(self._path, str(error)) from error
+            raise record_damage(self._path, str(error)) from error
         return Layout(revision, members, copies[0] if copies else COPIES_DEFAULT, on_vaults)
 
     def level(self) -> int:
@@ -162,7 +169,7 @@ class CatalogReader:
         The time is by the clock that set the lock. Returns ("", 0, False) if the version has no lock.
         """
         with self._borrowed() as connection:
-            if counter(connection, "level") < LOCKS_VERSIONS:
+            if counter(connection, "level") < LEVEL_OBJECT_LOCK:
                 return "", 0, False
             row = connection.execute("SELECT mode, until_ms, hold FROM locked WHERE number = ?", (number,)).fetchone()
         return (row[0], row[1], row[2] == 1) if row else ("", 0, False)
@@ -175,18 +182,18 @@ class CatalogReader:
             query = "SELECT number FROM locked WHERE hold = 1 OR ends_ms > ?"
             return frozenset(number for (number,) in connection.execute(query, (counter(connection, "log_ms"),)))
 
-    def access_keys(self, key_id: str = "") -> list[AccessFacts]:
+    def access_keys(self, key_id: str = "") -> list[AccessKeyRecord]:
         """Return all S3 access keys ordered by name or, if `key_id` is given, only the one with that id."""
         with self._borrowed() as connection:
-            if counter(connection, "level") < SERVES_OBJECTS:
+            if counter(connection, "level") < LEVEL_S3:
                 return []
             where = "WHERE access_key_id = ?" if key_id else "WHERE ? = ''"
             rows = connection.execute(f"SELECT * FROM access {where} ORDER BY name", (key_id,)).fetchall()
             granted = _granted(connection)
-            has_given = counter(connection, "level") >= TAKES_SECRETS
+            has_given = counter(connection, "level") >= LEVEL_IMPORTED_SECRETS
             given = dict(connection.execute("SELECT * FROM given_secret").fetchall()) if has_given else {}
         return [
-            AccessFacts(
+            AccessKeyRecord(
                 id_,
                 name,
                 read_only == 1,
@@ -201,20 +208,20 @@ class CatalogReader:
 
     # -- recovery
 
-    def secret_epochs(self) -> list[SecretEpochFacts]:
+    def secret_epochs(self) -> list[SecretEpochRecord]:
         """Return all secret epochs, oldest first. The last one is current."""
         with self._borrowed() as connection:
             rows = connection.execute("SELECT * FROM secret_epoch ORDER BY number").fetchall()
         return [
-            SecretEpochFacts(number, hash_, cert, confirmed == 1, at) for number, hash_, cert, confirmed, at in rows
+            SecretEpochRecord(number, hash_, cert, confirmed == 1, at) for number, hash_, cert, confirmed, at in rows
         ]
 
-    def generation(self, at: int = _NUMBER_MAX) -> GenerationFacts:
+    def generation(self, at: int = _NUMBER_MAX) -> GenerationRecord:
         """Return the generation of the log that was current at log index `at`."""
         query = "SELECT number, generation_id, lifted = 0 FROM generation WHERE log_index <= ? ORDER BY number DESC"
         with self._borrowed() as connection:
             row = connection.execute(query, (at,)).fetchone()
-        return GenerationFacts(row[0], row[1], bool(row[2])) if row else GenerationFacts()
+        return GenerationRecord(row[0], row[1], bool(row[2])) if row else GenerationRecord()
 
     def snapshots(self) -> list[KeptSnapshot]:
         """Return the retained catalog snapshots, oldest first."""
@@ -313,29 +320,29 @@ class CatalogReader:
 
         If `at_ms` is given, return the keys that existed at that time.
         """
-        where, values = behind(prefix, after)
-        query = chosen("key", at_ms=at_ms) if at_ms else "SELECT key FROM current WHERE "
+        where, values = key_range(prefix, after)
+        query = select_versions("key", at_ms=at_ms) if at_ms else "SELECT key FROM current WHERE "
         with self._borrowed() as connection:
             rows = connection.execute(f"{query}{where} ORDER BY key LIMIT ?", (*values, limit))
             return [key for (key,) in rows]
 
-    def remembered(self, prefix: str, after: str, limit: int) -> Sequence[str]:
+    def names_with_history(self, prefix: str, after: str, limit: int) -> Sequence[str]:
         """Return up to `limit` keys that start with `prefix` and follow `after`, including removed ones with
         history.
         """
-        where, values = behind(prefix, after)
+        where, values = key_range(prefix, after)
         query = f"SELECT DISTINCT key FROM version WHERE {where} ORDER BY key LIMIT ?"
         with self._borrowed() as connection:
             return [key for (key,) in connection.execute(query, (*values, limit))]
 
     def changed_ms(self, prefix: str) -> int:
         """Return the log time of the newest version or tombstone below `prefix`, or -1 if none. Scans all of them."""
-        where, values = behind(prefix, "")
+        where, values = key_range(prefix, "")
         with self._borrowed() as connection:
             (found,) = connection.execute(f"SELECT max(log_ms) FROM version WHERE {where}", values).fetchone()
         return -1 if found is None else int(found)
 
-    def one_level(
+    def list_with_delimiter(
         self,
         prefix: str,
         after: str,
@@ -351,9 +358,9 @@ class CatalogReader:
 
         `heads`, `known`, `removed` and `at_ms` have the same meaning as in `list`.
         """
-        query = chosen(at_ms=at_ms, removed=removed)
+        query = select_versions(at_ms=at_ms, removed=removed)
         with self._borrowed() as connection:
-            rows = rows_of_level(connection, query, prefix, after, delimiter)
+            rows = rows_with_delimiter(connection, query, prefix, after, delimiter)
             with closing(rows):
                 found = [*islice(rows, limit)]
             sealed = _heads(connection, [row for row in found if not isinstance(row, str)], known) if heads else {}
@@ -367,7 +374,7 @@ class CatalogReader:
         would slow down every upload and would not help with short search texts.
         """
         pattern = "%" + text.replace("\\", "\\\\").replace("%", "\\%").replace("_", "\\_") + "%"
-        query = f"{chosen(at_ms=at_ms)}key > ? AND key LIKE ? ESCAPE '\\' ORDER BY key LIMIT ?"
+        query = f"{select_versions(at_ms=at_ms)}key > ? AND key LIKE ? ESCAPE '\\' ORDER BY key LIMIT ?"
         with self._borrowed() as connection:
             return [_as_version(row) for row in connection.execute(query, (after, pattern, limit))]
 
@@ -379,7 +386,7 @@ class CatalogReader:
         One call reads about `keys` keys; a million take two seconds. The returned key is empty at the end.
         """
         with self._borrowed() as connection:
-            return sums(connection, prefix, after, keys, at_ms)
+            return sum_folders(connection, prefix, after, keys, at_ms)
 
     def changes(
         self, prefix: str, after: str, limit: int, *, from_ms: int, to_ms: int = 0
@@ -399,7 +406,7 @@ class CatalogReader:
                     break
         return found
 
-    def histories(self, after: str, rows: int) -> tuple[Sequence[tuple[str, Sequence[Aged]]], str]:
+    def histories(self, after: str, rows: int) -> tuple[Sequence[tuple[str, Sequence[VersionAge]]], str]:
         """Return the complete histories of the keys following `after`, and the key to continue after ("" at the end).
 
         One call reads about `rows` versions. Keys with a single version and no tombstone are omitted.
@@ -418,16 +425,16 @@ class CatalogReader:
                         "SELECT key, number, log_ms, removed FROM version WHERE key = ? ORDER BY number", (last,)
                     ).fetchall()
                 )
-        found: dict[str, list[Aged]] = {}
+        found: dict[str, list[VersionAge]] = {}
         for key, number, log_ms, removed in read:
-            found.setdefault(key, []).append(Aged(number, log_ms, removed == 1))
+            found.setdefault(key, []).append(VersionAge(number, log_ms, removed == 1))
         return [(key, aged) for key, aged in found.items() if len(aged) > 1 or aged[0].removed], next_after
 
     def counts(self) -> Counts:
         """Return the catalog's totals. They come from counters; only hidden keys have to be scanned."""
         with self._borrowed() as connection:
             known: dict[str, int] = dict(connection.execute("SELECT name, value FROM counter"))
-            hidden_keys, hidden_bytes = hidden(connection)
+            hidden_keys, hidden_bytes = count_hidden(connection)
         return Counts(
             keys=known.get("keys", 0),
             versions=known.get("versions", 0),
@@ -445,7 +452,7 @@ class CatalogReader:
             lost=_lost_versions(known),
         )
 
-    def keeps_files(self) -> bool:
+    def has_files(self) -> bool:
         """Return whether the catalog has any current key, or any older version that is not empty."""
         counts = self.counts()
         return counts.keys > 0 or counts.history_bytes > 0
@@ -499,7 +506,7 @@ class CatalogReader:
         """Return the target number of copies of those of these chunks that have a folder override."""
         found: dict[bytes, int] = {}
         with self._borrowed() as connection:
-            for among, batch in in_groups(addresses):
+            for among, batch in batched_in_clauses(addresses):
                 found |= self._chunk_copies(connection, among, batch)
         return found
 
@@ -507,7 +514,7 @@ class CatalogReader:
         if not counter(connection, "chunk_copies"):
             return {}
         row = connection.execute("SELECT value FROM setting WHERE name = 'copies'").fetchone()
-        return dict(copies.numbers(connection, row[0] if row else COPIES_DEFAULT, where, values))
+        return dict(copies.target_copies(connection, row[0] if row else COPIES_DEFAULT, where, values))
 
     def copies_for(self, keys: Iterable[str]) -> list[int]:
         """Return for each key the number of copies set for it or its nearest folder, or 0 for the cluster setting."""
@@ -547,7 +554,7 @@ class CatalogReader:
         with self._borrowed() as connection:
             return connection.execute(query, (first, last, limit)).fetchall()
 
-    def chunked(self, key: str, number: int, limit: int) -> Sequence[ChunkedVersion]:
+    def chunked_versions(self, key: str, number: int, limit: int) -> Sequence[ChunkedVersion]:
         """Return up to `limit` versions that have chunks, following (`key`, `number`) in that order."""
         query = (
             "SELECT key, number, version_id, size, chunks FROM version"
@@ -567,10 +574,10 @@ class CatalogReader:
         with self._borrowed() as connection:
             return [Upload(*row) for row in connection.execute("SELECT * FROM upload ORDER BY version_id")]
 
-    def silent_parts(self, latest_ms: int, limit: int) -> list[str]:
+    def stale_multipart_parts(self, latest_ms: int, limit: int) -> list[str]:
         """Return up to `limit` part keys of multipart uploads that have had no new part since log time `latest_ms`."""
         with self._borrowed() as connection:
-            return silent_parts(connection, latest_ms, limit)
+            return stale_multipart_parts(connection, latest_ms, limit)
 
     # -- garbage collection
 
@@ -583,7 +590,7 @@ class CatalogReader:
         with self._borrowed() as connection:
             return connection.execute(query, (limit,)).fetchall()
 
-    def verdict(self, after: int) -> Verdict:
+    def next_deletion_record(self, after: int) -> DeletionRecord:
         """Return the chunks condemned by the first log entry after index `after` that still has deletion records.
 
         If there is no such entry, the result has no addresses.
@@ -593,16 +600,16 @@ class CatalogReader:
                 "SELECT min(log_index) FROM condemned WHERE log_index > ?", (after,)
             ).fetchone()
             if index is None:
-                return Verdict(max(after, counter(connection, "condemned_at")), ())
+                return DeletionRecord(max(after, counter(connection, "condemned_at")), ())
             rows = connection.execute("SELECT address FROM condemned WHERE log_index = ? ORDER BY address", (index,))
-            return Verdict(index, tuple(address for (address,) in rows))
+            return DeletionRecord(index, tuple(address for (address,) in rows))
 
     def condemned(self, addresses: Iterable[bytes]) -> dict[bytes, int]:
         """Return those of these chunks that are condemned, each with the log index of its deletion record."""
         with self._borrowed() as connection:
             return by_address(connection, "SELECT address, log_index FROM condemned", addresses)
 
-    def forgettable(self, up_to: int) -> int:
+    def next_horizon(self, up_to: int) -> int:
         """Return a horizon for `Forget`, at most `up_to`, that drops a bounded number of deletion records.
 
         Returns 0 if there are none to drop.
@@ -624,7 +631,7 @@ class CatalogReader:
             chunks, size_bytes = connection.execute(query, (latest_ms,)).fetchone()
         return chunks, size_bytes
 
-    def pending(self, carried_out: int) -> Pending:
+    def pending(self, carried_out: int) -> PendingDeletions:
         """Return the totals of chunks awaiting deletion, assuming that deletions up to log index `carried_out` are
         done.
         """
@@ -636,7 +643,7 @@ class CatalogReader:
                 "SELECT unreferenced_ms FROM reference WHERE count = 0 AND unreferenced_ms >= 0"
                 " ORDER BY unreferenced_ms LIMIT 1"
             ).fetchone()
-            return Pending(
+            return PendingDeletions(
                 unreferenced=counter(connection, "unreferenced"),
                 unreferenced_bytes=counter(connection, "unreferenced_bytes"),
                 oldest_ms=oldest[0] if oldest else -1,
@@ -672,8 +679,8 @@ class CatalogReader:
         that were current at that time, by the clocks of the nodes that stored them. Both options scan all versions
         following `after` until they have found enough.
         """
-        where, values = behind(prefix, after)
-        query = f"{chosen(at_ms=at_ms, removed=removed)}{where} ORDER BY key LIMIT ?"
+        where, values = key_range(prefix, after)
+        query = f"{select_versions(at_ms=at_ms, removed=removed)}{where} ORDER BY key LIMIT ?"
         with self._borrowed() as connection:
             rows = connection.execute(query, (*values, limit)).fetchall()
             sealed = _heads(connection, rows, known) if heads else {}
@@ -683,7 +690,7 @@ class CatalogReader:
 def _heads(connection: Connection, rows: Iterable[tuple[Any, ...]], known: Container[bytes]) -> Mapping[int, bytes]:
     """Return the sealed heads of these version rows by version number, skipping versions whose ids are in `known`."""
     found: dict[int, bytes] = {}
-    for among, batch in in_groups(row[_NUMBER] for row in rows if row[_ID] not in known):
+    for among, batch in batched_in_clauses(row[_NUMBER] for row in rows if row[_ID] not in known):
         found.update(connection.execute(f"SELECT number, sealed FROM head WHERE number {among}", batch))
     return found
 
@@ -696,20 +703,20 @@ def _as_version(row: tuple[Any, ...]) -> Version:
     return Version(*values)
 
 
-def _granted(connection: Connection) -> dict[bytes, Granted]:
-    if counter(connection, "level") < LIMITS_RIGHTS:
+def _granted(connection: Connection) -> dict[bytes, GrantRecord]:
+    if counter(connection, "level") < LEVEL_PERMISSIONS:
         return {}
-    return {subject: Granted(*rest) for subject, *rest in connection.execute("SELECT * FROM granted")}
+    return {subject: GrantRecord(*rest) for subject, *rest in connection.execute("SELECT * FROM granted")}
 
 
 def _presence(connection: Connection) -> dict[bytes, tuple[int, bool]]:
-    if counter(connection, "level") < COMES_AND_GOES:
+    if counter(connection, "level") < LEVEL_INTERMITTENT_NODES:
         return {}
     rows = connection.execute("SELECT node, away_ms, witness FROM presence")
     return {node: (away_ms, witness == 1) for node, away_ms, witness in rows}
 
 
-def _member(row: tuple[Any, ...], granted: Granted, away_ms: int, witness: bool) -> Member:
+def _member(row: tuple[Any, ...], granted: GrantRecord, away_ms: int, witness: bool) -> Member:
     node, certificate, role, zone, capacity, state, addresses, joined_at = row
     return Member(
         NodeId(node),
@@ -720,7 +727,7 @@ def _member(row: tuple[Any, ...], granted: Granted, away_ms: int, witness: bool)
         next(known for known in STATES if known == state),
         tuple(addresses.split()),
         joined_at,
-        check_right(granted.can or "manage"),
+        check_permission(granted.can or "manage"),
         NodeId(granted.made_by) if granted.made_by else None,
         away_ms,
         witness,
@@ -730,7 +737,7 @@ def _member(row: tuple[Any, ...], granted: Granted, away_ms: int, witness: bool)
 def by_address(connection: Connection, query: str, addresses: Iterable[bytes]) -> dict[bytes, int]:
     """Run `query`, which selects an address and an integer, for these addresses. Return the integers by address."""
     found: dict[bytes, int] = {}
-    for among, batch in in_groups(addresses):
+    for among, batch in batched_in_clauses(addresses):
         found.update(connection.execute(f"{query} WHERE address {among}", batch))
     return found
 
@@ -745,7 +752,7 @@ def counter(connection: Connection, name: str) -> int:
 
 
 @dataclass(frozen=True, slots=True)
-class ClusterFacts:
+class ClusterInfo:
     """The cluster's identity and settings. `settings` includes those that have their default value."""
 
     id: bytes
@@ -799,7 +806,7 @@ class Counts:
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class DeletionRecord:
     """The chunks that the log entry at `index` condemned and that are still condemned, sorted by address.
 
     If `addresses` is empty, `index` is the index of the newest entry that condemned any chunks.
@@ -810,7 +817,7 @@ class Verdict:
 
 
 @dataclass(frozen=True, slots=True)
-class SecretEpochFacts:
+class SecretEpochRecord:
     """A secret epoch, as recorded in the catalog.
 
     `authority` is the certificate of its recovery authority. `confirmed` is set once its recovery sheet was printed.
@@ -839,7 +846,7 @@ class KeptSnapshot:
 
 
 @dataclass(frozen=True, slots=True)
-class Pending:
+class PendingDeletions:
     """Totals of the chunks awaiting deletion: those in their grace period, and condemned ones that may still exist."""
 
     unreferenced: int
@@ -850,7 +857,7 @@ class Pending:
 
 
 @dataclass(frozen=True, slots=True)
-class AccessFacts:
+class AccessKeyRecord:
     """An access key for the S3 gateway, without its plaintext secret."""
 
     access_key_id: str
@@ -865,7 +872,7 @@ class AccessFacts:
     sealed: bytes = b""  # its encrypted secret, if that was imported from another service
 
 
-class Granted(NamedTuple):
+class GrantRecord(NamedTuple):
     """The permissions of an operator or an access key, and the member that created it."""
 
     can: str
@@ -873,11 +880,11 @@ class Granted(NamedTuple):
     made_by: bytes
 
 
-_UNRESTRICTED = Granted("", "", b"")
+_UNRESTRICTED = GrantRecord("", "", b"")
 
 
 @dataclass(frozen=True, slots=True)
-class GenerationFacts:
+class GenerationRecord:
     """A generation of the log. Each forced recovery starts a new one, and `number` is 0 if there was none.
 
     While `held` is set, garbage collection is paused and nothing is deleted.

@@ -15,24 +15,24 @@ from typing import Any
 import msgspec
 from blake3 import blake3
 
-from dfs_core.db.connection import Connection, in_groups, open_readonly
+from dfs_core.db.connection import Connection, batched_in_clauses, open_readonly
 from dfs_core.errors import StoreError
-from dfs_core.model.ids import FOLDER_PART, bucket_of
+from dfs_core.model.ids import FOLDER_PART, partition_of
 from dfs_core.model.layout import (
-    CHOOSES_COPIES,
-    COMES_AND_GOES,
-    LEVEL,
-    LIMITS_RIGHTS,
-    LOCKS_VERSIONS,
-    SERVES_OBJECTS,
-    TAKES_SECRETS,
+    FEATURE_LEVEL,
+    LEVEL_FOLDER_COPIES,
+    LEVEL_IMPORTED_SECRETS,
+    LEVEL_INTERMITTENT_NODES,
+    LEVEL_OBJECT_LOCK,
+    LEVEL_PERMISSIONS,
+    LEVEL_S3,
 )
 
 MARKER = int.from_bytes(b"dfsC", "big")
 
 SCHEMA_VERSION = 1  # of a new catalog; each feature level adds one
 
-NEWEST_VERSION = SCHEMA_VERSION + LEVEL  # the newest schema version that this release can read
+NEWEST_VERSION = SCHEMA_VERSION + FEATURE_LEVEL  # the newest schema version that this release can read
 
 PAGE_BYTES = 1024  # small, since most writes change one row in a random page
 
@@ -180,12 +180,12 @@ TABLES = (
 
 # Tables by the feature level that creates them. A catalog below that level does not have them.
 ADDED_TABLES = {
-    SERVES_OBJECTS: (ACCESS,),
-    LIMITS_RIGHTS: (GRANT,),
-    COMES_AND_GOES: (PRESENCE,),
-    LOCKS_VERSIONS: (LOCKED,),
-    CHOOSES_COPIES: (FOLDER_COPIES, PAGE_COPIES, CHUNK_COPIES, RECOUNT),
-    TAKES_SECRETS: (GIVEN_SECRET,),
+    LEVEL_S3: (ACCESS,),
+    LEVEL_PERMISSIONS: (GRANT,),
+    LEVEL_INTERMITTENT_NODES: (PRESENCE,),
+    LEVEL_OBJECT_LOCK: (LOCKED,),
+    LEVEL_FOLDER_COPIES: (FOLDER_COPIES, PAGE_COPIES, CHUNK_COPIES, RECOUNT),
+    LEVEL_IMPORTED_SECRETS: (GIVEN_SECRET,),
 }
 
 EVERY_TABLE = (*TABLES, *(table for tables in ADDED_TABLES.values() for table in tables))
@@ -299,17 +299,17 @@ class Rows:
     def insert(self, table: Table, row: Row) -> None:
         """Insert a row whose primary key does not exist yet."""
         self.execute(_INSERT[table.name], row)
-        self.digest_changed(row_number(table, row))
+        self.digest_changed(row_digest(table, row))
 
     def delete(self, table: Table, row: Row) -> None:
         """Delete an existing row. `row` must have all its columns, since the digest depends on them."""
         self.execute(_DELETE[table.name], row[: table.key])
-        self.digest_changed(-row_number(table, row))
+        self.digest_changed(-row_digest(table, row))
 
     def replace(self, table: Table, old: Row, new: Row) -> None:
         """Replace the existing row `old` with `new`, which must have the same primary key."""
         self.execute(_UPDATE[table.name], (*new[table.key :], *new[: table.key]))
-        self.digest_changed(row_number(table, new) - row_number(table, old))
+        self.digest_changed(row_digest(table, new) - row_digest(table, old))
 
     def put(self, table: Table, row: Row) -> None:
         """Insert a row, or replace the row with the same primary key."""
@@ -410,7 +410,7 @@ class References:
         self._count(-len(unreferenced), -gone_bytes, len(unreferenced), gone_bytes)
         return unreferenced
 
-    def take_out(self, addresses: Sequence[bytes]) -> dict[bytes, int | None]:
+    def remove_unreferenced(self, addresses: Sequence[bytes]) -> dict[bytes, int | None]:
         """Delete the rows of those of these chunks that are unreferenced, and return their sizes by address.
 
         The size is None for a chunk that had no row.
@@ -445,7 +445,7 @@ class References:
         stored = self._stored
         unknown = {address for address in addresses if address not in stored}
         stored.update(dict.fromkeys(unknown))
-        for among, batch in in_groups(unknown):
+        for among, batch in batched_in_clauses(unknown):
             found = self._rows.execute(f"SELECT * FROM {REFERENCE.name} WHERE address {among}", batch)
             for address, count, size_bytes, unreferenced_ms in found:
                 stored[address] = self._now[address] = (count, size_bytes, unreferenced_ms)
@@ -460,13 +460,13 @@ class References:
             if before == after:
                 continue
             if before is not None:
-                by -= reference_number(address, *before)
+                by -= reference_digest(address, *before)
             if after is not None:
                 changed.append((address, *after))
-                by += reference_number(address, *after)
+                by += reference_digest(address, *after)
             else:
                 deleted.append((address,))
-        self.touched.update(bucket_of(address) for address in self._stored)
+        self.touched.update(partition_of(address) for address in self._stored)
         if changed or deleted:
             self._rows.executemany(_PUT_REFERENCE, changed)
             self._rows.executemany(_DELETE_REFERENCE, deleted)
@@ -490,15 +490,15 @@ MODULUS = 2**256
 _encode = msgspec.msgpack.Encoder().encode
 
 
-def row_number(table: Table, row: tuple[Any, ...]) -> int:
+def row_digest(table: Table, row: tuple[Any, ...]) -> int:
     """Return the number that a row contributes to the catalog's digest."""
     if table is REFERENCE:
-        return reference_number(*row)
+        return reference_digest(*row)
     hashed = row[: len(row) - table.wording]
     return int.from_bytes(blake3(_encode((table.name, *hashed))).digest(), "big")
 
 
-def reference_number(address: bytes, count: int, size_bytes: int, unreferenced_ms: int) -> int:
+def reference_digest(address: bytes, count: int, size_bytes: int, unreferenced_ms: int) -> int:
     """Return the number that a row of the table `reference` contributes to the catalog's digest."""
     return int.from_bytes(address, "big") * (count << 128 | size_bytes << 64 | unreferenced_ms)
 
@@ -521,7 +521,7 @@ def logical_rows(connection: Connection) -> Iterator[tuple[Table, tuple[Any, ...
 
 def recompute(connection: Connection) -> bytes:
     """Compute the catalog's digest from scratch by reading all rows."""
-    return to_bytes(sum(row_number(table, row) for table, row in logical_rows(connection)))
+    return to_bytes(sum(row_digest(table, row) for table, row in logical_rows(connection)))
 
 
 def check_rows(connection: Connection, name: str) -> None:

@@ -89,7 +89,7 @@ def refusal(name: str, value: int) -> str:
     return ""
 
 
-def unwise(name: str, value: int) -> str:
+def user_refusal(name: str, value: int) -> str:
     """Return the reason why a user may not choose this value for the setting, or "" if it is allowed."""
     setting = SETTINGS.get(name)
     if setting is None or (not refusal(name, value) and (value >= setting.sensible or value == 0)):
@@ -97,14 +97,14 @@ def unwise(name: str, value: int) -> str:
     return f"{name} is {_range(name)}, not {value:,}{_unit(name)}"
 
 
-def smallest(setting: Setting) -> tuple[int, ...]:
+def user_minimums(setting: Setting) -> tuple[int, ...]:
     """Return the lowest value that users may choose for a setting, preceded by 0 if that is also allowed."""
     if setting.least == 0 and setting.sensible:
         return 0, setting.sensible
     return (max(setting.least, setting.sensible),)
 
 
-def amount(name: str, value: int) -> str:
+def format_setting(name: str, value: int) -> str:
     """Format a setting's value, adding it in a larger unit in parentheses if it is an exact multiple of one."""
     units: tuple[tuple[int, str], ...] = ()
     if name.endswith("_ms"):
@@ -118,8 +118,8 @@ def amount(name: str, value: int) -> str:
 
 
 def _range(name: str) -> str:
-    least = " or ".join(amount(name, value) for value in smallest(SETTINGS[name]))
-    return f"{least} to {amount(name, SETTINGS[name].most)}"
+    least = " or ".join(format_setting(name, value) for value in user_minimums(SETTINGS[name]))
+    return f"{least} to {format_setting(name, SETTINGS[name].most)}"
 
 
 def _unit(name: str) -> str:

@@ -25,11 +25,11 @@ from dfs_core.catalog.untrusted_snapshot import add_checksums
 from dfs_core.db.connection import (
     Connection,
     copy_content,
+    fsync_directory,
     open_writable,
     snapshot,
-    sync_folder,
     transaction,
-    translated,
+    translate_errors,
 )
 from dfs_core.encoding.commands import BeginGeneration
 from dfs_core.errors import IntegrityError, StoreError
@@ -37,7 +37,7 @@ from dfs_core.model.raft_types import Configuration, HardState, LogEntry, Snapsh
 
 
 @dataclass(frozen=True, slots=True)
-class SnapshotFacts:
+class SnapshotInfo:
     """The log position, digest and file size of a catalog snapshot."""
 
     index: int
@@ -46,7 +46,7 @@ class SnapshotFacts:
     size_bytes: int  # of the file
 
 
-def write_snapshot(catalog: Path, target: Path) -> SnapshotFacts:
+def write_snapshot(catalog: Path, target: Path) -> SnapshotInfo:
     """Durably write a snapshot of `catalog`, which may be in use, to `target`.
 
     An existing `target` is replaced. A crash may leave a partial file, so use a temporary name. Raises StoreFull if the
@@ -55,20 +55,20 @@ def write_snapshot(catalog: Path, target: Path) -> SnapshotFacts:
     target.unlink(missing_ok=True)
     try:
         copy_content(catalog, target)
-        sync_folder(target.parent)
+        fsync_directory(target.parent)
     except BaseException:
         target.unlink(missing_ok=True)
         raise
-    return snapshot_facts(target)
+    return snapshot_info(target)
 
 
-def snapshot_facts(path: Path) -> SnapshotFacts:
+def snapshot_info(path: Path) -> SnapshotInfo:
     """Read a snapshot's position and digest without verifying its rows. Raises StoreError if it is not a snapshot."""
     with closing(open_catalog(path)) as connection:
         return _read_info(connection, path)
 
 
-def check_snapshot(path: Path) -> SnapshotFacts:
+def check_snapshot(path: Path) -> SnapshotInfo:
     """Verify all rows of a snapshot, and return its position and digest. Adds page checksums if the file has none.
 
     Raises StoreError if it is damaged or does not match its digest.
@@ -77,7 +77,7 @@ def check_snapshot(path: Path) -> SnapshotFacts:
         add_checksums(path)
     except IntegrityError as error:
         raise StoreError(f"{path.name}: {error}") from error
-    with closing(open_catalog(path)) as connection, translated(path), snapshot(connection):
+    with closing(open_catalog(path)) as connection, translate_errors(path), snapshot(connection):
         info = _read_info(connection, path)
         check_rows(connection, path.name)
     return info
@@ -85,14 +85,14 @@ def check_snapshot(path: Path) -> SnapshotFacts:
 
 def snapshot_place(path: Path) -> SnapshotPlace:
     """Return a snapshot's log position and Raft configuration. Raises StoreError if it cannot be read."""
-    with closing(open_catalog(path)) as connection, translated(path):
+    with closing(open_catalog(path)) as connection, translate_errors(path):
         info = _read_info(connection, path)
         voting = connection.execute("SELECT configuration, log_index FROM voting").fetchone()
     configuration, since = (Configuration.decode(voting[0]), voting[1]) if voting else (Configuration(), 0)
     return SnapshotPlace(info.index, info.term, configuration, since)
 
 
-def install_snapshot(source: Path, catalog: Path) -> SnapshotFacts:
+def install_snapshot(source: Path, catalog: Path) -> SnapshotInfo:
     """Atomically and durably replace or create the catalog of a stopped node from the snapshot `source`.
 
     Raises StoreError, without changing anything, if the snapshot is damaged or not newer than the catalog.
@@ -103,10 +103,10 @@ def install_snapshot(source: Path, catalog: Path) -> SnapshotFacts:
     return info
 
 
-def _read_info(connection: Connection, path: Path) -> SnapshotFacts:
-    with translated(path):
+def _read_info(connection: Connection, path: Path) -> SnapshotInfo:
+    with translate_errors(path):
         index, term, digest = connection.execute("SELECT log_index, term, digest FROM applied").fetchone()
-    return SnapshotFacts(index, term, digest, path.stat().st_size)
+    return SnapshotInfo(index, term, digest, path.stat().st_size)
 
 
 # -- Restarting a lost cluster
@@ -150,12 +150,12 @@ def move_catalog(
                 marker=schema.MARKER,
                 schema_version=schema.SCHEMA_VERSION,
                 schema=schema.SCHEMA,
-                synced=True,
+                durable=True,
                 page_bytes=schema.PAGE_BYTES,
                 newest_version=schema.NEWEST_VERSION,
             )
         ) as connection,
-        translated(catalog),
+        translate_errors(catalog),
         transaction(connection),
     ):
         rows = Rows(connection)
@@ -179,9 +179,9 @@ def begin_log(path: Path, *, index: int, term: int, founder: bytes, entries: Seq
     configuration = Configuration.of([founder])
     with (
         closing(
-            open_writable(path, marker=log.MARKER, schema_version=log.SCHEMA_VERSION, schema=log.SCHEMA, synced=True)
+            open_writable(path, marker=log.MARKER, schema_version=log.SCHEMA_VERSION, schema=log.SCHEMA, durable=True)
         ) as connection,
-        translated(path),
+        translate_errors(path),
         transaction(connection),
     ):
         connection.execute(

@@ -19,8 +19,8 @@ from dfs_core.catalog import content_index
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.schema import ADDED_TABLES, FOLDER_INDEX, GIVEN_UP_BEFORE, IS_FOLDER, SCHEMA, open_catalog
 from dfs_core.db import page_checksums
-from dfs_core.db.connection import Connection, translated
-from dfs_core.disk.errors import our_errors
+from dfs_core.db.connection import Connection, translate_errors
+from dfs_core.disk.errors import translate_os_errors
 from dfs_core.errors import IntegrityError
 from dfs_core.model.ids import UPLOADS
 
@@ -43,7 +43,7 @@ class Difference(NamedTuple):
     removed: int
 
 
-def check_foreign(path: Path) -> None:
+def check_untrusted(path: Path) -> None:
     """Validate an untrusted catalog file, and prepare it for `CatalogReader`. Does blocking I/O.
 
     Raises IntegrityError if it is damaged or has a schema that dfs does not create.
@@ -63,14 +63,14 @@ def add_checksums(path: Path) -> None:
     The new checksums prove nothing about the content, which the caller must verify separately. Raises IntegrityError if
     the file has a schema that dfs does not create, and StoreError if it is unusable.
     """
-    with translated(path), our_errors(path):
-        if not page_checksums.MISSING and not page_checksums.were_written(path):
+    with translate_errors(path), translate_os_errors(path):
+        if not page_checksums.MISSING and not page_checksums.has_valid_first_page(path):
             _check_statements(path)  # rewriting the file will execute them
-            page_checksums.renew(path)
+            page_checksums.rewrite(path)
 
 
 def _check_statements(path: Path) -> None:
-    with translated(path), closing(page_checksums.connect(path, mode="ro", checked=False)) as connection:
+    with translate_errors(path), closing(page_checksums.connect(path, mode="ro", checked=False)) as connection:
         for (statement,) in connection.execute("SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL"):
             if statement not in _known_statements():
                 raise IntegrityError(f"it contains something that dfs never creates: {str(statement)[:80]!r}")
@@ -137,7 +137,7 @@ def delete_catalog(path: Path) -> None:
 
 @contextmanager
 def _opened(path: Path) -> Iterator[Connection]:
-    with closing(open_catalog(path)) as connection, translated(path):
+    with closing(open_catalog(path)) as connection, translate_errors(path):
         connection.execute("PRAGMA trusted_schema = OFF")
         connection.execute("PRAGMA cell_size_check = ON")
         yield connection

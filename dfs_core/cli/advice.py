@@ -11,7 +11,7 @@ import click
 from dfs_core.cli.terminal import say
 from dfs_core.client.client import Client
 from dfs_core.errors import MAYBE_STALE, DfsError, KeyNotFound, NotFound
-from dfs_core.model.ids import slash_trouble
+from dfs_core.model.ids import slash_error
 from dfs_core.util.format import format_wall, shell_word
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ async def with_advice(client: Client, error: KeyNotFound) -> KeyNotFound:
         return error
     name = error.key.rstrip("/")
     try:
-        advice = slash_trouble(name) or await _advice(client, name)
+        advice = slash_error(name) or await _advice(client, name)
     except DfsError:
         return error
     return KeyNotFound(error.key, advice) if advice else error
@@ -59,17 +59,17 @@ def _local_directory_hint(name: str) -> str:
     return f"'dfs-core store -r {shell_word(name)}' stores it"
 
 
-async def say_none(client: Client, prefix: str, at: datetime | None = None) -> None:
+async def report_no_keys(client: Client, prefix: str, at: datetime | None = None) -> None:
     """Report on standard error that no key begins with `prefix`, and add the likely reason if there is one.
 
     `at` is the point in time that was listed, or None for the present.
     """
     name = prefix.removesuffix("/")
     if at is not None:
-        why = slash_trouble(name) or pattern_problem(name)
+        why = slash_error(name) or pattern_problem(name)
         say(f"no key began with {prefix!r} at that time" + (f": {why}" if why else ""))
         return
-    why = slash_trouble(name) or (await _advice(client, name) if name else "")
+    why = slash_error(name) or (await _advice(client, name) if name else "")
     say(f"no key begins with {prefix!r}" + (f": {why}" if why else ""))
 
 
@@ -80,7 +80,7 @@ def pattern_problem(key: str) -> str:
     return ""
 
 
-def nothing_then(prefix: str) -> NotFound:
+def empty_at_time_error(prefix: str) -> NotFound:
     """Return the error for a folder that had no files at the requested point in time."""
     return NotFound(f"{prefix or 'the cluster'} was empty at that time, or its history has expired")
 
@@ -114,7 +114,7 @@ def _command_has_recursive_option() -> bool:
     return context is not None and any("-r" in option.opts for option in context.command.params)
 
 
-async def note_expiry(client: Client, at: datetime | None) -> None:
+async def warn_if_expired(client: Client, at: datetime | None) -> None:
     """Warn that files may be missing if `at` is older than the history that the cluster keeps in full."""
     if at is not None and at < (since := await client.kept_since()):
         say(

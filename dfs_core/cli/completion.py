@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 from click.shell_completion import CompletionItem, ShellComplete
 
-from dfs_core.cli.run import Where, connected, run_async
+from dfs_core.cli.run import NodeSelector, connected, run_async
 from dfs_core.cli.terminal import out
 from dfs_core.errors import DfsError
 
@@ -106,7 +106,7 @@ def completion(shell: str) -> int:
 # -- requests from the shell scripts
 
 
-class Typed(NamedTuple):
+class PartialLine(NamedTuple):
     """A partial command line, split into words up to the cursor.
 
     `cut` is the number of leading characters of `word` that bash will not replace, because it treats '=' and ':' as
@@ -119,7 +119,7 @@ class Typed(NamedTuple):
     cut: int = 0
 
 
-def read_line(line: str, breaks: str = "") -> Typed:
+def read_line(line: str, breaks: str = "") -> PartialLine:
     """Split a partial command line into words as a shell does. `breaks` is bash's set of word-break characters."""
     words: list[str] = []
     word, quote, cut, inside, escaped = "", "", 0, False, False
@@ -142,7 +142,7 @@ def read_line(line: str, breaks: str = "") -> Typed:
         else:
             word, inside = word + char, True
             cut = len(word) if char in breaks else cut
-    return Typed(tuple(words), word, quote, cut)
+    return PartialLine(tuple(words), word, quote, cut)
 
 
 class _Completer(ShellComplete):
@@ -151,7 +151,7 @@ class _Completer(ShellComplete):
     name, source_template = "dfs", ""
 
 
-def answer(command: click.Command) -> int:
+def print_candidates(command: click.Command) -> int:
     """Print the completion candidates for the command line that the shell script passed in the environment.
 
     Each output line has a candidate's kind, value and help text, separated by tabs. Returns the exit code.
@@ -174,7 +174,7 @@ def answer(command: click.Command) -> int:
     return 0
 
 
-def _for_bash(value: str, typed: Typed) -> str:
+def _for_bash(value: str, typed: PartialLine) -> str:
     """Return the text that bash should insert for the candidate `value`, escaped to suit the user's open quote."""
     value = value[typed.cut :]
     if typed.quote == "'":
@@ -213,7 +213,7 @@ def _query_node(ctx: click.Context, query: Callable[[Client], Awaitable[list[Any
     async def run() -> list[Any]:
         async with (
             asyncio.timeout(_QUERY_TIMEOUT_S),
-            await connected(ctx.params.get("where") or Where(None, None)) as client,
+            await connected(ctx.params.get("where") or NodeSelector(None, None)) as client,
         ):
             return await query(client)
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 
 import dfs_core
-from dfs_core.cli.run import QUEUED_ARGUMENTS, WAITS, run_command
+from dfs_core.cli.run import QUEUED_ARGUMENTS, RETRYABLE_CODES, run_command
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -213,9 +213,9 @@ def _context_for(words: Sequence[str]) -> click.Context:
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command line and return its exit code. `arguments` defaults to the arguments of the process."""
     if arguments is None and "_DFS_CORE_COMPLETE" in os.environ:
-        from dfs_core.cli.completion import answer  # only needed for Tab completion
+        from dfs_core.cli.completion import print_candidates  # only needed for Tab completion
 
-        return run_command(lambda: answer(dfs_core_command))
+        return run_command(lambda: print_candidates(dfs_core_command))
     words = list(sys.argv[1:] if arguments is None else arguments)
 
     meta: dict[str, Any] = {}
@@ -236,7 +236,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             raise
 
     code = run_command(command)
-    if code in WAITS and QUEUED_ARGUMENTS in meta:
+    if code in RETRYABLE_CODES and QUEUED_ARGUMENTS in meta:
         from dfs_core.cli.commands.queue import enqueue  # most commands need no queue
 
         return run_command(lambda: enqueue(words, meta[QUEUED_ARGUMENTS]))

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
 import click
 
-from dfs_core.cli.run import QUEUED_ARGUMENTS, Where, with_client
+from dfs_core.cli.run import QUEUED_ARGUMENTS, NodeSelector, with_client
 from dfs_core.client.timespec import parse_duration, parse_moment
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import MIB
 from dfs_core.model.quantities import parse_size
-from dfs_core.paths import given_path
+from dfs_core.paths import expand_path
 from dfs_core.util.format import short_id
 
 if TYPE_CHECKING:
@@ -110,10 +110,10 @@ def _key(text: str) -> str:
 
 def _path_with_slash(text: str) -> str:
     """Expand a leading '~' in a path, but keep a trailing slash, which means "into this directory"."""
-    return text if not text.startswith("~") else f"{given_path(text)}{'/' if text.endswith('/') else ''}"
+    return text if not text.startswith("~") else f"{expand_path(text)}{'/' if text.endswith('/') else ''}"
 
 
-PATH = _ParsedType("path", given_path, completed="file")  # every path option uses PATH or PLACE, which expand '~'
+PATH = _ParsedType("path", expand_path, completed="file")  # every path option uses PATH or PLACE, which expand '~'
 
 PLACE = _ParsedType("place", _path_with_slash, completed="file")
 
@@ -158,7 +158,7 @@ def node_options(command: Command, *, operators: bool = True) -> Command:
 
     def setter(name: str) -> Callable[[click.Context, click.Parameter, Any], Any]:
         def callback(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
-            where = ctx.params.setdefault("where", Where(None, None))
+            where = ctx.params.setdefault("where", NodeSelector(None, None))
             setattr(where, name, value)
             return value
 
@@ -185,7 +185,7 @@ def with_node(command: Callable[..., Awaitable[object]], *, operators: bool = Tr
     """Add the options of `node_options` to an async command, and call it with a connected client as first argument."""
 
     @functools.wraps(command)
-    def run(where: Where, **given: Any) -> object:
+    def run(where: NodeSelector, **given: Any) -> object:
         return with_client(where, lambda client: command(client, **given))
 
     return node_options(run, operators=operators)
@@ -248,7 +248,7 @@ def exclude_options(command: Callable[..., Any]) -> Callable[..., Any]:
 json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 
 
-class Named(Protocol):
+class NamedNode(Protocol):
     """Any record that identifies a node: `node` is its id in lower-case hex, and `name` is its display name."""
 
     @property
@@ -257,32 +257,32 @@ class Named(Protocol):
     def name(self) -> str: ...
 
 
-Node = TypeVar("Node", bound=Named)
+Node = TypeVar("Node", bound=NamedNode)
 
 
 def nodes_named(nodes: Iterable[Node], name: str) -> list[Node]:
     """Return the nodes that `name` matches, as a name or as an id prefix. Case is ignored."""
-    from dfs_core.model.node_names import meant  # most commands do not need it
+    from dfs_core.model.node_names import resolve_node  # most commands do not need it
 
     nodes = list(nodes)
-    found = meant(name, ((node.node, label_of(node)) for node in nodes))
+    found = resolve_node(name, ((node.node, label_of(node)) for node in nodes))
     return [node for node in nodes if node.node in found]
 
 
-def find_node(nodes: Iterable[Node], name: str, listed_by: str, operators: Iterable[Named] = ()) -> Node:
+def find_node(nodes: Iterable[Node], name: str, listed_by: str, operators: Iterable[NamedNode] = ()) -> Node:
     """Return the one node that `name` matches, as a name or as an id prefix.
 
     Raises InvalidInput if none or several match. `listed_by` is the command that the error suggests for listing the
     nodes. `operators` take part in the matching, so that an operator's name is not mistaken for a node's id prefix.
     """
     nodes = list(nodes)
-    everyone: list[Named] = [*nodes, *operators]
+    everyone: list[NamedNode] = [*nodes, *operators]
     found = nodes_named(everyone, name)
     matching = [node for node in nodes if node in found]
     if not matching:
-        from dfs_core.model.node_names import why_nobody
+        from dfs_core.model.node_names import no_match_error
 
-        why = why_nobody(name, ((node.node, label_of(node)) for node in nodes))
+        why = no_match_error(name, ((node.node, label_of(node)) for node in nodes))
         raise InvalidInput(f"{why}; '{listed_by}' lists the nodes")
     return only_one(matching, name)
 
@@ -296,6 +296,6 @@ def only_one(matching: Sequence[Node], name: str) -> Node:
     return matching[0]
 
 
-def label_of(node: Named) -> str:
+def label_of(node: NamedNode) -> str:
     """Return the node's name, or its short id if it has none. Older nodes do not report names."""
     return node.name or short_id(node.node)

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from dfs_core.advice import SEE_HEALTH, advised
+from dfs_core.advice import SEE_HEALTH, with_advice
 from dfs_core.cli.terminal import out, printable
 from dfs_core.client import Client
 from dfs_core.util.format import short_id
@@ -16,7 +16,7 @@ _GAP = "  "  # between columns
 
 _NOTE_WIDTH_MIN = 40  # notes are never wrapped to fewer columns than this
 
-STALE = advised("may be stale: no leader has confirmed it", SEE_HEALTH())
+STALE = with_advice("may be stale: no leader has confirmed it", SEE_HEALTH())
 
 
 def out_json(*values: msgspec.Struct, **more: object) -> None:
@@ -75,7 +75,7 @@ def _columns_that_fit(widths: Sequence[int], width: int, spare: Sequence[int]) -
     return kept
 
 
-def out_facts(fields: Iterable[tuple[str, str]]) -> None:
+def out_fields(fields: Iterable[tuple[str, str]]) -> None:
     """Print each (label, value) pair on a line of its own, with the values aligned."""
     listed = [(name, printable(value)) for name, value in fields]
     width = max(len(name) for name, _ in listed)

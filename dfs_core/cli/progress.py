@@ -10,7 +10,7 @@ from collections.abc import Coroutine
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
-from dfs_core.cli.terminal import Overwritten, say
+from dfs_core.cli.terminal import ProgressBarState, say
 from dfs_core.client.client import Client
 from dfs_core.errors import DfsError
 from dfs_core.util.format import counted, format_duration, format_size, short_id
@@ -46,7 +46,7 @@ def format_progress(moved: int, total: int | None, rate: float | None, *, elapse
     return f"{rate_text}  {left}".strip()
 
 
-class Slowly:
+class PeriodicProgress:
     """A progress callback for slow operations, which prints a line at most every ten seconds."""
 
     def __init__(self, what: str, done: str) -> None:
@@ -67,13 +67,13 @@ class ProgressBar:
     `rich`. Use it as a context manager inside a running event loop.
     """
 
-    def __init__(self, what: str, total: int | None = None, *, beside_data: bool = False) -> None:
+    def __init__(self, what: str, total: int | None = None, *, data_on_stdout: bool = False) -> None:
         """Create a bar with the label `what`, which must already be escaped for the terminal.
 
         Set `data_on_stdout` if the file's content goes to standard output. The bar is then hidden if that is a
         terminal.
         """
-        self._hidden = beside_data and sys.stdout.isatty()
+        self._hidden = data_on_stdout and sys.stdout.isatty()
         self._what, self._total = what, total
         self._moved = 0
         self._bar: Progress | None = None
@@ -91,11 +91,11 @@ class ProgressBar:
         if self._timer is not None:
             self._timer.cancel()
         if self._bar is not None:
-            Overwritten.shown = False
+            ProgressBarState.shown = False
             self._bar.stop()
 
     @property
-    def watched(self) -> bool:
+    def visible(self) -> bool:
         """Whether the bar will be displayed. If not, callers can skip computing the total."""
         return self._timer is not None
 
@@ -105,9 +105,9 @@ class ProgressBar:
 
     def moved(self, count: int) -> None:
         """Advance the bar by `count` bytes."""
-        self.at(self._moved + count)
+        self.set_position(self._moved + count)
 
-    def at(self, so_far: int) -> None:
+    def set_position(self, so_far: int) -> None:
         """Set the bar's position to `so_far` bytes."""
         if so_far != self._moved:
             self._moved_at = time.monotonic()
@@ -152,7 +152,7 @@ class ProgressBar:
         )
         self._bar.add_task(self._what, total=self._total, completed=self._moved)
         self._bar.start()
-        Overwritten.shown = self._bar.console.is_terminal and not self._bar.console.is_dumb_terminal
+        ProgressBarState.shown = self._bar.console.is_terminal and not self._bar.console.is_dumb_terminal
 
 
 class Report:
@@ -179,13 +179,13 @@ class Report:
 Result = TypeVar("Result")
 
 
-SAID_AFTER_S = 1.0
+NOTICE_AFTER_S = 1.0
 
 # Clients for which the waiting notice was already shown. A command may send several requests.
 _notified: weakref.WeakSet[Client] = weakref.WeakSet()
 
 
-async def decision_of(client: Client, work: Coroutine[Any, Any, Result]) -> Result:
+async def with_wait_notice(client: Client, work: Coroutine[Any, Any, Result]) -> Result:
     """Await `work`, a request that needs a majority. If it takes over a second, print what it is waiting for.
 
     Without a majority, the cluster retries for several seconds before the request fails. The notice is shown once per
@@ -194,7 +194,7 @@ async def decision_of(client: Client, work: Coroutine[Any, Any, Result]) -> Resu
     task = asyncio.ensure_future(work)
     try:
         if sys.stderr.isatty() and client not in _notified:
-            await asyncio.wait({task}, timeout=SAID_AFTER_S)
+            await asyncio.wait({task}, timeout=NOTICE_AFTER_S)
             if not task.done() and (notice := await _describe_delay(client)) and not task.done():
                 if client not in _notified:  # another task may have shown the notice in the meantime
                     say(notice)
@@ -206,7 +206,7 @@ async def decision_of(client: Client, work: Coroutine[Any, Any, Result]) -> Resu
 
 async def _describe_delay(client: Client) -> str:
     try:
-        async with asyncio.timeout(SAID_AFTER_S + 1.0):
+        async with asyncio.timeout(NOTICE_AFTER_S + 1.0):
             return describe_wait(await client.status())
     except (DfsError, TimeoutError):
         return "waiting for the node to respond"

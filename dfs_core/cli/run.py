@@ -19,7 +19,7 @@ import click
 
 from dfs_core.cli.terminal import say, say_all
 from dfs_core.errors import ConfigError, DfsError, InvalidInput, KeyNotFound, NodeNotRunning
-from dfs_core.util.startup import all_imported
+from dfs_core.util.startup import end_imports
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from dfs_core.client.client import Client
 
 
-OK, PART, USAGE = 0, 1, 2
+OK, PARTIAL, USAGE = 0, 1, 2
 
 QUEUED = 17
 
@@ -107,18 +107,18 @@ MEANINGS: dict[int, str] = {
 }
 
 
-WAITS = frozenset((6, 7, 8, 9, 13))  # temporary failures: the same command may succeed later
+RETRYABLE_CODES = frozenset((6, 7, 8, 9, 13))  # temporary failures: the same command may succeed later
 
 
 def exit_code_of(error: DfsError) -> int:
     """Return the exit code for `error`. An unknown error code gives 1."""
-    return EXIT_CODES.get(error.code, PART)
+    return EXIT_CODES.get(error.code, PARTIAL)
 
 
 def exit_code_of_all(errors: Iterable[DfsError]) -> int:
     """Return the exit code for several errors: 0 if there are none, their common code if they share one, else 1."""
     codes = {exit_code_of(error) for error in errors}
-    return codes.pop() if len(codes) == 1 else PART if codes else OK
+    return codes.pop() if len(codes) == 1 else PARTIAL if codes else OK
 
 
 Result = TypeVar("Result")
@@ -127,7 +127,7 @@ Result = TypeVar("Result")
 _RETRY_S = 0.1  # interval between attempts to reach a node that is starting
 
 
-class Where:
+class NodeSelector:
     """The options that select which node a command connects to.
 
     The node is only looked up when the command connects, so that `--help` reads no files.
@@ -144,14 +144,14 @@ class Where:
         self.connect, self.operator_dir = connect, operator_dir
 
     @property
-    def elsewhere(self) -> bool:
+    def is_remote(self) -> bool:
         """Whether the command connects to a remote node over TLS as an operator, rather than to a local socket."""
         named = self.connect or os.environ.get("DFS_CONNECT", "")
         return bool(self.operator_dir or (named and not (self.control or self.data_dir)))
 
 
 def with_client(
-    where: Where, use: Callable[..., Awaitable[Result]], *, patience_s: float = 0.0, fast: bool = False
+    where: NodeSelector, use: Callable[..., Awaitable[Result]], *, wait_s: float = 0.0, long_running: bool = False
 ) -> Result:
     """Connect to the node, run `use(client)`, disconnect, and return the result. Errors of either step propagate.
 
@@ -160,8 +160,8 @@ def with_client(
     """
 
     async def run() -> Result:
-        async with await _connect_when_started(where, patience_s, moves=fast) as client:
-            all_imported()
+        async with await _connect_when_started(where, wait_s, moves=long_running) as client:
+            end_imports()
             if cluster := os.environ.get(QUEUED_FOR):
                 await _check_cluster(client, cluster)
             try:
@@ -171,7 +171,7 @@ def with_client(
 
                 raise await with_advice(client, error) from error
 
-    return run_async(run(), fast=fast)
+    return run_async(run(), fast=long_running)
 
 
 async def _check_cluster(client: Client, cluster: str) -> None:
@@ -183,7 +183,7 @@ async def _check_cluster(client: Client, cluster: str) -> None:
         )
 
 
-async def _connect_when_started(where: Where, wait_s: float, *, moves: bool) -> Client:
+async def _connect_when_started(where: NodeSelector, wait_s: float, *, moves: bool) -> Client:
     import asyncio  # here and below: `--help` needs no event loop
 
     give_up_at = time.monotonic() + wait_s
@@ -200,22 +200,22 @@ async def _connect_when_started(where: Where, wait_s: float, *, moves: bool) -> 
             await asyncio.sleep(_RETRY_S)
 
 
-async def connected(where: Where, *, moves: bool = False) -> Client:
+async def connected(where: NodeSelector, *, moves: bool = False) -> Client:
     """Connect to the selected node: over TLS with --connect or --operator-dir, otherwise through its control socket.
 
     If `moves` is set, a TLS client fails over to any other node when its node stops.
     """
     from dfs_core.client.client import Client
-    from dfs_core.paths import Meant, meant_node, operator_dir
+    from dfs_core.paths import SelectedNode, meant_node, operator_dir
 
-    if where.elsewhere:
+    if where.is_remote:
         address = where.connect or os.environ.get("DFS_CONNECT", "")
         return await Client.connect_tls(where.operator_dir or operator_dir(), address, moves=moves)
     if where.connect:
         raise InvalidInput("--connect cannot be combined with --data-dir or --control: they name different nodes")
 
-    def find() -> Meant:
-        return Meant((where.control,), "") if where.control else meant_node(where.data_dir)
+    def find() -> SelectedNode:
+        return SelectedNode((where.control,), "") if where.control else meant_node(where.data_dir)
 
     # `find` does blocking reads of a few small files. A thread would be slower, and nothing else runs in this loop.
     return await Client._reach(find(), find)
@@ -280,7 +280,7 @@ def run_command(command: Callable[[], object]) -> int:
             say("this command needs standard input or output, which is closed")
         else:
             say(": ".join(str(part) for part in (error.filename, error.strerror or error) if part))
-        return PART
+        return PARTIAL
     return code if isinstance(code, int) else OK
 
 
@@ -305,7 +305,7 @@ def end(code: int) -> NoReturn:
         sys.stdout.flush()
         sys.stderr.flush()
     except OSError:  # already reported if possible; a normal exit would report it again
-        os._exit(code or PART)
+        os._exit(code or PARTIAL)
     if code != INTERRUPTED and threading.active_count() > 1:
         sys.exit(code)
     if code != INTERRUPTED:

@@ -36,7 +36,7 @@ def line_width() -> int:
     return shutil.get_terminal_size().columns
 
 
-class Overwritten:
+class ProgressBarState:
     """Global flag: `shown` is True while the terminal's last line is a progress bar, which new output must erase."""
 
     shown = False
@@ -93,7 +93,7 @@ def _encode(text: str, stream: TextIO) -> bytes:
     another thread may redraw the bar at any time.
     """
     if stream.isatty():
-        return ((_REMOVE_LINE if Overwritten.shown else "") + text).encode(stream.encoding, "backslashreplace")
+        return ((_REMOVE_LINE if ProgressBarState.shown else "") + text).encode(stream.encoding, "backslashreplace")
     return text.encode("utf-8", "surrogateescape")
 
 

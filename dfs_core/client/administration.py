@@ -7,7 +7,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dfs_core.client import upload
-from dfs_core.client.connection import ALERTS, COPIES, LIMITS, LOCKS, SPACE, Calls, naming_loss
+from dfs_core.client.connection import (
+    PROTOCOL_ALERTS,
+    PROTOCOL_FOLDER_COPIES,
+    PROTOCOL_FREE_SPACE,
+    PROTOCOL_LOCKS,
+    PROTOCOL_PERMISSIONS,
+    Calls,
+    label_link_errors,
+)
 from dfs_core.encoding import admin_messages as messages
 from dfs_core.encoding import alert_messages
 from dfs_core.encoding.control_messages import ConfirmRecovery, KeyDetail, KeyEntry, KeyPage, ListKeys, StatKey
@@ -15,7 +23,7 @@ from dfs_core.encoding.message import Done
 from dfs_core.encoding.space_messages import ChooseCopies, CopiesListed, FreeableFound, FreeSpace, ListCopies
 from dfs_core.errors import Refused
 from dfs_core.limits import BAN_S_DEFAULT, CLIENT_REPLY_TIMEOUT_S, REQUEST_TIMEOUT_S
-from dfs_core.model.ids import several
+from dfs_core.model.ids import as_list
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -84,8 +92,8 @@ class AdministrationCalls(Calls):
         `kinds` are values of `Freeable.kind`. Raises InvalidInput if a kind is unknown, and Refused if a lock prevents
         the deletion or a member runs an older release.
         """
-        request = FreeSpace(several(kinds, str))
-        return await self._call(request, FreeableFound, timeout_s=FREE_TIMEOUT_S, protocol=SPACE)
+        request = FreeSpace(as_list(kinds, str))
+        return await self._call(request, FreeableFound, timeout_s=FREE_TIMEOUT_S, protocol=PROTOCOL_FREE_SPACE)
 
     async def copies(self, path: str = "", *, sizes: bool = True) -> CopiesListed:
         """Return the number of copies of a folder or a single file, and the space that its files use.
@@ -93,7 +101,7 @@ class AdministrationCalls(Calls):
         Without `path`, return one entry for the cluster's default, followed by every folder that has its own number of
         copies. Computing sizes takes a while for millions of files; with `sizes=False` they are reported as 0.
         """
-        return await self._call(ListCopies(path, sizes), CopiesListed, protocol=COPIES)
+        return await self._call(ListCopies(path, sizes), CopiesListed, protocol=PROTOCOL_FOLDER_COPIES)
 
     async def set_copies(self, path: str, copies: int) -> None:
         """Set the number of copies for a folder or a single file. With 0, it inherits the parent folder's number.
@@ -101,7 +109,7 @@ class AdministrationCalls(Calls):
         The closest enclosing folder with a number applies to a file. Copies are added and deleted in the background.
         Raises InvalidInput if the number is not allowed, and Refused if a node runs an older release.
         """
-        await self._call(ChooseCopies(path, copies), Done, protocol=COPIES)
+        await self._call(ChooseCopies(path, copies), Done, protocol=PROTOCOL_FOLDER_COPIES)
 
     # -- layout
 
@@ -114,7 +122,7 @@ class AdministrationCalls(Calls):
 
         If `copies` is not 0, the preview assumes that target number of copies.
         """
-        request = messages.PreviewLayout(several(changes, messages.MemberChange), copies)
+        request = messages.PreviewLayout(as_list(changes, messages.MemberChange), copies)
         return await self._call(request, messages.LayoutPreviewed)
 
     async def change_layout(self, changes: MemberChange | Iterable[MemberChange], revision: int = 0) -> None:
@@ -122,7 +130,7 @@ class AdministrationCalls(Calls):
 
         If `revision` is given (from a preview), raises StaleLayout if the layout has changed since that preview.
         """
-        request = messages.ChangeLayout(several(changes, messages.MemberChange), revision)
+        request = messages.ChangeLayout(as_list(changes, messages.MemberChange), revision)
         await self._call(request, Done)
 
     # -- access keys
@@ -150,7 +158,7 @@ class AdministrationCalls(Calls):
         can = "" if deletes else "add"
         request = messages.CreateAccess(name, read_only, bucket, can, prefix, public, key_id, secret)
         limited = not deletes or prefix
-        made = await self._call(request, messages.AccessKey, protocol=LIMITS if limited else 1)
+        made = await self._call(request, messages.AccessKey, protocol=PROTOCOL_PERMISSIONS if limited else 1)
         if key_id and made.access_key_id != key_id:  # an older node ignores these fields
             await self.revoke_access(made.access_key_id)
             raise Refused("version", "this node runs an older dfs, which cannot import access keys: upgrade it")
@@ -180,7 +188,7 @@ class AdministrationCalls(Calls):
 
     async def alerts(self) -> AlertsListed:
         """Return the alert receivers and the most recent alert messages, oldest first."""
-        return await self._call(alert_messages.ListAlerts(), alert_messages.AlertsListed, protocol=ALERTS)
+        return await self._call(alert_messages.ListAlerts(), alert_messages.AlertsListed, protocol=PROTOCOL_ALERTS)
 
     async def add_alert(self, kind: str, address: str) -> Receiver:
         """Add an alert receiver. `kind` is `webhook` or `ntfy` with a URL as `address`, or `mail` with a mail address.
@@ -189,21 +197,25 @@ class AdministrationCalls(Calls):
 
         Works only on the machine of a full node. Raises InvalidInput if the address is not usable.
         """
-        return await self._call(alert_messages.AddAlert(kind, address), alert_messages.Receiver, protocol=ALERTS)
+        return await self._call(
+            alert_messages.AddAlert(kind, address), alert_messages.Receiver, protocol=PROTOCOL_ALERTS
+        )
 
     async def remove_alert(self, receiver: str) -> None:
         """Remove the alert receiver with this id. Works only on the machine of a full node.
 
         Raises NotFound if there is no such receiver.
         """
-        await self._call(alert_messages.RemoveAlert(receiver), Done, protocol=ALERTS)
+        await self._call(alert_messages.RemoveAlert(receiver), Done, protocol=PROTOCOL_ALERTS)
 
     async def try_alerts(self, receiver: str = "") -> list[AlertTried]:
         """Send a test alert to the receiver with this id, or to all receivers if `receiver` is empty.
 
         Works only on the machine of a full node. Raises NotFound if there is no such receiver.
         """
-        tried = await self._call(alert_messages.TryAlerts(receiver), alert_messages.AlertsTried, protocol=ALERTS)
+        tried = await self._call(
+            alert_messages.TryAlerts(receiver), alert_messages.AlertsTried, protocol=PROTOCOL_ALERTS
+        )
         return tried.tried
 
     # -- locking and permanently deleting versions
@@ -213,11 +225,11 @@ class AdministrationCalls(Calls):
 
         Raises VersionChanged if the current version is not `expects`, and Refused if a node runs an older release.
         """
-        await self._call(messages.MarkKeyRemoved(key, expects), Done, protocol=LOCKS)
+        await self._call(messages.MarkKeyRemoved(key, expects), Done, protocol=PROTOCOL_LOCKS)
 
     async def find_lock(self, version: int) -> LockFound:
         """Return the object lock of a version: its mode, its expiry and its legal hold."""
-        return await self._call(messages.FindLock(version), messages.LockFound, protocol=LOCKS)
+        return await self._call(messages.FindLock(version), messages.LockFound, protocol=PROTOCOL_LOCKS)
 
     async def lock(
         self,
@@ -239,7 +251,7 @@ class AdministrationCalls(Calls):
         """
         until_ms = round(until.timestamp() * 1000) if until else 0
         request = messages.LockKeyVersion(key, version, mode, until_ms, hold, bypass)
-        await self._call(request, Done, protocol=LOCKS)
+        await self._call(request, Done, protocol=PROTOCOL_LOCKS)
 
     async def forget(self, key: str, version: int, *, bypass: bool = False) -> None:
         """Permanently delete one version or removal of a key. If it was current, the newest remaining one takes over.
@@ -247,7 +259,7 @@ class AdministrationCalls(Calls):
         With `bypass`, a lock in governance mode is ignored. Raises VersionNotFound if there is no such version. Raises
         Refused if the version is locked, a node runs an older release, or deletions are paused after a forced recovery.
         """
-        await self._call(messages.ForgetVersion(key, version, bypass), Done, protocol=LOCKS if bypass else 1)
+        await self._call(messages.ForgetVersion(key, version, bypass), Done, protocol=PROTOCOL_LOCKS if bypass else 1)
 
     # -- connections between nodes; `node` must be the full id of another member, or NotFound is raised
 
@@ -336,7 +348,7 @@ class AdministrationCalls(Calls):
         source = await upload.open_file(Path(path))
         try:
             link = await self._open_link()
-            with naming_loss(link):
+            with label_link_errors(link):
                 async with await link.open(messages.MendFile(key, version), timeout_s=REQUEST_TIMEOUT_S) as exchange:
                     async for block in source.blocks():
                         await exchange.send(block)
@@ -353,7 +365,7 @@ class AdministrationCalls(Calls):
         This is meant for versions with lost chunks. The current version is never deleted: first restore another version
         or remove the key.
         """
-        request = messages.GiveUpVersions(key, several(versions, int))
+        request = messages.GiveUpVersions(key, as_list(versions, int))
         return (await self._call(request, messages.VersionsGivenUp)).versions
 
     async def scrub(self) -> ScrubStatus:
@@ -377,12 +389,12 @@ class AdministrationCalls(Calls):
         the key or version does not exist.
         """
         link = await self._open_link()
-        with naming_loss(link):
+        with label_link_errors(link):
             async with await link.open(messages.VerifyKey(key, version), timeout_s=REQUEST_TIMEOUT_S) as exchange:
                 while (event := await exchange.interim()) is not None:
                     if progress is not None and isinstance(event, messages.VerifyProgressed):
                         progress(event.done, event.total)
-                reply = await exchange.replied()
+                reply = await exchange.wait_reply()
         assert isinstance(reply, messages.KeyVerified)
         return reply
 

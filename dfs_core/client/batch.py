@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, cast
 import msgspec
 from blake3 import blake3
 
-from dfs_core.client.connection import concerns_all, naming_loss
-from dfs_core.client.upload import until_answered
+from dfs_core.client.connection import is_node_unreachable, label_link_errors
+from dfs_core.client.upload import retry_until_reply
 from dfs_core.encoding.control_messages import (
     FilesRetrieved,
     FilesStored,
@@ -42,10 +42,10 @@ from dfs_core.errors import (
     from_wire,
 )
 from dfs_core.limits import (
-    FOUND_FILES_MAX,
+    BATCH_BYTES_MAX,
     FRAME_BYTES_MAX,
-    GROUP_BYTES_MAX,
     INLINE_BYTES_MAX,
+    LOOKUP_KEYS_MAX,
     REQUEST_TIMEOUT_S,
     SETTLE_TIMEOUT_S,
 )
@@ -55,8 +55,8 @@ if TYPE_CHECKING:
     from dfs_core.transport.link import Link
 
 _PROTOCOL = 5  # first protocol version that streams the contents; before it, a file has at most INLINE_BYTES_MAX
-SHORT_BYTES = 64 * 1024  # contents up to this total size are sent inside the request
-READ_BYTES = 128 * 1024  # `find(small=True)` requests contents up to this size along with their entries
+IN_REQUEST_BYTES_MAX = 64 * 1024  # contents up to this total size are sent inside the request
+FIND_CONTENT_BYTES_MAX = 128 * 1024  # `find(small=True)` requests contents up to this size along with their entries
 _RETRY_DELAY_S = 0.2  # between retries
 Dial = Callable[[], Awaitable["Link"]]
 
@@ -77,15 +77,17 @@ class RequestBatchers:
         store: Callable[[Sequence[SmallFile]], Awaitable[Sequence[FileStored | DfsError]]],
         remove: Callable[[Sequence[str]], Awaitable[Sequence[bool]]],
     ) -> None:
-        self.finds: Batcher[str, EntryAndContent] = Batcher(find, at_once=_CONCURRENCY, questions_max=FOUND_FILES_MAX)
+        self.finds: Batcher[str, EntryAndContent] = Batcher(
+            find, concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX
+        )
         self.reads: Batcher[str, EntryAndContent] = Batcher(
-            partial(find, small=True), at_once=_CONCURRENCY, questions_max=FOUND_FILES_MAX
+            partial(find, small=True), concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX
         )
         self._inline_uploads: Batcher[SmallFile, FileStored] = Batcher(
-            store, at_once=_CONCURRENCY, questions_max=FOUND_FILES_MAX
+            store, concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX
         )
-        self._chunked_uploads: Batcher[SmallFile, FileStored] = Batcher(store, questions_max=FOUND_FILES_MAX)
-        self.removals: Batcher[str, bool] = Batcher(remove, at_once=_CONCURRENCY, questions_max=FOUND_FILES_MAX)
+        self._chunked_uploads: Batcher[SmallFile, FileStored] = Batcher(store, batch_size_max=LOOKUP_KEYS_MAX)
+        self.removals: Batcher[str, bool] = Batcher(remove, concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX)
 
     async def store(self, file: SmallFile) -> FileStored:
         """Upload one small file as part of a batch.
@@ -93,12 +95,12 @@ class RequestBatchers:
         Files too large to be stored inline need chunks replicated, and gain more from larger batches than from
         concurrent ones. They therefore have a separate batcher, with one request in flight.
         """
-        return await (self._inline_uploads if len(file.content) <= INLINE_BYTES_MAX else self._chunked_uploads).ask(
+        return await (self._inline_uploads if len(file.content) <= INLINE_BYTES_MAX else self._chunked_uploads).submit(
             file
         )
 
 
-def checked(file: FoundFile) -> EntryAndContent | DfsError:
+def verify_found_file(file: FoundFile) -> EntryAndContent | DfsError:
     """Return the entry and content of one lookup result, or its error. Content with a wrong hash is an
     IntegrityError.
     """
@@ -109,12 +111,12 @@ def checked(file: FoundFile) -> EntryAndContent | DfsError:
     return file.entry, file.content
 
 
-def may_follow(link: Link) -> bool:
+def streams_contents(link: Link) -> bool:
     """Return whether the node can send and receive the contents of a batch on the request's stream."""
     return link.hello.protocol_max >= _PROTOCOL
 
 
-async def store_together(files: Sequence[SmallFile], dial: Dial) -> FilesStored:
+async def store_batch(files: Sequence[SmallFile], dial: Dial) -> FilesStored:
     """Upload a batch of files with one request, and retry it if the connection is lost.
 
     A retry stores nothing twice, because each file has an upload id. Raises OutcomeUnknown if no node is reachable
@@ -124,19 +126,19 @@ async def store_together(files: Sequence[SmallFile], dial: Dial) -> FilesStored:
 
     async def send() -> FilesStored:
         link = await dial()
-        with naming_loss(link):
+        with label_link_errors(link):
             return await _send(link, files)
 
     try:
         return await send()
     except (PeerUnreachable, PeerTimeout) as error:
-        if isinstance(error, PeerTimeout) and not concerns_all(error):
+        if isinstance(error, PeerTimeout) and not is_node_unreachable(error):
             raise
         lost = error
     unknown, now = OutcomeUnknown(files[0].id.hex()), asyncio.get_running_loop().time
     end = now() + SETTLE_TIMEOUT_S
     while True:
-        await until_answered(dial, unknown, lost)
+        await retry_until_reply(dial, unknown, lost)
         try:
             return await send()  # no deadline: on a slow network this takes longer than SETTLE_TIMEOUT_S
         except (NodeNotRunning, NoMajority, PeerError) as error:
@@ -146,7 +148,7 @@ async def store_together(files: Sequence[SmallFile], dial: Dial) -> FilesStored:
 
 
 async def _send(link: Link, files: Sequence[SmallFile]) -> FilesStored:
-    streamed = may_follow(link) and sum(len(file.content) for file in files) > SHORT_BYTES
+    streamed = streams_contents(link) and sum(len(file.content) for file in files) > IN_REQUEST_BYTES_MAX
     request = StoreFiles(list(files))
     if streamed:
         described = [msgspec.structs.replace(file, content=b"") for file in files]
@@ -156,7 +158,7 @@ async def _send(link: Link, files: Sequence[SmallFile]) -> FilesStored:
             for block in _blocks([file.content for file in files]):
                 await exchange.send(block)
             await exchange.finish()
-        reply = await exchange.replied()  # no deadline: the node replicates the contents before it replies
+        reply = await exchange.wait_reply()  # no deadline: the node replicates the contents before it replies
     assert isinstance(reply, FilesStored)
     return reply
 
@@ -179,16 +181,16 @@ def _blocks(contents: Sequence[bytes]) -> Iterator[bytes]:
     yield b"".join(small)
 
 
-async def retrieve_together(link: Link, entries: Sequence[KeyEntry], *, views: bool = False) -> list[SmallContent]:
+async def retrieve_batch(link: Link, entries: Sequence[KeyEntry], *, views: bool = False) -> list[SmallContent]:
     """Download the contents of these versions with one request, and verify their hashes.
 
     A content that is missing or has the wrong hash is returned with `known` false. With `views`, contents may be
     memoryviews of the receive buffer instead of copies. Raises PeerError if the connection fails.
     """
     files = [FileVersion(entry.key, entry.version) for entry in entries]
-    size_max = min(sum(entry.size for entry in entries), GROUP_BYTES_MAX) if may_follow(link) else 0
+    size_max = min(sum(entry.size for entry in entries), BATCH_BYTES_MAX) if streams_contents(link) else 0
     async with await link.open(RetrieveFiles(files, size_max), timeout_s=REQUEST_TIMEOUT_S) as exchange:
-        reply = await exchange.replied()  # no deadline: the node first fetches the contents from other nodes
+        reply = await exchange.wait_reply()  # no deadline: the node first fetches the contents from other nodes
         assert isinstance(reply, FilesRetrieved)
         if not reply.sizes:
             return await asyncio.to_thread(_verify_contents, reply.contents, [one.content for one in reply.contents])

@@ -34,21 +34,21 @@ import msgspec
 from dfs_core.client import batch, download, upload
 from dfs_core.client.administration import AdministrationCalls
 from dfs_core.client.connection import (
-    FINDS,
-    LIMITS,
-    LOCKS,
-    MISSED,
+    PROTOCOL_FIND_FILES,
+    PROTOCOL_LOCKS,
+    PROTOCOL_PERMISSIONS,
+    PROTOCOL_WATCH_SINCE,
     Connecting,
     Reply,
-    check_texts,
+    check_str_fields,
     dial_first,
-    lasting,
-    naming_dial,
-    naming_loss,
+    label_dial_errors,
+    label_link_errors,
+    with_reconnect,
 )
 from dfs_core.client.destination import IfExists, Place
 from dfs_core.client.filenames import FOLDER_PART, is_folder_key
-from dfs_core.client.history import PAST, HistoryCalls, wall_ms
+from dfs_core.client.history import PROTOCOL_POINT_IN_TIME, HistoryCalls, wall_ms
 from dfs_core.encoding import admin_messages as messages
 from dfs_core.encoding.control_messages import (
     CancelTransfer,
@@ -100,15 +100,15 @@ from dfs_core.errors import (
     from_wire,
 )
 from dfs_core.limits import (
+    BATCH_BYTES_MAX,
     CLIENT_REPLY_TIMEOUT_S,
-    GROUP_BYTES_MAX,
     INLINE_BYTES_MAX,
     INVITATION_EXPIRES_S_DEFAULT,
     LIST_PAGE_MAX,
     REQUEST_TIMEOUT_S,
 )
-from dfs_core.model.ids import check_key, several, spellings
-from dfs_core.paths import Meant, given_path, meant_node
+from dfs_core.model.ids import as_list, check_key, normal_forms
+from dfs_core.paths import SelectedNode, expand_path, meant_node
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -158,12 +158,12 @@ class Client(HistoryCalls, AdministrationCalls):
     @classmethod
     async def _connect(cls, control: Path | str | None, data_dir: Path | str | None, timeout_s: float) -> Self:
         if control is not None:
-            named = Meant((given_path(control),), "")
+            named = SelectedNode((expand_path(control),), "")
             return await cls._reach(named, lambda: named, timeout_s)
         return await cls._reach(await asyncio.to_thread(meant_node, data_dir), partial(meant_node, data_dir), timeout_s)
 
     @classmethod
-    async def _reach(cls, meant: Meant, find: Callable[[], Meant], timeout_s: float = 5.0) -> Self:
+    async def _reach(cls, meant: SelectedNode, find: Callable[[], SelectedNode], timeout_s: float = 5.0) -> Self:
         """Connect to the first node of `meant` that responds.
 
         `find` is called in a thread before each reconnect to list the candidates again, since nodes start and stop.
@@ -195,7 +195,7 @@ class Client(HistoryCalls, AdministrationCalls):
             Operator,  # imported late: other clients do not need the cryptography library
         )
 
-        operator = await asyncio.to_thread(Operator.load, given_path(operator_dir))
+        operator = await asyncio.to_thread(Operator.load, expand_path(operator_dir))
 
         def dial(others: bool = moves) -> Awaitable[Link]:
             return operator.dial(address, timeout_s=timeout_s, others=others)
@@ -229,7 +229,7 @@ class Client(HistoryCalls, AdministrationCalls):
     async def _open_link(self) -> Link:
         async with self._dialling:
             if self._link.ended:
-                with naming_dial():
+                with label_dial_errors():
                     self._link = await self._dial()
             return self._link
 
@@ -243,10 +243,10 @@ class Client(HistoryCalls, AdministrationCalls):
 
         async def once() -> Result:
             link = await self._open_link()
-            with naming_loss(link):
+            with label_link_errors(link):
                 return await use(link)
 
-        return await lasting(once, until=lambda: self._closed)
+        return await with_reconnect(once, until=lambda: self._closed)
 
     async def _call(
         self, request: Message, kind: type[Reply], *, timeout_s: float = CLIENT_REPLY_TIMEOUT_S, protocol: int = 1
@@ -255,10 +255,10 @@ class Client(HistoryCalls, AdministrationCalls):
 
         `protocol` is the protocol version that introduced the request. Raises Refused if the node's is older.
         """
-        check_texts(request)
+        check_str_fields(request)
         link = await self._open_link()
         _require_protocol(link, protocol)
-        with naming_loss(link):
+        with label_link_errors(link):
             reply = await link.call(request, timeout_s=timeout_s)
         assert isinstance(reply, kind)
         return reply
@@ -294,7 +294,7 @@ class Client(HistoryCalls, AdministrationCalls):
             Invite(role, expires_s, addresses, can),
             Invited,
             timeout_s=REQUEST_TIMEOUT_S,
-            protocol=LIMITS if can else 1,
+            protocol=PROTOCOL_PERMISSIONS if can else 1,
         )
 
     async def remove_member(self, node: str, force: bool = False) -> None:
@@ -340,8 +340,8 @@ class Client(HistoryCalls, AdministrationCalls):
         recorded events are yielded first; older nodes send none.
         """
         link = await self._open_link()
-        _require_protocol(link, MISSED if since else 1)
-        with naming_loss(link):
+        _require_protocol(link, PROTOCOL_WATCH_SINCE if since else 1)
+        with label_link_errors(link):
             exchange = await link.open(
                 Watch(interval_s, quiet_s, since=since, recorded=recorded), timeout_s=REQUEST_TIMEOUT_S
             )
@@ -368,7 +368,7 @@ class Client(HistoryCalls, AdministrationCalls):
 
     async def _announce(self, request: Watch) -> None:
         link = await self._open_link()
-        with naming_loss(link):
+        with label_link_errors(link):
             exchange = await link.open(request, timeout_s=REQUEST_TIMEOUT_S)
             try:
                 while await exchange.interim() is not None:
@@ -390,11 +390,11 @@ class Client(HistoryCalls, AdministrationCalls):
         attributes: Mapping[str, str] | None = None,
     ) -> FileStored:
         """Store `data` under `key`. See `store_path` for the other arguments and the errors."""
-        if len(data) <= batch.SHORT_BYTES and not min_copies:
+        if len(data) <= batch.IN_REQUEST_BYTES_MAX and not min_copies:
             link = await self._open_link()
-            if link.hello.protocol_max >= LOCKS:
+            if link.hello.protocol_max >= PROTOCOL_LOCKS:
                 now = time.time_ns() if mtime_ns is None else mtime_ns
-                id_, attrs = upload.new_store_id(), dict(attributes or {})
+                id_, attrs = upload.new_upload_id(), dict(attributes or {})
                 file = SmallFile(check_key(key), id_, now, mode, data, expects, attrs)
                 if self._batchers is not None:
                     return await self._batchers.store(file)
@@ -487,7 +487,7 @@ class Client(HistoryCalls, AdministrationCalls):
         try:
             request = StoreFile(
                 key=check_key(key),
-                id=upload.new_store_id(),
+                id=upload.new_upload_id(),
                 size=source.size,
                 mtime_ns=source.mtime_ns,
                 mode=source.mode,
@@ -523,8 +523,8 @@ class Client(HistoryCalls, AdministrationCalls):
         """
         request = ComposeFile(
             key=check_key(key),
-            id=upload.new_store_id(),
-            parts=several(parts, FileVersion),
+            id=upload.new_upload_id(),
+            parts=as_list(parts, FileVersion),
             mtime_ns=time.time_ns() if mtime_ns is None else mtime_ns,
             mode=mode,
             expects=expects,
@@ -540,8 +540,8 @@ class Client(HistoryCalls, AdministrationCalls):
         available; no file is stored then. Raises OutcomeUnknown if the node was lost; it is safe to store the files
         again.
         """
-        file_list = several(files, SmallFile)
-        stored = await batch.store_together(file_list, self._open_link)
+        file_list = as_list(files, SmallFile)
+        stored = await batch.store_batch(file_list, self._open_link)
         return [
             from_wire(outcome.code, outcome.text, outcome.facts)
             if outcome.code
@@ -579,8 +579,8 @@ class Client(HistoryCalls, AdministrationCalls):
         version = await self._version(name, version, at)
         request = download.request_for(name, version=version, start=start, end=end)
         link = await self._open_link()
-        request = msgspec.structs.replace(request, at_once=link.hello.protocol_max >= LOCKS)
-        with naming_loss(link):
+        request = msgspec.structs.replace(request, at_once=link.hello.protocol_max >= PROTOCOL_LOCKS)
+        with label_link_errors(link):
             async with download.Retrieval(link, request) as retrieval:
                 yield retrieval
 
@@ -614,10 +614,16 @@ class Client(HistoryCalls, AdministrationCalls):
         version = await self._version(name, version, at)
         link = await self._open_link()
         request = download.request_for(name, version=version, start=start, end=end)
-        with naming_loss(link):
+        with label_link_errors(link):
             place = Place(Path(path), if_exists, replaces)
             return await download.retrieve_to(
-                link, request, place, progress, lasting=self._with_reconnect, follow=follow, afterwards=afterwards
+                link,
+                request,
+                place,
+                progress,
+                with_reconnect=self._with_reconnect,
+                follow=follow,
+                afterwards=afterwards,
             )
 
     async def retrieve_into(
@@ -639,7 +645,7 @@ class Client(HistoryCalls, AdministrationCalls):
         """
         version = await self._version(name, version, at)
         request = download.request_for(name, version=version, start=start, end=end)
-        return await self._with_reconnect(download.Delivery(request, write, progress).run)
+        return await self._with_reconnect(download.PipeDownload(request, write, progress).run)
 
     async def find(self, key: str, *, small: bool = False) -> tuple[KeyEntry, bytes]:
         """Return the current version of a key, with its content if the file is small and b"" otherwise.
@@ -647,10 +653,10 @@ class Client(HistoryCalls, AdministrationCalls):
         The content is included up to 4 KiB; with `small`, usually up to 128 KiB. Raises KeyNotFound if the key does not
         exist, and IntegrityError if the content does not match the stored hash.
         """
-        if (await self._open_link()).hello.protocol_max < FINDS:
+        if (await self._open_link()).hello.protocol_max < PROTOCOL_FIND_FILES:
             return (await self.stat(key, holders=False)).entry, b""
         if self._batchers is not None:
-            return await (self._batchers.reads if small else self._batchers.finds).ask(check_key(key))
+            return await (self._batchers.reads if small else self._batchers.finds).submit(check_key(key))
         (found,) = await self.find_files(key, small=small)
         if isinstance(found, DfsError):
             raise found
@@ -663,8 +669,12 @@ class Client(HistoryCalls, AdministrationCalls):
 
         Raises Refused if the node is too old.
         """
-        reply = await self._call(FindFiles(several(keys, str), small * batch.READ_BYTES), FilesFound, protocol=FINDS)
-        return [*map(batch.checked, reply.files)]
+        reply = await self._call(
+            FindFiles(as_list(keys, str), small * batch.FIND_CONTENT_BYTES_MAX),
+            FilesFound,
+            protocol=PROTOCOL_FIND_FILES,
+        )
+        return [*map(batch.verify_found_file, reply.files)]
 
     async def retrieve_files(
         self, entries: KeyEntry | Sequence[KeyEntry], *, views: bool = False
@@ -675,12 +685,12 @@ class Client(HistoryCalls, AdministrationCalls):
         the receive buffer instead of copies.
         """
         link = await self._open_link()
-        with naming_loss(link):
-            return await batch.retrieve_together(link, several(entries, KeyEntry), views=views)
+        with label_link_errors(link):
+            return await batch.retrieve_batch(link, as_list(entries, KeyEntry), views=views)
 
     async def grouped_bytes_max(self) -> int:
         """Return the size in bytes of the largest file that the node accepts and sends as part of a batch."""
-        return GROUP_BYTES_MAX if batch.may_follow(await self._open_link()) else INLINE_BYTES_MAX
+        return BATCH_BYTES_MAX if batch.streams_contents(await self._open_link()) else INLINE_BYTES_MAX
 
     # -- keys
 
@@ -706,7 +716,7 @@ class Client(HistoryCalls, AdministrationCalls):
         (see `kept_since`). Raises Refused if the node is too old for `at`.
         """
         request = ListKeys(prefix, after, limit, copies, removed, hashes, at_ms=wall_ms(at), patient=patient)
-        page = await self._call(request, KeyPage, protocol=PAST if at else 1)
+        page = await self._call(request, KeyPage, protocol=PROTOCOL_POINT_IN_TIME if at else 1)
         return page if folders else _files_only(page)
 
     async def keys(
@@ -726,7 +736,7 @@ class Client(HistoryCalls, AdministrationCalls):
     ) -> NamePage:
         """Return a page of key names without their metadata. This is several times faster than `page_keys`."""
         request = ListKeys(prefix, after, limit, names=True, at_ms=wall_ms(at))
-        page = await self._call(request, KeyPage, protocol=PAST if at else 1)
+        page = await self._call(request, KeyPage, protocol=PROTOCOL_POINT_IN_TIME if at else 1)
         names = [entry.key for entry in page.entries] or (page.names.split("\0") if page.names else [])
         if FOLDER_PART in page.names or page.entries:
             names = [name for name in names if not is_folder_key(name)]
@@ -754,7 +764,7 @@ class Client(HistoryCalls, AdministrationCalls):
         See `page_keys` for the other arguments.
         """
         request = ListLevel(prefix, delimiter, after, limit, removed, hashes, wall_ms(at), above)
-        page = await self._call(request, LevelPage, protocol=PAST if at else 2)
+        page = await self._call(request, LevelPage, protocol=PROTOCOL_POINT_IN_TIME if at else 2)
         return page if folders else _files_only(page)
 
     async def folder_totals(self, folder: str = "", *, at: datetime | None = None) -> FoldersSummed:
@@ -768,7 +778,7 @@ class Client(HistoryCalls, AdministrationCalls):
         after, stale = "", False
         while True:
             request = messages.SumFolders(name, after, wall_ms(at))
-            part = await self._call(request, messages.FoldersSummed, protocol=PAST)
+            part = await self._call(request, messages.FoldersSummed, protocol=PROTOCOL_POINT_IN_TIME)
             for one in part.totals:
                 before = found.get(one.folder)
                 files, size = (before.files, before.bytes) if before else (0, 0)
@@ -794,7 +804,7 @@ class Client(HistoryCalls, AdministrationCalls):
         See `page_keys` for `folders` and `at`.
         """
         request = FindKeys(text, after, limit, wall_ms(at))
-        page = await self._call(request, KeyPage, protocol=PAST if at else 1)
+        page = await self._call(request, KeyPage, protocol=PROTOCOL_POINT_IN_TIME if at else 1)
         return page if folders else _files_only(page)
 
     async def remove(self, keys: str | Iterable[str], prefix: bool = False, purge: bool = False) -> KeysRemoved:
@@ -804,10 +814,10 @@ class Client(HistoryCalls, AdministrationCalls):
         deleted too, including the history of keys that were removed earlier. A purge cannot be undone.
         """
         batchers = None if prefix or purge else self._batchers
-        if batchers is not None and isinstance(keys, str) and len(spellings(check_key(keys))) == 1:
-            existed = await batchers.removals.ask(keys)
+        if batchers is not None and isinstance(keys, str) and len(normal_forms(check_key(keys))) == 1:
+            existed = await batchers.removals.submit(keys)
             return KeysRemoved([keys] if existed else [], [] if existed else [keys])
-        return await self._call(RemoveKeys(several(keys, str), prefix, purge), KeysRemoved)
+        return await self._call(RemoveKeys(as_list(keys, str), prefix, purge), KeysRemoved)
 
     async def _remove(self, keys: Sequence[str]) -> Sequence[bool]:
         """Remove `keys` with one request, and return for each whether it existed."""
@@ -819,17 +829,17 @@ class Client(HistoryCalls, AdministrationCalls):
 
         `expects` applies to `target`; see `store_path`.
         """
-        return await self._copy(CopyKey(source, check_key(target), False, version, upload.new_store_id(), expects))
+        return await self._copy(CopyKey(source, check_key(target), False, version, upload.new_upload_id(), expects))
 
     async def move(self, source: str, target: str, version: int = 0, *, expects: int = -1) -> FileStored:
         """Copy `source` to `target` like `copy`, and remove `source` in the same atomic step.
 
         Raises Refused if `version` is no longer the current version of `source`.
         """
-        return await self._copy(CopyKey(source, check_key(target), True, version, upload.new_store_id(), expects))
+        return await self._copy(CopyKey(source, check_key(target), True, version, upload.new_upload_id(), expects))
 
     async def _copy(self, request: CopyKey) -> FileStored:
-        check_texts(request)
+        check_str_fields(request)
         return await upload.derive(await self._open_link(), request, self)
 
 

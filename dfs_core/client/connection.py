@@ -18,23 +18,23 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar, get_type_hints
 
 from dfs_core.encoding.message import Message
 from dfs_core.errors import DfsError, NodeNotRunning, NotAdmitted, PeerError, PeerTimeout, PeerUnreachable
-from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S, DIAL_ALONE_S, NODE_SILENT_S
+from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S, DIAL_STAGGER_S, NODE_SILENT_S
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from dfs_core.paths import Meant
+    from dfs_core.paths import SelectedNode
     from dfs_core.transport.link import Link
 
 
 # The protocol version that introduced each feature.
-LOCKS = 6  # object locks on versions
-LIMITS = 5  # restricted permissions for operators and access keys
-ALERTS = 6  # alerts
-MISSED = 6  # listing the changes since a given version
-FINDS = 8  # looking up several keys with one request
-SPACE = 9  # reclaiming space on request
-COPIES = 10  # a number of copies per folder
+PROTOCOL_LOCKS = 6  # object locks on versions
+PROTOCOL_PERMISSIONS = 5  # restricted permissions for operators and access keys
+PROTOCOL_ALERTS = 6  # alerts
+PROTOCOL_WATCH_SINCE = 6  # listing the changes since a given version
+PROTOCOL_FIND_FILES = 8  # looking up several keys with one request
+PROTOCOL_FREE_SPACE = 9  # reclaiming space on request
+PROTOCOL_FOLDER_COPIES = 10  # a number of copies per folder
 
 
 class Closable(Protocol):
@@ -97,7 +97,7 @@ Dial = Callable[[], Coroutine[Any, Any, "Link | None"]]
 async def first_link(dials: Iterable[Dial]) -> Link | None:
     """Return a connection to the first node that responds, or None if none does.
 
-    Each attempt gets a head start of DIAL_ALONE_S before the next one starts concurrently.
+    Each attempt gets a head start of DIAL_STAGGER_S before the next one starts concurrently.
     """
     waiting = deque(dials)
     dialling: set[asyncio.Task[Link | None]] = set()
@@ -106,7 +106,7 @@ async def first_link(dials: Iterable[Dial]) -> Link | None:
             if waiting:
                 dialling.add(asyncio.create_task(waiting.popleft()()))
             done, _ = await asyncio.wait(
-                dialling, timeout=DIAL_ALONE_S if waiting else None, return_when=asyncio.FIRST_COMPLETED
+                dialling, timeout=DIAL_STAGGER_S if waiting else None, return_when=asyncio.FIRST_COMPLETED
             )
             for task in done:
                 dialling.remove(task)
@@ -121,7 +121,7 @@ async def first_link(dials: Iterable[Dial]) -> Link | None:
                 late.drop("another node answered first")
 
 
-async def dial_first(meant: Meant, timeout_s: float) -> Link:
+async def dial_first(meant: SelectedNode, timeout_s: float) -> Link:
     """Connect to the first of these local nodes that responds on its control socket.
 
     If none does, raises PeerUnreachable if one of them hangs, and otherwise NodeNotRunning.
@@ -153,8 +153,10 @@ async def dial_first(meant: Meant, timeout_s: float) -> Link:
 
 THE_NODE = "the node"  # names the client's node in errors, instead of the long path of its control socket
 # Delays before each retry; in total long enough for the node to restart
-DIAL_AGAIN_AFTER_S = (0.0, 0.5, 1.0, 2.0, 4.0, 8.0)
-LONG_S = 300.0  # an attempt that lasted this long resets the retry count; one that makes no progress times out earlier
+RECONNECT_DELAYS_S = (0.0, 0.5, 1.0, 2.0, 4.0, 8.0)
+RETRY_RESET_S = (
+    300.0  # an attempt that lasted this long resets the retry count; one that makes no progress times out earlier
+)
 Result = TypeVar("Result")
 
 
@@ -163,7 +165,7 @@ def _str_fields(kind: type[Message]) -> tuple[str, ...]:
     return tuple(name for name, wanted in get_type_hints(kind).items() if wanted is str)
 
 
-def check_texts(request: Message) -> None:
+def check_str_fields(request: Message) -> None:
     """Raise TypeError if a `str` field of the request has another type, such as a Path given as a key.
 
     The node would be unable to decode such a request.
@@ -174,13 +176,13 @@ def check_texts(request: Message) -> None:
             raise TypeError(f"{name!r} must be a str, not {value!r}")
 
 
-def is_ours(error: PeerError, link: Link) -> bool:
+def is_own_link_error(error: PeerError, link: Link) -> bool:
     """Return whether the error concerns the client's connection `link`, and not a connection between two nodes."""
     return error.node == link.name
 
 
 @contextlib.contextmanager
-def naming_loss(link: Link) -> Iterator[None]:
+def label_link_errors(link: Link) -> Iterator[None]:
     """Set the node name to THE_NODE in errors raised because `link` was lost or timed out.
 
     Errors that the node reports about other nodes pass through unchanged.
@@ -188,14 +190,14 @@ def naming_loss(link: Link) -> Iterator[None]:
     try:
         yield
     except (PeerUnreachable, PeerTimeout) as error:
-        if not is_ours(error, link):
+        if not is_own_link_error(error, link):
             raise
         kind = PeerTimeout if isinstance(error, PeerTimeout) else PeerUnreachable
         raise kind(THE_NODE, error.reason) from error
 
 
 @contextlib.contextmanager
-def naming_dial() -> Iterator[None]:
+def label_dial_errors() -> Iterator[None]:
     """Set the node name to THE_NODE in a PeerUnreachable raised while reconnecting. NotAdmitted passes unchanged."""
     try:
         yield
@@ -205,25 +207,25 @@ def naming_dial() -> Iterator[None]:
         raise PeerUnreachable(THE_NODE, str(error)) from error
 
 
-def concerns_all(error: DfsError) -> bool:
+def is_node_unreachable(error: DfsError) -> bool:
     """Return whether the error means that the client's node is unreachable, so that other requests would fail too."""
     return isinstance(error, NodeNotRunning) or (isinstance(error, PeerError) and error.node == THE_NODE)
 
 
-async def lasting(work: Callable[[], Awaitable[Result]], until: Callable[[], bool] = lambda: False) -> Result:
+async def with_reconnect(work: Callable[[], Awaitable[Result]], until: Callable[[], bool] = lambda: False) -> Result:
     """Run `work`, and retry it a few times if the connection to the node is lost. `work` must reconnect by itself.
 
     Retries stop early if `until()` returns true.
     """
-    pauses = iter(DIAL_AGAIN_AFTER_S)
+    pauses = iter(RECONNECT_DELAYS_S)
     while True:
         began = time.monotonic()
         try:
             return await work()
         except (NodeNotRunning, PeerUnreachable, PeerTimeout) as error:
-            if time.monotonic() - began > LONG_S:  # a long transfer may lose its connection many times
-                pauses = iter(DIAL_AGAIN_AFTER_S)
+            if time.monotonic() - began > RETRY_RESET_S:  # a long transfer may lose its connection many times
+                pauses = iter(RECONNECT_DELAYS_S)
             pause_s = next(pauses, None)
-            if pause_s is None or not concerns_all(error) or until():
+            if pause_s is None or not is_node_unreachable(error) or until():
                 raise
         await asyncio.sleep(pause_s)

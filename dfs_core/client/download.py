@@ -26,13 +26,13 @@ from blake3 import blake3
 from dfs_core.client.destination import IfExists, Place
 from dfs_core.client.local_writer import (
     Afterwards,
-    Partial,
-    Spot,
+    FinalName,
+    PartialFile,
     Target,
     has_content,
-    has_facts,
+    has_metadata,
     numbered,
-    own_partial_name,
+    random_partial_name,
     resolve_target,
     where_supported,
 )
@@ -48,7 +48,7 @@ from dfs_core.errors import (
     RemoteProtocolError,
 )
 from dfs_core.limits import CLIENT_BLOCK_BYTES, CLIENT_REPLY_TIMEOUT_S, REQUEST_TIMEOUT_S
-from dfs_core.transport.fd_passing import PLACE_BYTES, lent, may_lend
+from dfs_core.transport.fd_passing import OFFSET_BYTES, can_pass_file, pass_file
 
 if TYPE_CHECKING:
     from dfs_core.client.upload import Progress
@@ -56,19 +56,19 @@ if TYPE_CHECKING:
     from dfs_core.transport.link import Link
 
 
-TEXT_BYTES_MAX = 4095  # the longest symlink target, which is the maximum length of a path
+SYMLINK_TARGET_BYTES_MAX = 4095  # the longest symlink target, which is the maximum length of a path
 _SYMLINK_DEPTH_MAX = 40  # symlinks followed in one path; the kernel has the same limit
 
 
-class MadeLink(NamedTuple):
+class CreatedSymlink(NamedTuple):
     """The result of creating a symlink at `path`. `existed` is true if an existing file or symlink was kept instead."""
 
     path: Path
-    there: bool = False
+    existed: bool = False
     replaced: bool = False
 
 
-def leads_out(root: str, path: str, text: str, planned: Mapping[str, str]) -> bool:
+def escapes_root(root: str, path: str, text: str, planned: Mapping[str, str]) -> bool:
     """Return whether a symlink at `path` with the target `text` would point outside the directory `root`.
 
     `planned` maps the paths of symlinks that are about to be created to their targets; they are treated as existing.
@@ -108,9 +108,9 @@ def _read_symlink(path: str) -> str:
     return ""
 
 
-def make_link(
+def make_symlink(
     place: Place, text: str, *, mtime_ns: int, planned: Mapping[str, str] | None = None, root: str = ""
-) -> MadeLink:
+) -> CreatedSymlink:
     """Create a symlink with the target `text`, which must stay inside `root` (by default the symlink's directory).
 
     Raises FileUnusable if it would point outside `root` or the file system does not support symlinks, and FileThere if
@@ -120,8 +120,8 @@ def make_link(
     root = root or folder
     path = Path(folder, place.path.name)
     if text and _read_symlink(str(path)) == text:
-        return MadeLink(place.path, there=True)
-    if not text or "\0" in text or leads_out(root, str(path), text, planned or {}):
+        return CreatedSymlink(place.path, existed=True)
+    if not text or "\0" in text or escapes_root(root, str(path), text, planned or {}):
         raise _escape_error(place.path, text, root)
     try:
         made = _create_symlink(Place(path, place.if_exists), text)
@@ -138,7 +138,7 @@ def _escape_error(path: Path, text: str, root: str) -> FileUnusable:
     return FileUnusable(str(path), f"is a symlink to {text!r}, which leads out of {root}; it was not created")
 
 
-class PlannedLink(NamedTuple):
+class PlannedSymlink(NamedTuple):
     """A symlink to be created at `path` with the target `text`."""
 
     path: Path
@@ -146,16 +146,18 @@ class PlannedLink(NamedTuple):
     mtime_ns: int
 
 
-def make_links(folder: Path, links: Sequence[PlannedLink], if_exists: IfExists) -> list[MadeLink | FileUnusable]:
+def make_symlinks(
+    folder: Path, links: Sequence[PlannedSymlink], if_exists: IfExists
+) -> list[CreatedSymlink | FileUnusable]:
     """Create symlinks under `folder`, refusing any that would point outside it. Return the result or error of each."""
     root = os.path.realpath(folder)
     places = [Path(root, link.path.relative_to(folder)) for link in links]
     planned = {str(place): link.text for place, link in zip(places, links, strict=True)}
-    results: list[MadeLink | FileUnusable] = []
+    results: list[CreatedSymlink | FileUnusable] = []
     for link in links:
         try:
             place = Place(link.path, if_exists)
-            results.append(make_link(place, link.text, mtime_ns=link.mtime_ns, planned=planned, root=root))
+            results.append(make_symlink(place, link.text, mtime_ns=link.mtime_ns, planned=planned, root=root))
         except FileUnusable as error:
             results.append(error)
     while _delete_escaping(root, places, links, results):  # deleting one symlink may change where another one points
@@ -164,7 +166,7 @@ def make_links(folder: Path, links: Sequence[PlannedLink], if_exists: IfExists) 
 
 
 def _delete_escaping(
-    root: str, places: Sequence[Path], links: Sequence[PlannedLink], results: list[MadeLink | FileUnusable]
+    root: str, places: Sequence[Path], links: Sequence[PlannedSymlink], results: list[CreatedSymlink | FileUnusable]
 ) -> bool:
     """Recheck the new symlinks now that all exist, and delete those that point outside `root`.
 
@@ -172,31 +174,31 @@ def _delete_escaping(
     """
     before = list(results)
     for index, (place, link, made) in enumerate(zip(places, links, before, strict=True)):
-        if isinstance(made, MadeLink) and not made.there:
+        if isinstance(made, CreatedSymlink) and not made.existed:
             path = place.with_name(made.path.name)
-            if leads_out(root, str(path), link.text, {}):
+            if escapes_root(root, str(path), link.text, {}):
                 path.unlink(missing_ok=True)
                 results[index] = _escape_error(link.path, link.text, root)
     return results != before
 
 
-def _create_symlink(place: Place, text: str) -> MadeLink:
+def _create_symlink(place: Place, text: str) -> CreatedSymlink:
     if place.if_exists is IfExists.REPLACE:
         replaced = os.path.lexists(place.path)
-        new = place.path.with_name(own_partial_name(place.path.name))
+        new = place.path.with_name(random_partial_name(place.path.name))
         new.symlink_to(text)
         try:
             new.replace(place.path)
         except OSError:
             new.unlink()
             raise
-        return MadeLink(place.path, replaced=replaced)
+        return CreatedSymlink(place.path, replaced=replaced)
     for name in numbered(place.path):
         with contextlib.suppress(FileExistsError):
             name.symlink_to(text)
-            return MadeLink(name)
+            return CreatedSymlink(name)
         if place.if_exists is IfExists.SKIP:
-            return MadeLink(name, there=True)
+            return CreatedSymlink(name, existed=True)
         if place.if_exists is IfExists.FAIL:
             break
     raise FileThere(str(place.path), "it differs from the stored symlink")
@@ -309,7 +311,7 @@ class Retrieval:
             )
         return size
 
-    async def append_to(self, partial: Partial, progress: Progress | None) -> bool:
+    async def append_to(self, partial: PartialFile, progress: Progress | None) -> bool:
         """Pass the temporary file `partial` to the node, so that the node appends the data to it directly.
 
         Returns False if that is not possible; the caller must then read the data from the stream.
@@ -318,14 +320,14 @@ class Retrieval:
         if not self._node_waiting:
             return False
         # A hung node keeps the file locked and may still write to it. No download could resume it, so discard it.
-        async with lent(self._link, partial.descriptor, partial.target, kept=partial.discard) as token:
+        async with pass_file(self._link, partial.descriptor, partial.target, on_not_released=partial.discard) as token:
             if not token:
                 return False
             self._node_waiting = False
             end = partial.size + self.length
-            await self._exchange.send(token + partial.size.to_bytes(PLACE_BYTES), last=True)
+            await self._exchange.send(token + partial.size.to_bytes(OFFSET_BYTES), last=True)
             while isinstance(moved := await self._exchange.interim(), FileMoved):
-                await asyncio.to_thread(partial.take_in, min(moved.done, end))
+                await asyncio.to_thread(partial.hash_appended, min(moved.done, end))
                 if progress is not None:
                     progress(partial.size)
         if partial.size != end:
@@ -422,7 +424,7 @@ async def retrieve_to(
     place: Place,
     progress: Progress | None,
     *,
-    lasting: ReconnectingRunner,
+    with_reconnect: ReconnectingRunner,
     follow: bool = True,
     afterwards: Afterwards | None = None,
 ) -> Retrieved:
@@ -442,7 +444,7 @@ async def retrieve_to(
     follow = follow and place.if_exists is IfExists.REPLACE
     afterwards = afterwards or Afterwards()
     whole = request.start == 0 and request.end == -1
-    wanted = msgspec.structs.replace(request, lends=may_lend(link))
+    wanted = msgspec.structs.replace(request, lends=can_pass_file(link))
     async with Retrieval(link, wanted) as retrieval:
         is_link = request.key and stat.S_ISLNK(retrieval.entry.mode)  # a request by hash always returns the content
         if whole and is_link and await asyncio.to_thread(_may_create_symlink, place.path):
@@ -455,15 +457,15 @@ async def retrieve_to(
                 return await _retrieve_range(retrieval, final_name, progress)
         await retrieval.stop()
     if special:
-        return await retrieve_special(request, target, progress, lasting)
+        return await retrieve_special(request, target, progress, with_reconnect)
     if place.if_exists is IfExists.SKIP:
         return Retrieved(retrieval.entry, target, 0, 0, retrieval.stale, skipped=True)
     if not whole:
         raise FileThere(str(target))
-    return await found_there(retrieval.entry, target, stale=retrieval.stale, afterwards=afterwards)
+    return await existing_file_result(retrieval.entry, target, stale=retrieval.stale, afterwards=afterwards)
 
 
-def _choose_target(place: Place, follow: bool, afterwards: Afterwards) -> tuple[Target, Spot | None]:
+def _choose_target(place: Place, follow: bool, afterwards: Afterwards) -> tuple[Target, FinalName | None]:
     """Resolve the target and choose the name to write to.
 
     The second result is None if the target is not a regular file, or if an existing file must be kept.
@@ -471,18 +473,18 @@ def _choose_target(place: Place, follow: bool, afterwards: Afterwards) -> tuple[
     target = resolve_target(place.path, follow=follow)
     if not target.special:
         with contextlib.suppress(FileThere):
-            return target, Spot.choose(target.path, place, afterwards)
+            return target, FinalName.choose(target.path, place, afterwards)
     return target, None
 
 
-async def found_there(entry: KeyEntry, target: Path, *, stale: bool, afterwards: Afterwards) -> Retrieved:
+async def existing_file_result(entry: KeyEntry, target: Path, *, stale: bool, afterwards: Afterwards) -> Retrieved:
     """Return a "skipped" result if the existing file `target` has this version's content. Raises FileThere
     otherwise.
     """
     if not await asyncio.to_thread(has_content, target, entry):
         raise FileThere(str(target), "it differs from the stored one")
     await asyncio.to_thread(afterwards.clear, target)
-    differs = not await asyncio.to_thread(has_facts, target, entry)
+    differs = not await asyncio.to_thread(has_metadata, target, entry)
     return Retrieved(entry, target, 0, 0, stale, skipped=True, differs=differs)
 
 
@@ -500,22 +502,22 @@ def _may_create_symlink(path: Path) -> bool:
 
 async def _retrieve_symlink(retrieval: Retrieval, place: Place) -> Retrieved:
     """Download and create a single symlink, which must not point outside its own directory."""
-    text = await link_text(retrieval)
+    text = await read_symlink_target(retrieval)
     entry, stale = retrieval.entry, retrieval.stale
-    made = await asyncio.to_thread(make_link, place, text, mtime_ns=entry.mtime_ns)
-    return linked(entry, made, stale=stale)
+    made = await asyncio.to_thread(make_symlink, place, text, mtime_ns=entry.mtime_ns)
+    return symlink_result(entry, made, stale=stale)
 
 
-def linked(entry: KeyEntry, made: MadeLink, *, stale: bool) -> Retrieved:
+def symlink_result(entry: KeyEntry, made: CreatedSymlink, *, stale: bool) -> Retrieved:
     """Return the download result for a symlink that was created or already existed."""
     return Retrieved(
-        entry, made.path, 0 if made.there else entry.size, 0, stale, skipped=made.there, replaced=made.replaced
+        entry, made.path, 0 if made.existed else entry.size, 0, stale, skipped=made.existed, replaced=made.replaced
     )
 
 
-async def link_text(retrieval: Retrieval) -> str:
+async def read_symlink_target(retrieval: Retrieval) -> str:
     """Read the target path of a stored symlink. Raises FileUnusable if it is too long to be one."""
-    if retrieval.length > TEXT_BYTES_MAX:
+    if retrieval.length > SYMLINK_TARGET_BYTES_MAX:
         raise FileUnusable(retrieval.entry.key, "is stored as a symlink, but its target is too long")
     return os.fsdecode(b"".join([block async for block in retrieval]))
 
@@ -524,13 +526,13 @@ async def _retrieve_file(
     link: Link,
     request: RetrieveFile,
     retrieval: Retrieval,
-    final_name: Spot,
+    final_name: FinalName,
     progress: Progress | None,
 ) -> Retrieved:
     entry = retrieval.entry
     if not entry.hash:
         raise RemoteProtocolError("the node did not send the file's hash")
-    partial = await asyncio.to_thread(Partial.open, final_name.path, entry.hash)
+    partial = await asyncio.to_thread(PartialFile.open, final_name.path, entry.hash)
     try:
         if not 0 < partial.size <= entry.size:
             if partial.size:
@@ -549,8 +551,8 @@ async def _retrieve_file(
 async def _resume(
     link: Link,
     request: RetrieveFile,
-    partial: Partial,
-    final_name: Spot,
+    partial: PartialFile,
+    final_name: FinalName,
     entry: KeyEntry,
     progress: Progress | None,
 ) -> Retrieved:
@@ -576,7 +578,9 @@ def _request_again(request: RetrieveFile, entry: KeyEntry, *, start: int) -> Ret
     return msgspec.structs.replace(request, version=version, start=start)
 
 
-async def _finish(partial: Partial, final_name: Spot, entry: KeyEntry, *, resumed: int, stale: bool) -> Retrieved:
+async def _finish(
+    partial: PartialFile, final_name: FinalName, entry: KeyEntry, *, resumed: int, stale: bool
+) -> Retrieved:
     """Verify the temporary file and rename it to its final name.
 
     Raises IntegrityError if the hash is wrong, and FileThere if the name is taken. The temporary file then still
@@ -591,9 +595,9 @@ async def _finish(partial: Partial, final_name: Spot, entry: KeyEntry, *, resume
     return Retrieved(entry, partial.target, entry.size, resumed, stale, replaced=final_name.replaced)
 
 
-async def _retrieve_range(retrieval: Retrieval, final_name: Spot, progress: Progress | None) -> Retrieved:
+async def _retrieve_range(retrieval: Retrieval, final_name: FinalName, progress: Progress | None) -> Retrieved:
     """Download a byte range through a temporary file. Unlike a whole file, a range cannot be resumed."""
-    partial = await asyncio.to_thread(Partial.create, final_name.path)
+    partial = await asyncio.to_thread(PartialFile.create, final_name.path)
     try:
         await _receive(retrieval, partial, progress)
         entry = retrieval.entry
@@ -609,7 +613,7 @@ async def _retrieve_range(retrieval: Retrieval, final_name: Spot, progress: Prog
     return Retrieved(entry, partial.target, retrieval.length, 0, retrieval.stale, replaced=final_name.replaced)
 
 
-async def _receive(retrieval: Retrieval, partial: Partial, progress: Progress | None) -> None:
+async def _receive(retrieval: Retrieval, partial: PartialFile, progress: Progress | None) -> None:
     """Append the downloaded data to `partial`, writing each block while the next one arrives.
 
     If the node accepts the file descriptor, it writes the data itself.
@@ -639,7 +643,7 @@ async def _receive(retrieval: Retrieval, partial: Partial, progress: Progress | 
             writing.cancel()
 
 
-class Delivery:
+class PipeDownload:
     """A download into a pipe: it passes a file or range in order to `write` (such as os.write), called in a thread.
 
     Data that was written cannot be taken back. After a lost connection, calling `run` again therefore resumes at the
@@ -685,7 +689,7 @@ class Delivery:
 
 
 async def retrieve_special(
-    request: RetrieveFile, path: Path, progress: Progress | None, lasting: ReconnectingRunner
+    request: RetrieveFile, path: Path, progress: Progress | None, with_reconnect: ReconnectingRunner
 ) -> Retrieved:
     """Download a file or range into the device or fifo at `path`."""
     try:
@@ -695,9 +699,9 @@ async def retrieve_special(
     except OSError as error:
         raise FileUnusable(str(path), error.strerror or str(error)) from error
     with file:
-        delivery = Delivery(request, file.write, progress)
+        delivery = PipeDownload(request, file.write, progress)
         try:
-            return (await lasting(delivery.run))._replace(path=path)
+            return (await with_reconnect(delivery.run))._replace(path=path)
         except (NodeNotRunning, PeerUnreachable, PeerTimeout) as error:
             if not delivery.done:
                 raise

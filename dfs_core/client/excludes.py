@@ -12,7 +12,7 @@ import os
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
-from dfs_core.client.filenames import one_spelling
+from dfs_core.client.filenames import to_nfc
 from dfs_core.client.gitignore_pattern import Pattern
 from dfs_core.errors import FileUnusable, InvalidInput
 
@@ -44,7 +44,7 @@ class _Patterns(NamedTuple):
         """Return whether the path is excluded, or None if no pattern matches. Its parent directories are not
         checked.
         """
-        name = one_spelling(path[len(self.folder) :].lstrip("/"))
+        name = to_nfc(path[len(self.folder) :].lstrip("/"))
         for pattern in self.patterns if name else ():  # patterns never apply to their own directory
             if pattern.matches(name, is_folder=is_folder):
                 return pattern.excludes
@@ -112,7 +112,7 @@ class Rules(NamedTuple):
 
 
 def _parsed(lines: Iterable[str]) -> Sequence[Pattern]:
-    found = [Pattern.parse(one_spelling(line)) for line in lines]
+    found = [Pattern.parse(to_nfc(line)) for line in lines]
     return [pattern for pattern in reversed(found) if pattern is not None]
 
 

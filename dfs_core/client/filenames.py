@@ -21,7 +21,7 @@ from collections.abc import Iterator
 
 from dfs_core.model.ids import FOLDER_PART as FOLDER_PART
 from dfs_core.model.ids import check_key as check_key
-from dfs_core.model.ids import one_spelling as one_spelling
+from dfs_core.model.ids import to_nfc as to_nfc
 
 _ESCAPED = re.compile("‛x([89A-F][0-9A-F])")
 _AMBIGUOUS = re.compile("‛(?=x[89A-F][0-9A-F])|^‛(?=(?:folder|uploads)$)")

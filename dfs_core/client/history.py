@@ -24,14 +24,14 @@ from dfs_core.encoding.control_messages import (
     VersionPage,
 )
 from dfs_core.errors import InvalidInput, NotFound
-from dfs_core.model.ids import check_key, spellings
+from dfs_core.model.ids import check_key, normal_forms
 
 if TYPE_CHECKING:
     from datetime import datetime
 
     from dfs_core.encoding.admin_messages import ChangesListed, KeyChange
 
-PAST = 3  # the protocol version that introduced point-in-time listings
+PROTOCOL_POINT_IN_TIME = 3  # the protocol version that introduced point-in-time listings
 
 
 class HistoryCalls(Calls):
@@ -91,7 +91,7 @@ class HistoryCalls(Calls):
         Refused if the node is too old.
         """
         request = messages.ListChanges(prefix, wall_ms(since), wall_ms(until), after, limit)
-        page = await self._call(request, messages.ChangesListed, protocol=PAST)
+        page = await self._call(request, messages.ChangesListed, protocol=PROTOCOL_POINT_IN_TIME)
         return page if folders else msgspec.structs.replace(page, changes=[*filter(_is_file, page.changes)])
 
     async def changes(
@@ -124,10 +124,10 @@ class HistoryCalls(Calls):
         undone; InvalidInput is raised if the key is not removed. Raises KeyNotFound, VersionNotFound or NotFound if the
         version no longer exists.
         """
-        if len(spellings(key)) > 1:  # the cluster may have the key in the other Unicode normal form
+        if len(normal_forms(key)) > 1:  # the cluster may have the key in the other Unicode normal form
             key = (await self.page_history(key, limit=1)).entries[0].key
         version = await self._version(key, version, at) or await self._before_removal(key)
-        return await self._copy(CopyKey(key, check_key(key), False, version, upload.new_store_id()))
+        return await self._copy(CopyKey(key, check_key(key), False, version, upload.new_upload_id()))
 
     async def _before_removal(self, key: str) -> int:
         removed = False

@@ -26,9 +26,9 @@ from blake3 import blake3
 
 from dfs_core.client.atomic_swap import exchange, looks_untouched
 from dfs_core.client.destination import IfExists, Place
-from dfs_core.client.filenames import one_spelling
-from dfs_core.client.tree import Found, has_date
-from dfs_core.disk.fsync import begin_to_sync, place_of, sync_file, sync_files, sync_path
+from dfs_core.client.filenames import to_nfc
+from dfs_core.client.tree import Found, has_mtime
+from dfs_core.disk.fsync import fsync_file, fsync_files, fsync_path, split_path, start_writeback
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import Cancelled, FileThere, FileUnusable, IntegrityError
 from dfs_core.limits import CLIENT_BLOCK_BYTES, KIB, MIB
@@ -61,7 +61,7 @@ def partial_name(target_name: str, content: str) -> str:
     return f".{_name_hash(target_name)}-{content[:32]}{_SUFFIX}"
 
 
-def own_partial_name(target_name: str) -> str:
+def random_partial_name(target_name: str) -> str:
     """Return a random temporary name, which no other download will resume."""
     return partial_name(target_name, os.urandom(16).hex())
 
@@ -70,7 +70,7 @@ def _name_hash(target_name: str) -> str:
     return blake3(os.fsencode(target_name)).digest(length=8).hex()
 
 
-class Partial:
+class PartialFile:
     """The open, locked temporary file of a download.
 
     After `finish`, the target contains the appended data and the temporary file is gone. All methods do blocking I/O,
@@ -87,7 +87,7 @@ class Partial:
         self.size = self._writeback_offset = 0
 
     @classmethod
-    def open(cls, target: Path, content: str) -> Partial:
+    def open(cls, target: Path, content: str) -> PartialFile:
         """Open or create the temporary file for `target` and the content hash `content`.
 
         Data from an interrupted download is kept, and `size` is its length.
@@ -103,10 +103,10 @@ class Partial:
             return partial
 
     @classmethod
-    def create(cls, target: Path) -> Partial:
+    def create(cls, target: Path) -> PartialFile:
         """Create a temporary file with a random name, which no other download will resume."""
         with _translate_os_errors(target):
-            path = target.with_name(own_partial_name(target.name))
+            path = target.with_name(random_partial_name(target.name))
             descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
             _lock(descriptor)
             return cls(target, path, descriptor)
@@ -128,7 +128,7 @@ class Partial:
         """The file descriptor, to pass to the node so that it appends the data itself."""
         return self._descriptor
 
-    def take_in(self, size: int) -> None:
+    def hash_appended(self, size: int) -> None:
         """Hash the data that the node has appended, up to offset `size`. Raises IntegrityError if the file is
         shorter.
         """
@@ -146,7 +146,7 @@ class Partial:
         """Start writeback of the new data, so that the fsync in `finish` takes less time."""
         length = self.size - self._writeback_offset
         if length >= _WRITEBACK_STEP_BYTES and self._descriptor >= 0:
-            begin_to_sync(self._descriptor, self._writeback_offset, length)
+            start_writeback(self._descriptor, self._writeback_offset, length)
             self._writeback_offset = self.size
 
     def restart(self) -> None:
@@ -182,9 +182,9 @@ class Partial:
         If `put` is given, it performs the rename and returns the final path. Otherwise an existing file is replaced.
         """
         with self._lock, _translate_os_errors(self.target):
-            set_facts(self._descriptor, mode=mode, mtime_ns=mtime_ns)
+            set_metadata(self._descriptor, mode=mode, mtime_ns=mtime_ns)
             with where_supported():
-                sync_file(self._descriptor)
+                fsync_file(self._descriptor)
             if self._aborted:  # cancelled during the fsync: the caller would never learn that the file exists
                 raise Cancelled(f"{self.target}: nothing was written")
             self.target = put(self.path) if put is not None else self.path.replace(self.target)
@@ -232,7 +232,7 @@ def permissions(mode: int) -> int:
     return mode & 0o777 if mode and not (stat.S_ISLNK(mode) or stat.S_ISDIR(mode)) else 0o666 & ~_umask()
 
 
-def set_facts(file: int | Path, *, mode: int, mtime_ns: int) -> None:
+def set_metadata(file: int | Path, *, mode: int, mtime_ns: int) -> None:
     """Set the file's permissions and mtime, as far as the file system supports them."""
     with where_supported():
         os.chmod(file, permissions(mode))
@@ -288,7 +288,7 @@ class Afterwards:
 
     def named(self, target: StrPath) -> None:
         """Handle a newly created `target`: fsync its directory, now or in `settle`, and delete its temporary files."""
-        self.named_in(*place_of(target))
+        self.named_in(*split_path(target))
 
     def named_in(self, folder: str, name: str) -> None:
         """Handle the newly created file `name` in the directory `folder`, like `named`."""
@@ -311,7 +311,7 @@ class Afterwards:
 
     def clear(self, target: StrPath) -> None:
         """Delete the leftover temporary files of the existing file `target`, unless they are in use."""
-        self._clear(*place_of(target))
+        self._clear(*split_path(target))
 
     def _clear(self, folder: str, name: str) -> None:
         self.search(folder)
@@ -360,7 +360,7 @@ def _leave_hole(descriptor: int, end: int) -> bool:
 
 def _fsync_directory(folder: str) -> None:
     with where_supported():
-        sync_path(folder)
+        fsync_path(folder)
 
 
 def _umask() -> int:
@@ -415,7 +415,7 @@ _NO_HARD_LINKS = frozenset(
 )
 
 
-class Spot:
+class FinalName:
     """The final name of a downloaded file, and the rename to it. All methods do blocking I/O."""
 
     def __init__(self, path: Path, alternatives: Iterator[Path] | None, afterwards: Afterwards | None = None) -> None:
@@ -425,7 +425,7 @@ class Spot:
         self._alternatives = alternatives
 
     @classmethod
-    def choose(cls, target: Path, place: Place, afterwards: Afterwards | None = None) -> Spot:
+    def choose(cls, target: Path, place: Place, afterwards: Afterwards | None = None) -> FinalName:
         """Choose the name according to `place.if_exists`: `target` itself, or the first free numbered name.
 
         Raises FileThere if the target exists and may be neither replaced nor numbered.
@@ -459,7 +459,7 @@ class Spot:
             source.unlink()
             return self.path
         for name in itertools.chain((self.path,), self._alternatives):
-            if put_new(source, name):
+            if rename_no_replace(source, name):
                 return name
         raise FileThere(str(self.path))
 
@@ -509,16 +509,16 @@ def _open_to_read(path: Path, mode: int) -> FileIO:
             path.chmod(stat.S_IMODE(mode))
 
 
-def has_facts(path: Path, entry: KeyEntry) -> bool:
+def has_metadata(path: Path, entry: KeyEntry) -> bool:
     """Return whether the file has the version's permissions and mtime."""
     with contextlib.suppress(OSError):
         facts = path.stat()
         same_mode = not entry.mode or stat.S_IMODE(facts.st_mode) == permissions(entry.mode)
-        return same_mode and has_date(Found(str(path), entry.key, facts), entry)
+        return same_mode and has_mtime(Found(str(path), entry.key, facts), entry)
     return False
 
 
-def put_new(source: StrPath, target: StrPath) -> bool:
+def rename_no_replace(source: StrPath, target: StrPath) -> bool:
     """Rename a file without replacing an existing one. Returns False if the name is taken; other errors raise OSError.
 
     Another program may create the target during a download, so checking first is not enough. Instead this creates a
@@ -579,10 +579,10 @@ _UNPORTABLE = re.compile(r'[\x00-\x1f\x7f"*:<>?\\|\ud800-\udfff]|[. ]$')
 _PORTABLE_NAME_BYTES = 143  # the maximum name length in eCryptfs; elsewhere it is 255
 _STEM_BYTES_MAX = 100
 _ENDING_MAX = 10
-NO_SUCH_NAME = frozenset((errno.ENAMETOOLONG, errno.EILSEQ, errno.EINVAL, errno.ENOENT))  # if the parent exists
+BAD_NAME_ERRNOS = frozenset((errno.ENAMETOOLONG, errno.EILSEQ, errno.EINVAL, errno.ENOENT))  # if the parent exists
 
 
-def other_name(name: str) -> str:
+def substitute_name(name: str) -> str:
     """Return a substitute for `name` that every file system supports. It is deterministic and includes a hash."""
     stem, dot, ending = _UNPORTABLE.sub("_", name).rpartition(".")
     if not stem or len(ending) > _ENDING_MAX:
@@ -591,12 +591,12 @@ def other_name(name: str) -> str:
     return f"{stem}~{blake3(os.fsencode(name)).hexdigest()[:8]}{dot}{ending}"
 
 
-def is_plain_name(name: str) -> bool:
+def is_portable_name(name: str) -> bool:
     """Return whether every file system supports this name."""
     return name.isascii() and len(name) <= _PORTABLE_NAME_BYTES and not _UNPORTABLE.search(name)
 
 
-class PossibleNames:
+class SupportedNames:
     """Maps file names to names that the local file system supports. All methods do blocking I/O.
 
     FAT, exFAT and NTFS reject some characters, other file systems reject invalid UTF-8 or long names, and many are
@@ -604,21 +604,23 @@ class PossibleNames:
     """
 
     def __init__(self) -> None:
-        self.alike: dict[Path, Path] = {}  # paths that exist on disk in another Unicode normal form (`DiskForms`)
+        self.unicode_variants: dict[
+            Path, Path
+        ] = {}  # paths that exist on disk in another Unicode normal form (`LocalNameFinder`)
         self._listed: tuple[Path, frozenset[str]] = (Path(), frozenset())  # caches the last directory listing
 
     def of(self, path: Path) -> Path:
         """Return `path`, or a substitute if the file system rejects its name or confuses it with another file's."""
-        if path in self.alike:
-            return self.alike[path]
+        if path in self.unicode_variants:
+            return self.unicode_variants[path]
         if os.path.lexists(path):
-            possible = self.is_own(path)
+            possible = self.is_exact_name(path)
         else:
             odd = _UNPORTABLE.search(path.name) or len(os.fsencode(path.name)) > _PORTABLE_NAME_BYTES
             possible = not odd or self._can_create(path)
-        return path if possible else path.with_name(other_name(path.name))
+        return path if possible else path.with_name(substitute_name(path.name))
 
-    def is_own(self, path: Path) -> bool:
+    def is_exact_name(self, path: Path) -> bool:
         """Return False if `path` resolves to a file whose name differs in case, on a case-insensitive file system."""
         variant = path.with_name(path.name.swapcase())
         if variant == path or not os.path.lexists(variant):  # case-sensitive
@@ -627,22 +629,22 @@ class PossibleNames:
 
     def _is_listed(self, path: Path) -> bool:
         folder, names = self._listed
-        if folder != path.parent or one_spelling(path.name) not in names:
-            names = frozenset(map(one_spelling, os.listdir(path.parent)))
+        if folder != path.parent or to_nfc(path.name) not in names:
+            names = frozenset(map(to_nfc, os.listdir(path.parent)))
             self._listed = path.parent, names
-        return one_spelling(path.name) in names
+        return to_nfc(path.name) in names
 
     def _can_create(self, path: Path) -> bool:
         """Return whether the file system supports this unusual name, by briefly creating a file with it.
 
         Returns False without trying if a file with the substitute name already exists.
         """
-        if os.path.lexists(path.with_name(other_name(path.name))):
+        if os.path.lexists(path.with_name(substitute_name(path.name))):
             return False
         try:
             os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600))
         except OSError as error:
-            return error.errno not in NO_SUCH_NAME  # other errors are reported when the file is written
+            return error.errno not in BAD_NAME_ERRNOS  # other errors are reported when the file is written
         try:
             return self._is_listed(path)
         finally:
@@ -658,22 +660,22 @@ class SameContent(NamedTuple):
 
     path: Path
     content: str  # its BLAKE3 hash
-    facts: os.stat_result
+    file_stat: os.stat_result
     moves: bool  # rename it rather than copy it
 
 
-def take_over(same: SameContent, target: Path, entry: KeyEntry, afterwards: Afterwards) -> bool:
+def reuse_local_file(same: SameContent, target: Path, entry: KeyEntry, afterwards: Afterwards) -> bool:
     """Create `target` by renaming or copying a local file with the same content. Does blocking I/O.
 
     Returns False if that file has changed, the name is taken, or an I/O error occurs.
     """
-    if not is_untouched(same.path, same.facts):
+    if not is_untouched(same.path, same.file_stat):
         return False
     with contextlib.suppress(OSError, FileUnusable, IntegrityError):
         if same.moves:
-            if not put_new(same.path, target):
+            if not rename_no_replace(same.path, target):
                 return False
-            set_facts(target, mode=entry.mode, mtime_ns=entry.mtime_ns)
+            set_metadata(target, mode=entry.mode, mtime_ns=entry.mtime_ns)
             afterwards.named(target)
             return True
         _copy(same, target, entry, afterwards)
@@ -682,19 +684,19 @@ def take_over(same: SameContent, target: Path, entry: KeyEntry, afterwards: Afte
 
 
 def _copy(same: SameContent, target: Path, entry: KeyEntry, afterwards: Afterwards) -> None:
-    partial = Partial.create(target)
+    partial = PartialFile.create(target)
     try:
         with same.path.open("rb", buffering=0) as file:
             while block := file.read(CLIENT_BLOCK_BYTES):
                 partial.append(memoryview(block))
         partial.check(same.content)
-        place = Spot.choose(target, Place(target, IfExists.FAIL), afterwards)
+        place = FinalName.choose(target, Place(target, IfExists.FAIL), afterwards)
         partial.finish(mode=entry.mode, mtime_ns=entry.mtime_ns, put=place.put, afterwards=afterwards)
     finally:
         partial.discard()
 
 
-class Arrived(NamedTuple):
+class DownloadedFile(NamedTuple):
     """A file that was downloaded into memory and is to be written to `path`, which does not exist yet."""
 
     entry: KeyEntry
@@ -702,14 +704,14 @@ class Arrived(NamedTuple):
     content: bytes
 
 
-def write_together(files: Sequence[Arrived], afterwards: Afterwards) -> list[bool]:
+def write_batch(files: Sequence[DownloadedFile], afterwards: Afterwards) -> list[bool]:
     """Write a batch of files under temporary names, fsync them together, and rename them. Does blocking I/O.
 
     Returns for each file whether it was created. False means that its name was taken in the meantime or an error
     occurred; downloading that file individually reports the reason. After a crash, the next download deletes the
     temporary files.
     """
-    places = [place_of(file.path) for file in files]
+    places = [split_path(file.path) for file in files]
     for folder in {folder for folder, _ in places}:
         afterwards.search(folder)
     run = os.urandom(16).hex()
@@ -718,7 +720,7 @@ def write_together(files: Sequence[Arrived], afterwards: Afterwards) -> list[boo
         for file, (folder, name) in zip(files, places, strict=True)
     ]
     try:
-        sync_files([path for path in written if path is not None])
+        fsync_files([path for path in written if path is not None])
     except OSError:
         for path in written:
             _remove(path)
@@ -729,7 +731,7 @@ def write_together(files: Sequence[Arrived], afterwards: Afterwards) -> list[boo
     ]
 
 
-def _write(file: Arrived, path: str) -> str | None:
+def _write(file: DownloadedFile, path: str) -> str | None:
     """Write `file` to the temporary file `path` and return the path. Returns None if that fails."""
     with contextlib.suppress(OSError):
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
@@ -739,9 +741,9 @@ def _write(file: Arrived, path: str) -> str | None:
                 end += len(part)
                 if not (zeros and _leave_hole(descriptor, end)):
                     _write_all(descriptor, part)
-            set_facts(descriptor, mode=file.entry.mode, mtime_ns=file.entry.mtime_ns)
+            set_metadata(descriptor, mode=file.entry.mode, mtime_ns=file.entry.mtime_ns)
             if end >= _EARLY_WRITEBACK_BYTES:
-                begin_to_sync(descriptor)
+                start_writeback(descriptor)
         finally:
             os.close(descriptor)
         return path
@@ -751,7 +753,7 @@ def _write(file: Arrived, path: str) -> str | None:
 
 def _rename_new(path: str, target: Path, place: tuple[str, str], afterwards: Afterwards) -> bool:
     with contextlib.suppress(OSError):
-        if put_new(path, target):
+        if rename_no_replace(path, target):
             afterwards.named_in(*place)
             return True
     _remove(path)

@@ -23,7 +23,7 @@ from dfs_core.errors import ConfigError, DfsError, NotAdmitted, PeerUnreachable
 from dfs_core.model.ids import NodeId
 from dfs_core.model.incarnation import REFUSED
 from dfs_core.model.member import split_host_port
-from dfs_core.transport.hello import Hello, HelloFacts
+from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import Link, connect_tls
 from dfs_core.transport.protocol import Timing
 from dfs_core.transport.tls import client_context
@@ -107,7 +107,7 @@ class Operator:
         certificates = [member.certificate for member in self.members.members if member.state != "removed"]
         context = await asyncio.to_thread(client_context, self._identity, certificates)
         hello = Hello.of(
-            HelloFacts(), cluster=self._record.cluster, node=self._identity.node_id.digest, purpose="control"
+            HelloFields(), cluster=self._record.cluster, node=self._identity.node_id.digest, purpose="control"
         )
         return await connect_tls(
             host,

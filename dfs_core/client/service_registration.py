@@ -17,7 +17,7 @@ from dfs_core.client.client import Client
 from dfs_core.encoding.control_messages import WatchedFolder
 from dfs_core.errors import DfsError
 
-AGAIN_S = 5.0  # delay before registering again after the connection was lost
+RETRY_DELAY_S = 5.0  # delay before registering again after the connection was lost
 COALESCE_S = 1.0  # delay that coalesces changes made in quick succession
 
 
@@ -26,7 +26,7 @@ async def keep_announced(announce: Callable[[], Awaitable[None]]) -> NoReturn:
     while True:
         with contextlib.suppress(DfsError):
             await announce()
-        await asyncio.sleep(AGAIN_S)
+        await asyncio.sleep(RETRY_DELAY_S)
 
 
 class FolderAnnouncement:
@@ -36,7 +36,7 @@ class FolderAnnouncement:
         self._client, self._folder = client, folder
         self._changed = asyncio.Event()
 
-    def tell(self, **changes: Any) -> None:
+    def update(self, **changes: Any) -> None:
         """Change fields of the registered `WatchedFolder`. `run` sends the new values to the node."""
         folder = msgspec.structs.replace(self._folder, **changes)
         if folder != self._folder:

@@ -20,7 +20,7 @@ class Effect(NamedTuple):
 
     name: str
     text: str
-    gravity: Severity = ""
+    severity: Severity = ""
 
 
 def effects_of(found: LayoutPreviewed) -> list[Effect]:
@@ -62,7 +62,7 @@ def changed_shares(found: LayoutPreviewed, named: Callable[[str], str]) -> list[
     )
 
 
-def verified_words(found: KeyVerified) -> tuple[str, Severity]:
+def verification_summary(found: KeyVerified) -> tuple[str, Severity]:
     """Return a one-line summary of a key's verification, and its severity."""
     if not found.chunks:
         return "stored in the catalog, on every full node", ""
@@ -123,7 +123,7 @@ FREEABLE = {
 }
 HARMLESS = ("deleted", "unfinished", "copies")  # deleting these loses no file and no version
 
-SYNCHRONISED = {  # for each `sync_run.Synced.act`: the wording for a real run and for a dry run
+SYNC_ACTION_WORDS = {  # for each `SyncOutcome.act`: the wording for a real run and for a dry run
     "store": ("stored", "store"),
     "retrieve": ("retrieved", "retrieve"),
     "rename": ("renamed", "rename"),

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from dfs_core.client.excludes import Excluded, Rules
 from dfs_core.client.filenames import FOLDER_PART, file_name, folder_key, is_folder_key, key_part
 from dfs_core.errors import DfsError, FileUnusable, InvalidInput
-from dfs_core.model.ids import check_key, several
+from dfs_core.model.ids import as_list, check_key
 from dfs_core.paths import CLUSTER_NAME
 
 if TYPE_CHECKING:
@@ -34,13 +34,13 @@ FOLDER_MODE = 0o755  # the permissions of a folder that has no folder entry
 TIME_MAX_NS = 2**63 - 1
 
 
-class Facts(bytes):
+class PackedStat(bytes):
     """The fields of an os.stat_result that change detection compares, packed into a sixth of the memory."""
 
     __slots__ = ()
 
     @classmethod
-    def of(cls, file_stat: os.stat_result) -> Facts:
+    def of(cls, file_stat: os.stat_result) -> PackedStat:
         """Pack a stat result. Times are clamped to the years 1677 to 2262, as they are when a file is stored."""
         ctime_ns = max(-TIME_MAX_NS, min(file_stat.st_ctime_ns, TIME_MAX_NS))
         return cls(
@@ -86,16 +86,16 @@ def mtime_of(file_stat: os.stat_result) -> int:
 _TIME_STEPS_NS = (2 * 10**9, 10**9, 10**7, 10**6, 10**3, 100)
 
 
-def has_date(found: Found, entry: KeyEntry) -> bool:
+def has_mtime(found: Found, entry: KeyEntry) -> bool:
     """Return whether the file has the stored mtime, allowing for rounding by the file system."""
     on_disk = found.facts.st_mtime_ns
     apart = abs(entry.mtime_ns - on_disk)
     return not apart or any(on_disk % step == 0 and apart < step for step in _TIME_STEPS_NS)
 
 
-RECORD_FOLDER = "client"  # in `paths.home()`
-RECORD_NAME = "seen.sqlite"
-AGREED_NAME = "agreed.sqlite"  # `folders.state_db.SyncBase`
+STATE_DIR = "client"  # in `paths.home()`
+STAT_CACHE_NAME = "seen.sqlite"
+SYNC_BASE_NAME = "agreed.sqlite"  # `folders.state_db.SyncBase`
 _PARTIAL = re.compile(r"\.([0-9a-f]{16}-)?[0-9a-f]{32}\.dfs-partial")
 
 # Files that identify a directory as belonging to dfs, each with a pattern for its first bytes.
@@ -103,8 +103,8 @@ _SIGNATURE_FILES = (
     ("marker", rb"dfsF\d"),  # a node's data directory, with its secrets
     ("operator", rb"dfsO\d"),  # an operator's key
     (CLUSTER_NAME, rb'\{\s*"format":\s*\d+,\s*"made":\s*\d+,\s*"nodes":'),  # a local cluster with its nodes and logs
-    (RECORD_NAME, rb"SQLite format 3"),  # the client's stat cache
-    (AGREED_NAME, rb"SQLite format 3"),  # the client's record of the last sync
+    (STAT_CACHE_NAME, rb"SQLite format 3"),  # the client's stat cache
+    (SYNC_BASE_NAME, rb"SQLite format 3"),  # the client's record of the last sync
 )
 
 _NEW_DATA_DIR_FILES = {"node.lock", "identity", "secrets"}  # a node's data directory that is still being created
@@ -224,7 +224,7 @@ def _name_of(path: str) -> str:
 def check_distinct(roots: Root | Iterable[Root]) -> None:
     """Raise InvalidInput if two roots have the same key, so that one would replace the other."""
     by_key: dict[str, str] = {}
-    for root in several(roots, Root):
+    for root in as_list(roots, Root):
         if root.key in by_key:
             raise InvalidInput(
                 f"{by_key[root.key]} and {root.path} would both be stored as {root.key!r}; store them one by one,"
@@ -266,7 +266,7 @@ def walk(
     If `root` is part of a larger tree, `rules` are the exclude rules of its parent directory. Does blocking I/O.
     """
     if not root.folder:
-        yield look(root.path, root.key, how)
+        yield stat_path(root.path, root.key, how)
         return
     rules = Rules.of(root.path, how.excluded) if rules is None else rules
     begin = _Entry(b"", root.path, root.key, is_folder=True, rules=rules)
@@ -276,7 +276,7 @@ def walk(
         if entry is None:
             levels.pop()
         elif not entry.is_folder:
-            item = look(entry.path, entry.key, how)
+            item = stat_path(entry.path, entry.key, how)
             if isinstance(item, Found) or os.path.lexists(entry.path):
                 yield item
             else:
@@ -351,7 +351,7 @@ def _is_folder(entry: os.DirEntry[str]) -> bool:
         return False
 
 
-def look(path: str, key: str, how: Walked = Walked()) -> Found | Problem:  # noqa: B008 - immutable
+def stat_path(path: str, key: str, how: Walked = Walked()) -> Found | Problem:  # noqa: B008 - immutable
     """Stat one path and return it as a Found, or as a Problem if it cannot be stored. Does blocking I/O."""
     entry_of_folder = how.folders and is_folder_key(key)
     try:

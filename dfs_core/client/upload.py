@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Protocol, TypeVar
 import msgspec
 from blake3 import blake3
 
-from dfs_core.client.connection import THE_NODE, is_ours
+from dfs_core.client.connection import THE_NODE, is_own_link_error
 from dfs_core.client.tree import Found, mtime_of
 from dfs_core.encoding.control_messages import (
     ComposeFile,
@@ -51,7 +51,7 @@ from dfs_core.errors import (
 )
 from dfs_core.limits import CLIENT_BLOCK_BYTES, CLIENT_REPLY_TIMEOUT_S, REQUEST_TIMEOUT_S, SETTLE_TIMEOUT_S
 from dfs_core.model.version import stored_mode
-from dfs_core.transport.fd_passing import lent
+from dfs_core.transport.fd_passing import pass_file
 
 if TYPE_CHECKING:
     from dfs_core.transport.exchange import Exchange
@@ -62,7 +62,7 @@ Result = TypeVar("Result")
 _UNSIZED_READS_MAX = 10_000
 
 
-def new_store_id() -> bytes:
+def new_upload_id() -> bytes:
     """Return a new upload id. Ids sort by time, so the catalog appends them to the end of its index.
 
     Fully random ids are valid too, but each would dirty a different page of a large catalog.
@@ -132,21 +132,21 @@ class FileSource:
         self.size = file_stat.st_size if descriptor >= 0 else len(first)
         self.mtime_ns = mtime_of(file_stat)
         self.mode = stored_mode(file_stat.st_mode)
-        self.facts, self.began_ns = file_stat, began_ns
+        self.file_stat, self.began_ns = file_stat, began_ns
         self.touched = self.grown = False
         self.path = path
         self._descriptor = descriptor
-        self.first = first
+        self.first_block = first
         self._running_hash: blake3 | None = None  # created lazily, since the hash is often not needed
         self._lock = threading.Lock()  # after a cancellation, a worker thread may still be reading
 
     async def blocks(self) -> AsyncIterator[bytes]:
         if not self._open:  # `first_block` is the whole file, and has already been checked
-            if self.first:
-                yield self.first
+            if self.first_block:
+                yield self.first_block
             return
         hasher = self._hasher()
-        block, self.first = self.first, b""
+        block, self.first_block = self.first_block, b""
         sent = len(block)
         while block:
             next_block = asyncio.ensure_future(asyncio.to_thread(self._read, self.size - sent))  # read ahead
@@ -165,7 +165,7 @@ class FileSource:
     def check_small(self) -> None:
         """Check that a file that fits in its first block has not changed, and close it."""
         try:
-            self._check(len(self.first), lambda: self._hasher().digest())
+            self._check(len(self.first_block), lambda: self._hasher().digest())
         finally:
             self.release()
 
@@ -176,12 +176,12 @@ class FileSource:
         """
         if not self._open:
             return
-        parts = [self.first]
-        left = self.size - len(self.first)
+        parts = [self.first_block]
+        left = self.size - len(self.first_block)
         while left and (block := self._read(left)):
             parts.append(block)
             left -= len(block)
-        self.first = b"".join(parts)
+        self.first_block = b"".join(parts)
         self.check_small()
 
     def release(self) -> None:
@@ -198,7 +198,7 @@ class FileSource:
     def _hasher(self) -> blake3:
         """Return the running hash of the data read so far. The first call must come before `first_block` is cleared."""
         if self._running_hash is None:
-            self._running_hash = blake3(self.first)
+            self._running_hash = blake3(self.first_block)
         return self._running_hash
 
     @property
@@ -224,21 +224,21 @@ class FileSource:
         with self._lock:
             if not self._open:
                 return b""
-            with reading(self.path):
+            with translate_read_errors(self.path):
                 block = os.read(self._descriptor, min(max_bytes, CLIENT_BLOCK_BYTES))
             if self._running_hash is not None:
                 self._running_hash.update(block)
             return block
 
     def _check(self, sent: int, content: Callable[[], bytes]) -> None:
-        with self._lock, reading(self.path):
+        with self._lock, translate_read_errors(self.path):
             now = os.fstat(self._descriptor)
             if sent != self.size or now.st_size < self.size:
-                raise changed(self.path)
-            if _stat_unchanged(self.facts, now):
+                raise file_changed_error(self.path)
+            if _stat_unchanged(self.file_stat, now):
                 return
             if _hash_beginning(self._descriptor, self.size) != content():
-                raise changed(self.path)
+                raise file_changed_error(self.path)
             self.touched, self.grown = True, now.st_size > self.size
 
 
@@ -256,13 +256,13 @@ def _hash_beginning(descriptor: int, size: int) -> bytes:
     return hasher.digest()
 
 
-def changed(path: Path) -> FileChanged:
+def file_changed_error(path: Path) -> FileChanged:
     """Return the error for a file that changed while it was being read."""
     return FileChanged(f"{path}: changed while it was read; nothing was stored. Try again when it is not in use")
 
 
 @contextlib.contextmanager
-def reading(path: Path) -> Iterator[None]:
+def translate_read_errors(path: Path) -> Iterator[None]:
     """Convert an OSError to FileUnusable."""
     try:
         yield
@@ -301,23 +301,23 @@ async def open_file(path: Path) -> FileSource:
 
     Raises FileUnusable if it cannot be read or is not a regular file. A fifo or socket is rejected without blocking.
     """
-    return await asyncio.to_thread(open_now, path)
+    return await asyncio.to_thread(open_file_blocking, path)
 
 
 async def open_found(found: Found) -> FileSource:
     """Open a file that `walk` returned. The content of a symlink is its target path."""
-    return await asyncio.to_thread(open_found_now, found)
+    return await asyncio.to_thread(open_found_blocking, found)
 
 
-def open_found_now(found: Found) -> FileSource:
+def open_found_blocking(found: Found) -> FileSource:
     """Open a file or symlink that `walk` returned, like `open_found`. Does blocking I/O."""
-    return (_open_symlink if stat.S_ISLNK(found.facts.st_mode) else open_now)(Path(found.path))
+    return (_open_symlink if stat.S_ISLNK(found.facts.st_mode) else open_file_blocking)(Path(found.path))
 
 
-def open_now(path: Path) -> FileSource:
+def open_file_blocking(path: Path) -> FileSource:
     """Open a regular file for upload, like `open_file`. Does blocking I/O."""
     began_ns = time.time_ns()
-    with contextlib.ExitStack() as opened, reading(path):
+    with contextlib.ExitStack() as opened, translate_read_errors(path):
         # Without O_NONBLOCK, opening a fifo without a writer would block.
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK | os.O_NOCTTY)
         opened.callback(os.close, descriptor)
@@ -342,7 +342,7 @@ def open_now(path: Path) -> FileSource:
 
 def _open_symlink(path: Path) -> FileSource:
     began_ns = time.time_ns()
-    with reading(path):
+    with translate_read_errors(path):
         return FileSource(path, -1, path.lstat(), os.readlink(os.fsencode(path)), began_ns=began_ns)
 
 
@@ -392,7 +392,7 @@ async def store(
         try:
             return await (transfer.send_descriptor() if token else transfer.send_blocks())
         except PeerError as error:
-            if not is_ours(error, link):
+            if not is_own_link_error(error, link):
                 await exchange.reset(error)
                 raise
             if not transfer.end_sent:
@@ -412,7 +412,7 @@ def _pass_descriptor(link: Link, source: Source) -> AbstractAsyncContextManager[
     The context yields the token that names the file, or b"" if the data must be sent over the connection.
     """
     if isinstance(source, FileSource) and source.descriptor >= 0:
-        return lent(link, source.descriptor, source.path)
+        return pass_file(link, source.descriptor, source.path)
     return nullcontext(b"")
 
 
@@ -487,7 +487,7 @@ async def _read_reply(exchange: Exchange, *, timeout_s: float) -> FileStored:
     return reply
 
 
-async def until_answered(call: Callable[[], Awaitable[Result]], unknown: OutcomeUnknown, lost: PeerError) -> Result:
+async def retry_until_reply(call: Callable[[], Awaitable[Result]], unknown: OutcomeUnknown, lost: PeerError) -> Result:
     """Retry `call`, which must reconnect by itself, until a node replies. Raises `unknown` after SETTLE_TIMEOUT_S."""
     pause_s = _REDIAL_FIRST_S
     try:
@@ -511,7 +511,7 @@ async def derive(link: Link, request: ComposeFile | CopyKey, client: OutcomeQuer
     try:
         reply = await link.call(request, timeout_s=_WHOLE_UPLOAD_TIMEOUT_S)
     except PeerError as error:
-        if not is_ours(error, link):
+        if not is_own_link_error(error, link):
             raise
         return await _settle(request, error, client)
     assert isinstance(reply, FileStored)
@@ -524,12 +524,12 @@ async def _settle(request: StoreFile | ComposeFile | CopyKey, lost: PeerError, c
     If the version has not been committed, this permanently prevents the commit and raises PeerUnreachable.
     """
     unknown = OutcomeUnknown(request.id.hex())
-    settled = await until_answered(lambda: client.settle(request.id), unknown, lost)
+    settled = await retry_until_reply(lambda: client.settle(request.id), unknown, lost)
     key = request.target if isinstance(request, CopyKey) else request.key
     if not settled.stored:
         raise _not_stored(key, lost) from lost
     # Retry this request too: callers would take PeerUnreachable to mean that nothing was stored.
-    entry = (await until_answered(lambda: client.stat(key, settled.version), unknown, lost)).entry
+    entry = (await retry_until_reply(lambda: client.stat(key, settled.version), unknown, lost)).entry
     return FileStored(
         key=key,
         version=settled.version,

@@ -41,7 +41,7 @@ def secret_access_key(key_id: str, *, secrets: ClusterSecrets, epoch: int) -> st
     return base64.b32encode(digest).decode().lower()
 
 
-def check_given(key_id: str, secret: str) -> None:
+def check_imported(key_id: str, secret: str) -> None:
     """Raise InvalidInput unless an S3 client could sign requests with this imported id and secret."""
     if not _IMPORTED_ID.fullmatch(key_id):
         raise InvalidInput("the id of an access key must have 1 to 64 ASCII characters without spaces, ',', '/' or '='")

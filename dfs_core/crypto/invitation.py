@@ -20,7 +20,7 @@ from dataclasses import dataclass
 
 from blake3 import blake3
 
-from dfs_core.advice import ASK_AGAIN
+from dfs_core.advice import GET_NEW_INVITATION
 from dfs_core.crypto.identity import (
     Identity,
     node_id_of_public_key,
@@ -41,7 +41,7 @@ _CHECK_BYTES = 4
 _FIXED_BYTES = 2 + NodeId.size + INVITATION_SECRET_BYTES + 1
 _SECRET_HASH = "dfs v1 hash of an invitation secret"
 _PROOF_PURPOSE = "dfs v1 redeem an invitation"
-_ASK_AGAIN = f"copy the whole invitation, or {ASK_AGAIN()}"
+_ASK_AGAIN = f"copy the whole invitation, or {GET_NEW_INVITATION()}"
 
 
 @dataclass(frozen=True, slots=True, repr=False)

@@ -79,7 +79,7 @@ class RecoverySheet:
         """The numbers of the secret epochs on this sheet."""
         return tuple(self.secrets.epochs)
 
-    def picture_text(self) -> str:
+    def qr_text(self) -> str:
         """Return the recovery code in upper case, which a QR code stores more compactly. `parse` accepts it, too."""
         return self.code().upper()
 

@@ -27,7 +27,7 @@ import apsw
 from dfs_core.db import page_checksums
 from dfs_core.db.wal_check import Wal, written_since_boot
 from dfs_core.disk import fsync
-from dfs_core.disk.errors import NO_ROOM, our_errors
+from dfs_core.disk.errors import NO_ROOM, translate_os_errors
 from dfs_core.errors import FileDamaged, StoreError, StoreFull
 from dfs_core.limits import MIB
 
@@ -85,37 +85,37 @@ class Connection(Protocol):
 
 # The damaged databases that this process has detected, by path. The code that hit the error may carry on without the
 # database, but the node must not.
-met_damaged: dict[str, FileDamaged] = {}
+damaged_files: dict[str, FileDamaged] = {}
 
 
-def damaged(path: Path, reason: str) -> FileDamaged:
+def record_damage(path: Path, reason: str) -> FileDamaged:
     """Record that the database at `path` is damaged, and return the FileDamaged error for the caller to raise."""
-    met_damaged[str(path)] = error = FileDamaged(str(path), reason)
+    damaged_files[str(path)] = error = FileDamaged(str(path), reason)
     return error
 
 
 @contextmanager
-def translated(path: Path) -> Iterator[None]:
+def translate_errors(path: Path) -> Iterator[None]:
     """Translate SQLite errors raised in the block into dfs errors.
 
     Raises StoreFull if the disk or quota is full, FileDamaged if the database is corrupt, and StoreError otherwise.
     """
     try:
         yield
-    except page_checksums.SumsHidden as error:
-        raise damaged(path, "its header is wrong") from error
+    except page_checksums.ChecksumFlagLost as error:
+        raise record_damage(path, "its header is wrong") from error
     except apsw.Error as error:
         code = getattr(error, "extendedresult", 0)
-        if code in _FULL or (code in _PERHAPS_FULL and not has_room(path.parent)):
+        if code in _FULL or (code in _PERHAPS_FULL and not has_free_space(path.parent)):
             raise StoreFull(f"{path}: the disk or the quota is full; free up space, then try again") from error
         # Also corruption: an expected table or column is missing, or the header names a file format that never existed.
         is_malformed = str(error).startswith(("no such ", "unsupported file format"))
         if is_malformed or code in _DAMAGED or code & 0xFF in _DAMAGED_KINDS:  # the low byte is the primary code
-            raise damaged(path, _DAMAGED.get(code, str(error))) from error
+            raise record_damage(path, _DAMAGED.get(code, str(error))) from error
         raise StoreError(f"{path}: {error}; check the disk and the permissions of the directory") from error
 
 
-def has_room(directory: Path) -> bool:
+def has_free_space(directory: Path) -> bool:
     """Test with a small write whether the directory's disk has free space.
 
     Returns False only if the disk or quota is full; any other write error counts as True.
@@ -160,7 +160,7 @@ def open_writable(
     marker: int,
     schema_version: int,
     schema: Sequence[str],
-    synced: bool,
+    durable: bool,
     page_bytes: int = 4096,
     newest_version: int = 0,
 ) -> Connection:
@@ -173,24 +173,24 @@ def open_writable(
 
     Raises StoreError if the file is of another kind, has a newer schema, is damaged or cannot be opened.
     """
-    with translated(path), our_errors(path):
+    with translate_errors(path), translate_os_errors(path):
         fresh = not path.exists()
         if fresh:
             os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))  # accessible only to its owner
-        sync_committed(path)
+        fsync_committed(path)
         connection = _connect(path, "rw")
         try:
             if not (blank := _is_blank(connection)):  # check before changing: it may be another program's file
                 _check_header(connection, path, marker, schema_version, newest_version)
-            if synced:
+            if durable:
                 _check_wal(connection, path)
             _check_length(connection, path)
             if not blank:
                 connection = _with_checksums(connection, path)
             connection.execute(f"PRAGMA page_size = {page_bytes}")
             connection.execute("PRAGMA journal_mode = WAL")
-            connection.execute(f"PRAGMA synchronous = {'FULL' if synced else 'NORMAL'}")
-            if synced:  # `_check_wal` would mistake spilled pages of an open transaction for lost commits
+            connection.execute(f"PRAGMA synchronous = {'FULL' if durable else 'NORMAL'}")
+            if durable:  # `_check_wal` would mistake spilled pages of an open transaction for lost commits
                 connection.execute("PRAGMA cache_spill = OFF")
             connection.execute("PRAGMA fullfsync = 1")  # macOS: fsync does not flush the drive's cache
             connection.execute("PRAGMA checkpoint_fullfsync = 1")
@@ -204,7 +204,7 @@ def open_writable(
             connection.close()
             raise
     if fresh:
-        sync_folder(path.parent)  # otherwise a power cut could undo the creation
+        fsync_directory(path.parent)  # otherwise a power cut could undo the creation
     return connection
 
 
@@ -224,7 +224,7 @@ def _check_wal(connection: apsw.Connection, path: Path) -> None:
         ):
             # A checkpoint on close would delete those commits
             connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
-            raise damaged(path, f"damage in its write-ahead log makes {lost} commits unreadable")
+            raise record_damage(path, f"damage in its write-ahead log makes {lost} commits unreadable")
     # This commit was never acknowledged. Remove it: if the next one is shorter, the remainder would look like damage.
     if lost:
         connection.execute("PRAGMA wal_checkpoint(TRUNCATE)")
@@ -240,7 +240,7 @@ def _check_length(connection: apsw.Connection, path: Path) -> None:
             missing -= {number for number, _ in log.pages()}
     if missing:
         connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
-        raise damaged(path, f"its end is missing ({len(missing)} pages)")
+        raise record_damage(path, f"its end is missing ({len(missing)} pages)")
 
 
 def _with_checksums(connection: apsw.Connection, path: Path) -> apsw.Connection:
@@ -251,20 +251,20 @@ def _with_checksums(connection: apsw.Connection, path: Path) -> apsw.Connection:
     if page_checksums.MISSING or connection.execute("PRAGMA checksum_verification").fetchall() == [("1",)]:
         return connection
     connection.close()
-    if page_checksums.has_sums(path):
+    if page_checksums.has_checksums(path):
         return _connect(path, "rw")
-    renew_sums(path)
+    rewrite_checksums(path)
     return _connect(path, "rw")
 
 
-def renew_sums(path: Path) -> bool:
+def rewrite_checksums(path: Path) -> bool:
     """Recompute all page checksums of a database that is not in use. Returns False if there is no space to copy it."""
     path.with_name(f"{path.name}.new").unlink(missing_ok=True)  # left over from an interrupted attempt
     size_bytes = path.stat().st_size
     if shutil.disk_usage(path.parent).free >= size_bytes + _HEADROOM_BYTES:
         _log.info("writing new page checksums for %s (%d MiB)", path, size_bytes // MIB)
         with suppress(apsw.FullError):  # a quota can still be exceeded
-            page_checksums.renew(path)
+            page_checksums.rewrite(path)
             return True
     _log.warning(
         "%s is used without checksums: adding them needs free space for a copy; will retry at the next start", path
@@ -272,14 +272,14 @@ def renew_sums(path: Path) -> bool:
     return False
 
 
-def sync_committed(path: Path) -> None:
+def fsync_committed(path: Path) -> None:
     """Make every committed transaction of the SQLite database at `path` durable.
 
     Only the write-ahead log needs an fsync, since checkpoints fsync the main file. Readers do not block this.
     """
     log = path.with_name(f"{path.name}-wal")
     if log.exists():
-        sync_file(log)
+        fsync_file(log)
 
 
 def open_readonly(path: Path, *, marker: int, schema_version: int, newest_version: int = 0) -> Connection:
@@ -287,7 +287,7 @@ def open_readonly(path: Path, *, marker: int, schema_version: int, newest_versio
 
     Raises StoreError if the file is of another kind, has a newer schema, is damaged or cannot be opened.
     """
-    with translated(path):
+    with translate_errors(path):
         connection = _connect(path, "ro")
         try:
             _check_header(connection, path, marker, schema_version, newest_version)
@@ -302,10 +302,10 @@ def check_pages(connection: Connection, path: Path) -> None:
 
     Raises FileDamaged if it is corrupt, and StoreError for other SQLite errors.
     """
-    with translated(path):
+    with translate_errors(path):
         (found,) = connection.execute("PRAGMA quick_check(1)").fetchone()
     if found != "ok":
-        raise damaged(path, str(found))
+        raise record_damage(path, str(found))
 
 
 def replace_content(connection: Connection, source: Path) -> None:
@@ -317,8 +317,8 @@ def replace_content(connection: Connection, source: Path) -> None:
     """
     assert isinstance(connection, apsw.Connection)
     with (
-        translated(source),
-        our_errors(source),
+        translate_errors(source),
+        translate_os_errors(source),
         closing(page_checksums.connect(source, mode="ro")) as origin,
         connection.backup("main", origin, "main") as backup,
     ):
@@ -332,7 +332,7 @@ def copy_content(source: Path, target: Path) -> None:
     Raises FileDamaged if `source` is damaged, and StoreError for other failures. Either may leave an incomplete
     `target`.
     """
-    with translated(source), our_errors(target):
+    with translate_errors(source), translate_os_errors(target):
         page_checksums.copy(source, target)
 
 
@@ -372,20 +372,20 @@ def _check_header(connection: Connection, path: Path, marker: int, schema_versio
         )
 
 
-def sync_folder(directory: Path) -> None:
+def fsync_directory(directory: Path) -> None:
     """Fsync a directory, making its entries durable. Raises StoreError on failure."""
-    with our_errors(directory):
-        fsync.sync_path(directory)
+    with translate_os_errors(directory):
+        fsync.fsync_path(directory)
 
 
-def sync_file(path: Path) -> None:
+def fsync_file(path: Path) -> None:
     """Fsync a file and its parent directory, making content and name durable. Raises StoreError on failure."""
-    with our_errors(path):
-        fsync.sync_path(path)
-    sync_folder(path.parent)
+    with translate_os_errors(path):
+        fsync.fsync_path(path)
+    fsync_directory(path.parent)
 
 
-def in_groups(values: Iterable[Value]) -> Iterator[tuple[str, list[Value]]]:
+def batched_in_clauses(values: Iterable[Value]) -> Iterator[tuple[str, list[Value]]]:
     """Split the distinct `values` into batches, and yield an SQL clause `IN (?, …)` and its parameters for each.
 
     Each batch is padded to a power of two by repeating its last value, which limits the number of prepared statements.

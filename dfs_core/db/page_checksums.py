@@ -16,7 +16,7 @@ from pathlib import Path
 
 import apsw
 
-from dfs_core.db.wal_check import add_up
+from dfs_core.db.wal_check import wal_checksum
 from dfs_core.disk import fsync
 
 _RESERVED_BYTES = 8  # reserving exactly this many bytes per page enables the extension
@@ -76,11 +76,11 @@ def _uri(path: Path, mode: str, checked: bool) -> str:
     return f"{path.absolute().as_uri()}?mode={mode}&vfs={_CHECKED if checked else _UNCHECKED}"
 
 
-class SumsHidden(Exception):
+class ChecksumFlagLost(Exception):
     """A database has page checksums, but its damaged header marks them as absent, so SQLite would not verify them."""
 
 
-def has_sums(path: Path) -> bool:
+def has_checksums(path: Path) -> bool:
     """Return whether the database at `path` has page checksums.
 
     The database must not be open in this process, since closing any descriptor of a file drops the process's POSIX
@@ -91,18 +91,18 @@ def has_sums(path: Path) -> bool:
     if len(page) < _HEADER_BYTES or page[_RESERVED_AT] == _RESERVED_BYTES:
         return len(page) >= _HEADER_BYTES
     page[_RESERVED_AT] = _RESERVED_BYTES
-    if fits(page):
-        raise SumsHidden
+    if checksum_matches(page):
+        raise ChecksumFlagLost
     return False
 
 
-def were_written(path: Path) -> bool:
+def has_valid_first_page(path: Path) -> bool:
     """Return whether the first page has a valid checksum, which shows that checksums were really written.
 
     When another program copies a database, it reserves the bytes for the checksums but leaves them empty.
     """
     page = _first_page(path)
-    return len(page) >= _HEADER_BYTES and page[_RESERVED_AT] == _RESERVED_BYTES and fits(page)
+    return len(page) >= _HEADER_BYTES and page[_RESERVED_AT] == _RESERVED_BYTES and checksum_matches(page)
 
 
 def _first_page(path: Path) -> bytearray:
@@ -114,9 +114,9 @@ def _first_page(path: Path) -> bytearray:
     return page
 
 
-def fits(page: bytes | bytearray) -> bool:
+def checksum_matches(page: bytes | bytearray) -> bool:
     """Return whether the checksum in the last 8 bytes of a page matches its content."""
-    return len(page) % 8 == 0 and struct.pack("<2I", *add_up(bytes(page[:-8]))) == page[-8:]
+    return len(page) % 8 == 0 and struct.pack("<2I", *wal_checksum(bytes(page[:-8]))) == page[-8:]
 
 
 def copy(source: Path, target: Path, *, checked: bool = True) -> None:
@@ -149,10 +149,10 @@ def copy(source: Path, target: Path, *, checked: bool = True) -> None:
         run("COMMIT")
     finally:
         connection.close()
-    fsync.sync_path(target)
+    fsync.fsync_path(target)
 
 
-def renew(path: Path) -> None:
+def rewrite(path: Path) -> None:
     """Recompute all page checksums of a database, without verifying the old ones. The database must not be in use.
 
     The file is replaced atomically, so after a crash it has either the old or the new checksums. Raises apsw.Error or
@@ -164,7 +164,7 @@ def renew(path: Path) -> None:
             raise apsw.BusyError("another process is using the database")
     for suffix in ("-wal", "-journal"):  # a power cut may have undone their deletion
         path.with_name(path.name + suffix).unlink(missing_ok=True)
-    fsync.sync_path(path.parent)  # they must not reappear, since they do not match the new file
+    fsync.fsync_path(path.parent)  # they must not reappear, since they do not match the new file
     renewed = path.with_name(f"{path.name}.new")
     try:
         copy(path, renewed, checked=False)
@@ -172,4 +172,4 @@ def renew(path: Path) -> None:
     except BaseException:
         renewed.unlink(missing_ok=True)
         raise
-    fsync.sync_path(path.parent)
+    fsync.fsync_path(path.parent)

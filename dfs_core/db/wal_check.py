@@ -25,7 +25,7 @@ _HEADER_BYTES, _FRAME_BYTES = 32, 24  # `_FRAME_BYTES` is the frame header, with
 _CLOCK_ERROR_S = 60.0
 
 
-def add_up(data: bytes, before: tuple[int, int] = (0, 0), order: str = "<") -> tuple[int, int]:
+def wal_checksum(data: bytes, before: tuple[int, int] = (0, 0), order: str = "<") -> tuple[int, int]:
     """Compute SQLite's WAL checksum of `data`: two interdependent sums of 32-bit words.
 
     `before` is the checksum to continue from, and `order` is the byte order in `struct` notation.
@@ -49,7 +49,11 @@ class Wal:
         header = os.pread(self._file, _HEADER_BYTES, 0)
         self._order = ">" if header[3:4] and header[3] & 1 else "<"
         self._salts = header[16:24]
-        if len(header) == _HEADER_BYTES and not frames and add_up(header[:24], order=self._order) != _pair(header[24:]):
+        if (
+            len(header) == _HEADER_BYTES
+            and not frames
+            and wal_checksum(header[:24], order=self._order) != _pair(header[24:])
+        ):
             self._salts = os.pread(self._file, 8, _HEADER_BYTES + 8)  # damaged header: use the first frame's salts
 
     def close(self) -> None:
@@ -79,7 +83,9 @@ class Wal:
         at = self._end
         before = os.pread(self._file, 8, at - self._step + 16 if at > _HEADER_BYTES else 24)
         while len(frame := os.pread(self._file, self._step, at)) == self._step:
-            expected = add_up(frame[_FRAME_BYTES:], add_up(frame[:8], _pair(before), self._order), self._order)
+            expected = wal_checksum(
+                frame[_FRAME_BYTES:], wal_checksum(frame[:8], _pair(before), self._order), self._order
+            )
             if expected != _pair(frame[16:24]):
                 break
             before, at = frame[16:24], at + self._step

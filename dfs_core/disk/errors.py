@@ -53,7 +53,7 @@ _NO_DAMAGE = {  # the file is missing, or the cause lies with the disk, the proc
     errno.ENOTCONN,
 }
 _LOGGED_FILES_MAX = 1000
-passed_over: set[str] = set()  # paths of the skipped files that have been logged
+skipped_files: set[str] = set()  # paths of the skipped files that have been logged
 
 
 def is_damage(error: OSError) -> bool:
@@ -61,12 +61,12 @@ def is_damage(error: OSError) -> bool:
     return error.errno not in _NO_DAMAGE
 
 
-def may_be_the_disk(error: OSError) -> bool:
+def may_affect_whole_disk(error: OSError) -> bool:
     """Return whether a disconnected or failed disk could give this error for all its files."""
     return error.errno not in _SINGLE_FILE_ERRORS
 
 
-def content_of(path: str | Path, size_max: int = SMALL_BYTES_MAX) -> bytes:
+def read_or_empty(path: str | Path, size_max: int = SMALL_BYTES_MAX) -> bytes:
     """Read up to `size_max` bytes of a file. If the file is damaged, log a warning and return no bytes.
 
     Raises OSError for errors that do not indicate damage, such as a missing file.
@@ -82,7 +82,7 @@ def content_of(path: str | Path, size_max: int = SMALL_BYTES_MAX) -> bytes:
         return b""
 
 
-def pass_over(path: str | Path, error: OSError, *, deleting: bool = False, others_work: bool = False) -> None:
+def skip_damaged_file(path: str | Path, error: OSError, *, deleting: bool = False, others_work: bool = False) -> None:
     """Skip a file that is damaged or cannot be deleted, and log a warning once per file.
 
     Re-raises `error` unless it affects only this file. A permission or busy error counts as such only if the caller was
@@ -90,8 +90,8 @@ def pass_over(path: str | Path, error: OSError, *, deleting: bool = False, other
     """
     if not is_damage(error) and not ((deleting or others_work) and error.errno in _REFUSED):
         raise error
-    if str(path) not in passed_over and len(passed_over) < _LOGGED_FILES_MAX:
-        passed_over.add(str(path))
+    if str(path) not in skipped_files and len(skipped_files) < _LOGGED_FILES_MAX:
+        skipped_files.add(str(path))
         what = "cannot be deleted and is left in place" if deleting else "is damaged and counts as missing"
         advice = _HINTS[errno.EACCES] if error.errno == errno.EACCES else "stop the node and check the file system"
         _log.warning("%s %s (%s): %s", path, what, error.strerror or error, advice)
@@ -108,7 +108,7 @@ def store_error(error: OSError, path: str | Path) -> StoreError:
 
 
 @contextlib.contextmanager
-def our_errors(path: str | Path) -> Iterator[None]:
+def translate_os_errors(path: str | Path) -> Iterator[None]:
     """Convert an OSError in the block to a StoreError that contains `path`."""
     try:
         yield

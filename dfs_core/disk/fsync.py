@@ -27,7 +27,7 @@ _SYNCFS_KERNEL_MIN = (5, 8)  # older Linux kernels return 0 from syncfs even if 
 _UNSUPPORTED = {errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL}
 
 
-def sync_file(file: int) -> None:
+def fsync_file(file: int) -> None:
     """Make the content and size of an open file, or the entries of an open directory, durable."""
     if sys.platform == "darwin":
         try:
@@ -49,22 +49,22 @@ def drop_cached(file: int, start: int = 0, length: int = 0) -> None:
             os.posix_fadvise(file, start, length, os.POSIX_FADV_DONTNEED)
 
 
-def sync_path(path: Path | str) -> None:
+def fsync_path(path: Path | str) -> None:
     """Fsync the file or directory at `path`. To make a file's name durable, also fsync its parent directory."""
     file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        sync_file(file)
+        fsync_file(file)
     finally:
         os.close(file)
 
 
-def place_of(path: StrPath) -> tuple[str, str]:
+def split_path(path: StrPath) -> tuple[str, str]:
     """Split `path` into its parent directory ("." if it has none) and its file name."""
     directory, name = os.path.split(path)
     return directory or os.curdir, name
 
 
-def sync_files(paths: Sequence[str]) -> None:
+def fsync_files(paths: Sequence[str]) -> None:
     """Make these files durable: many with one `syncfs` per file system if possible, otherwise with parallel fsyncs."""
     directories = {os.path.dirname(path) or os.curdir for path in paths} if len(paths) >= _SYNCFS_FILES_MIN else set()
     devices = {os.stat(directory).st_dev: directory for directory in directories}
@@ -72,10 +72,10 @@ def sync_files(paths: Sequence[str]) -> None:
         from concurrent.futures import ThreadPoolExecutor  # imported late: most commands never fsync
 
         with ThreadPoolExecutor(_CONCURRENCY) as threads:
-            list(threads.map(sync_path, paths))
+            list(threads.map(fsync_path, paths))
 
 
-def begin_to_sync(file: int, start: int = 0, length: int = 0) -> None:
+def start_writeback(file: int, start: int = 0, length: int = 0) -> None:
     """Start writing a byte range of a file to disk in the background, so that a later fsync is faster.
 
     A `length` of 0 means up to the end of the file.
@@ -107,7 +107,7 @@ def _kernel_version() -> tuple[int, ...]:
     return tuple(int(part) for part in re.findall(r"\d+", os.uname().release)[:2])
 
 
-def sync_below(directory: Path | str) -> None:
+def fsync_tree(directory: Path | str) -> None:
     """Make all files and directory entries under `directory` durable, including those written by other processes."""
     if sys.platform != "darwin":
         os.sync()
@@ -119,4 +119,4 @@ def sync_below(directory: Path | str) -> None:
                 os.fsync(file)
             finally:
                 os.close(file)
-    sync_path(directory)  # one flush of the drive's cache covers all files
+    fsync_path(directory)  # one flush of the drive's cache covers all files

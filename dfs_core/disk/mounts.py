@@ -69,7 +69,7 @@ def is_network(kind: str) -> bool:
     return _NETWORK.fullmatch(kind) is not None
 
 
-def changes_unseen(kind: str) -> bool:
+def misses_inotify_events(kind: str) -> bool:
     """Return whether files on this file system type can change without an inotify(7) event.
 
     This happens when another machine, a virtual machine's host or a FUSE server makes the change.
@@ -86,7 +86,7 @@ def boot_id() -> str:
         return ""
 
 
-def disk_of(directory: Path) -> str:
+def disk_id(directory: Path) -> str:
     """Return an id that is equal for all directories that share their free space, even across machines.
 
     The file system's UUID would not do, since machines cloned from one image have the same UUID. Does blocking I/O.
@@ -135,7 +135,7 @@ def _portable_devices_without_ctime(path: Path) -> frozenset[int]:
     return frozenset(found)
 
 
-def disks_of(directory: Path) -> dict[str, str]:
+def mount_uuids(directory: Path) -> dict[str, str]:
     """Map the mount point of each file system that contains or lies below `directory` to its UUID.
 
     The UUID is empty if unknown, as for network shares. It tells apart two memory cards, which often get the same mount

@@ -46,8 +46,8 @@ def open_file(path: StrPath, flags: int = os.O_RDONLY) -> int:
             raise _wrong_type_error(path, stat.S_IFLNK) from None
         raise
     except OSError as error:
-        if not (isinstance(error, PermissionError) and give_access(path)):
-            check_kind(path)
+        if not (isinstance(error, PermissionError) and restore_owner_access(path)):
+            check_file_type(path)
             raise
         file = _open(path, flags)
     if not stat.S_ISREG(mode := os.fstat(file).st_mode):
@@ -101,7 +101,7 @@ def data_end(file: int, start: int) -> int:
     return min(size, max(start, _GUESSED_BYTES_MAX))
 
 
-def cut_off_hole(path: StrPath) -> None:
+def truncate_trailing_hole(path: StrPath) -> None:
     """Truncate the trailing hole of a file that is over 1 GiB and mostly holes, which indicates a damaged size.
 
     Otherwise a backup of the file could fill the backup's disk.
@@ -121,14 +121,14 @@ def size_of_file(path: StrPath) -> int:
     try:
         info = os.stat(path)
     except OSError:
-        check_kind(path)
+        check_file_type(path)
         raise
     if not stat.S_ISREG(info.st_mode):
         raise _wrong_type_error(path, info.st_mode)
     return info.st_size
 
 
-def check_kind(path: StrPath) -> None:
+def check_file_type(path: StrPath) -> None:
     """Raise OSError with EBADMSG if `path` exists but is not a regular file. A missing path is accepted."""
     try:
         mode = os.stat(path).st_mode
@@ -138,7 +138,7 @@ def check_kind(path: StrPath) -> None:
         raise _wrong_type_error(path, mode)
 
 
-def give_access(path: StrPath) -> bool:
+def restore_owner_access(path: StrPath) -> bool:
     """Restore the owner's permission to read and write a file or directory, if the current user owns it.
 
     Returns whether the mode was changed.

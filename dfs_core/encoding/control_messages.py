@@ -156,7 +156,7 @@ class StoreFiles(ClientRequest, frozen=True, tag="store_files"):
     """A request to store many files in one batch. Each becomes its own version, and is stored completely or not at all.
 
     Without `sizes`, each file has at most INLINE_BYTES_MAX bytes. With `sizes`, the contents have these sizes and
-    follow one after the other on the request's stream, at most GROUP_BYTES_MAX in total. The request is idempotent:
+    follow one after the other on the request's stream, at most BATCH_BYTES_MAX in total. The request is idempotent:
     repeating it after a lost connection stores nothing twice and gets the same response.
     """
 
@@ -267,7 +267,7 @@ class FilesRetrieved(Message, frozen=True, tag="files_retrieved"):
 class RetrieveFiles(ClientRequest, frozen=True, tag="retrieve_files"):
     """A request to download many file versions in one batch.
 
-    `size_max` is the total number of bytes, at most GROUP_BYTES_MAX, that the client accepts on the request's stream.
+    `size_max` is the total number of bytes, at most BATCH_BYTES_MAX, that the client accepts on the request's stream.
     If it is 0, the response itself contains the files of at most INLINE_BYTES_MAX bytes.
     """
 

@@ -28,7 +28,7 @@ class FilesFound(Message, frozen=True, tag="files_found"):
 
 
 class FindFiles(ClientRequest, frozen=True, tag="find_files"):
-    """A request for the current versions of up to FOUND_FILES_MAX keys.
+    """A request for the current versions of up to LOOKUP_KEYS_MAX keys.
 
     The response includes the content of files of at most INLINE_BYTES_MAX bytes, and of files of up to `size_max` bytes
     if it is readily available.

@@ -60,7 +60,7 @@ def senders_of(message: type[msgspec.Struct]) -> frozenset[str]:
     return NODES if message in RAFT_MESSAGES else getattr(message, "senders", frozenset())
 
 
-def right_for(message: type[msgspec.Struct]) -> str:
+def permission_for(message: type[msgspec.Struct]) -> str:
     """Return the permission that an operator needs to send this message."""
     return getattr(message, "right", "manage")
 

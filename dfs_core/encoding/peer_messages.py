@@ -15,10 +15,10 @@ from dfs_core.encoding.control_messages import Load
 from dfs_core.encoding.message import FULL, JOINER, NODES, OPERATOR, RECOVERY, Done, Message
 
 RawId = bytes  # for classes with a field called `bytes`
-BUCKET_SUM = struct.Struct(">H16sI")  # partition, digest of its addresses, number of chunks
+PARTITION_SUM = struct.Struct(">H16sI")  # partition, digest of its addresses, number of chunks
 CHUNK_HELD = struct.Struct(">32sI")  # address, bytes
 MISSING, GOOD, BAD = 0, 1, 2  # values in ChunksConfirmed
-TELLS_TERM = 10  # the first protocol version with AskTerm and the term in ReadIndex
+PROTOCOL_ASK_TERM = 10  # the first protocol version with AskTerm and the term in ReadIndex
 
 
 # -- chunks
@@ -511,7 +511,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     alerts: str = ""  # checksum of its `AlertBook`; empty if it has none
     detours: list[RawId] = []  # members that the sender reaches only through a relay
     load: Load = Load()
-    disk: str = ""  # equal for nodes that share free space (`mounts.disk_of`); empty if unknown
+    disk: str = ""  # equal for nodes that share free space (`mounts.disk_id`); empty if unknown
     disk_free: int = 0  # space for chunks on this disk, including space beyond the node's capacity
     coming: int = 0  # bytes reserved for uploads that have not arrived yet (`server/api/reservations.py`)
     # Bytes of its failed uploads (one copy), which are deleted when space is needed; 1 while the last are deleted.

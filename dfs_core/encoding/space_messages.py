@@ -6,7 +6,7 @@ import msgspec
 
 from dfs_core.encoding.message import CLIENTS, FULL, NODES, ClientRequest, Done, Message
 
-KNOWS_SPACE = 9  # the first protocol version in which nodes exchange these messages
+PROTOCOL_SPACE_MESSAGES = 9  # the first protocol version in which nodes exchange these messages
 
 
 class HeldHere(msgspec.Struct, frozen=True):

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 
 PUBLIC_READ, PUBLIC_WRITE = "public-read", "public-read-write"
 ACLS = ("private", PUBLIC_READ, PUBLIC_WRITE)
-HARMLESS = (*ACLS, "bucket-owner-full-control", "bucket-owner-read")  # buckets and objects have the same owner
+ACCEPTED_ACLS = (*ACLS, "bucket-owner-full-control", "bucket-owner-read")  # buckets and objects have the same owner
 EVERYONE = "http://acs.amazonaws.com/groups/global/AllUsers"
 GRANTS = {  # header -> the permission that it grants
     "x-amz-grant-full-control": "FULL_CONTROL",

@@ -14,11 +14,11 @@ from functools import partial
 from dfs_core.client import KeyEntry
 from dfs_core.gateway.buckets import Bucket, Buckets
 from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.key_mapping import Source, copy_source
+from dfs_core.gateway.key_mapping import CopySource, copy_source
 from dfs_core.gateway.operations import ACTIONS, BUCKET, OBJECT
 from dfs_core.gateway.policy import EXISTING_TAG, REQUEST_TAG, VERSIONED, Policy
-from dfs_core.gateway.public_access import Public, rules_of
-from dfs_core.gateway.request import Granted, S3Request, access_denied
+from dfs_core.gateway.public_access import PublicAccess, bucket_policy
+from dfs_core.gateway.request import GrantedAccess, S3Request, access_denied
 from dfs_core.gateway.tags import tags_of
 
 _HEADER_ACTIONS = {  # (action, request header) -> the additional action that the header requires
@@ -42,13 +42,13 @@ def actions_of(request: S3Request, subresource: str, version_id: str = "") -> li
     return [VERSIONED.get(action, action) if version_id else action, *more]
 
 
-class Rights:
+class Authorizer:
     """Authorizes S3 requests against the access key's permissions, the bucket policy and public access."""
 
     def __init__(
         self,
         buckets: Buckets,
-        public_access: Public,
+        public_access: PublicAccess,
         find: Callable[[Bucket, str, str], Awaitable[KeyEntry]],
         initial_headers: Callable[[S3Request], Awaitable[Mapping[str, str]]],
     ) -> None:
@@ -62,21 +62,21 @@ class Rights:
             initial_headers,
         )
 
-    async def permitted(self, request: S3Request, subresource: str) -> S3Request:
+    async def authorize(self, request: S3Request, subresource: str) -> S3Request:
         """Authorize a request, and return it with the permissions under which it must be executed.
 
         Raises S3Error if access is denied.
         """
-        key_allows = request.may_itself(subresource)
-        if subresource == "policy" and dataclasses.replace(request, method="PUT").may_itself(subresource):
+        key_allows = request.key_allows(subresource)
+        if subresource == "policy" and dataclasses.replace(request, method="PUT").key_allows(subresource):
             return request  # ignore the policy, or a faulty policy could never be removed
         policy = await self._policy(request.bucket)
         if policy is not None:
             allowed = await self._apply_policy(request, subresource, policy, key_allows=key_allows)
         else:
-            allowed = request if key_allows else await self._public_access.as_anyone(request)
+            allowed = request if key_allows else await self._public_access.authorize_anonymous(request)
         if source := request.source:  # a copy reads only the source, so the version restriction is the source's
-            allowed = dataclasses.replace(allowed, seen=await self._check_source(request, source))
+            allowed = dataclasses.replace(allowed, allowed_versions=await self._check_source(request, source))
         return allowed
 
     async def _policy(self, name: str) -> Policy | None:
@@ -88,7 +88,7 @@ class Rights:
             bucket = await self._buckets.get(name)
         except S3Error:  # the bucket does not exist; the operation itself will report that
             return None
-        return rules_of(bucket)
+        return bucket_policy(bucket)
 
     async def _apply_policy(
         self, request: S3Request, subresource: str, policy: Policy, *, key_allows: bool
@@ -97,7 +97,7 @@ class Rights:
             return await self._with_delete_check(request, policy)
         actions = actions_of(request, subresource, request.query.get("versionId", ""))
         headers = request.headers
-        if subresource == "uploadId" and policy.asks_for(request.user, actions[0], "s3:"):
+        if subresource == "uploadId" and policy.tests_key(request.user, actions[0], "s3:"):
             headers = {**headers, **await self._initial_headers(request)}
         version_id = request.query.get("versionId", "")
         allowed, versions = await self._evaluate(
@@ -106,10 +106,12 @@ class Rights:
         if allowed is False:
             raise access_denied()
         if key_allows:
-            return dataclasses.replace(request, seen=versions) if versions else request
+            return dataclasses.replace(request, allowed_versions=versions) if versions else request
         if allowed:
-            return dataclasses.replace(request, access=Granted(request.access.name), anyone=None, seen=versions)
-        return await self._public_access.as_anyone(request)
+            return dataclasses.replace(
+                request, access=GrantedAccess(request.access.name), public_kinds=None, allowed_versions=versions
+            )
+        return await self._public_access.authorize_anonymous(request)
 
     async def _evaluate(
         self,
@@ -129,40 +131,40 @@ class Rights:
         bucket, key, version_id = target
         tags: Mapping[str, str] = {}
         versions: frozenset[int] = frozenset()
-        if any(policy.asks_for(request.user, action, EXISTING_TAG) for action in actions):
+        if any(policy.tests_key(request.user, action, EXISTING_TAG) for action in actions):
             try:
                 entry = await self._find(await self._buckets.get(bucket), key, version_id)
             except S3Error:
                 versions = frozenset((0,))
             else:
                 tags, versions = tags_of(entry.attributes), frozenset((entry.version,))
-        public = await self._public_access.has_rules(bucket)
+        public = await self._public_access.policy_grants_active(bucket)
         value_of = partial(_condition_value, request, headers, tags)
-        return _combine(policy.judge(request.user, each, key, value_of, public=public) for each in actions), versions
+        return _combine(policy.evaluate(request.user, each, key, value_of, public=public) for each in actions), versions
 
     async def _with_delete_check(self, request: S3Request, policy: Policy) -> S3Request:
         """Return a DeleteObjects request with a callback that authorizes each key separately.
 
         The keys are in the request body, which has not been read yet.
         """
-        public = await self._public_access.has_rules(request.bucket)
+        public = await self._public_access.policy_grants_active(request.bucket)
         value_of = partial(_condition_value, request, request.headers, {})
         try:
-            as_anyone = (await self._public_access.as_anyone(request)).deletes
+            as_anyone = (await self._public_access.authorize_anonymous(request)).delete_check
         except S3Error:
             as_anyone = None
 
         def may_delete(key: str, version_id: str) -> bool:
             one = dataclasses.replace(request, method="DELETE", key=key, query={"versionId": version_id})
             actions = actions_of(one, "", version_id)
-            allowed = _combine(policy.judge(request.user, each, key, value_of, public=public) for each in actions)
+            allowed = _combine(policy.evaluate(request.user, each, key, value_of, public=public) for each in actions)
             if allowed is None:
-                return one.may_itself("") or (as_anyone is not None and as_anyone(key, version_id))
+                return one.key_allows("") or (as_anyone is not None and as_anyone(key, version_id))
             return allowed
 
-        return dataclasses.replace(request, deletes=may_delete)
+        return dataclasses.replace(request, delete_check=may_delete)
 
-    async def _check_source(self, request: S3Request, source: Source) -> frozenset[int]:
+    async def _check_source(self, request: S3Request, source: CopySource) -> frozenset[int]:
         """Check that the requester may read the source of a copy. Raises S3Error if access is denied.
 
         Returns the source version whose tags the policy tested, as a set. The set is empty if no tags were tested.
@@ -170,7 +172,7 @@ class Rights:
         bucket, key, version_id = source
         query = {"versionId": version_id} if version_id else {}
         reading = dataclasses.replace(request, method="GET", bucket=bucket, key=key, query=query)
-        key_allows, policy = reading.may_itself(""), await self._policy(bucket)
+        key_allows, policy = reading.key_allows(""), await self._policy(bucket)
         versions: frozenset[int] = frozenset()
         allowed = None
         if policy is not None:
@@ -183,7 +185,7 @@ class Rights:
         if (
             not key_allows
             and allowed is None
-            and "READ" not in ((await self._public_access.as_anyone(reading)).anyone or ())
+            and "READ" not in ((await self._public_access.authorize_anonymous(reading)).public_kinds or ())
         ):
             raise access_denied()
         return versions

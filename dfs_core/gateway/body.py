@@ -13,7 +13,7 @@ from dfs_core.gateway import checksums
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.signing import ALGORITHM, UNSIGNED, Claim, sign, signing_key
 
-SILENCE_MAX_S = 60.0
+STALL_TIMEOUT_S = 60.0
 _STEP_BYTES = 64 * 1024  # must arrive within STALL_TIMEOUT_S
 _BLOCK_BYTES = 512 * 1024  # large, because each block costs a thread handoff and a message to the node
 _LINE_BYTES_MAX = 4096
@@ -78,7 +78,7 @@ class Body:
         return int(text or 0)
 
     def _read_checksums(self, headers: Mapping[str, str]) -> str:
-        checksums.check_offered([*headers, *self._trailers])
+        checksums.check_supported([*headers, *self._trailers])
         given = [name for header, name in checksums.HEADERS.items() if header in headers]
         trailing = [checksums.HEADERS[name] for name in self._trailers if name in checksums.HEADERS]
         if len(given) + len(trailing) > 1:
@@ -98,7 +98,7 @@ class Body:
             wanted.add("sha256")
         return wanted
 
-    def also(self, name: str) -> None:
+    def add_digest(self, name: str) -> None:
         """Also compute the digest with the algorithm `name`. Call this before the first byte is read."""
         if name not in self._hashers:
             self._hashers[name] = checksums.hasher(name)
@@ -133,7 +133,7 @@ class Body:
         if not self._aws_chunked and hasattr(self, "_sha256") and self.digests["sha256"].hex() != self._sha256:
             raise S3Error("XAmzContentSHA256Mismatch", "The provided 'x-amz-content-sha256' does not match the body")
 
-    async def whole(self, size_max: int) -> bytes:
+    async def read_all(self, size_max: int) -> bytes:
         """Read the whole body into memory. Raises S3Error if it is larger than `size_max` bytes or fails
         verification.
         """
@@ -160,7 +160,7 @@ class Body:
         try:
             while size < _BLOCK_BYTES and not self._ended:
                 step_end = size + _STEP_BYTES
-                async with asyncio.timeout(SILENCE_MAX_S):
+                async with asyncio.timeout(STALL_TIMEOUT_S):
                     while size < step_end and not self._ended:
                         block = await self._content.readany()
                         self._ended = not block

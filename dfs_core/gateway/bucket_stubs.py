@@ -11,7 +11,7 @@ from functools import partial
 from typing import NamedTuple
 
 from dfs_core.gateway.buckets import Buckets
-from dfs_core.gateway.errors import S3Error, not_offered
+from dfs_core.gateway.errors import S3Error, not_implemented
 from dfs_core.gateway.operations import ABSENT
 from dfs_core.gateway.request import Operation, S3Request, S3Response
 from dfs_core.gateway.s3_xml import Value
@@ -67,8 +67,8 @@ class BucketStubs:
     async def _put(self, request: S3Request, subresource: str) -> S3Response:
         document = await request.document(_SETTINGS[subresource].name)
         await self._buckets.get(request.bucket)
-        if others := {(each.name, each.text) for each in document.inner} - _SETTINGS[subresource].accepted:
-            raise not_offered(f"{_SETTINGS[subresource].name} with {', '.join(sorted(name for name, _ in others))}")
+        if others := {(each.name, each.text) for each in document.children} - _SETTINGS[subresource].accepted:
+            raise not_implemented(f"{_SETTINGS[subresource].name} with {', '.join(sorted(name for name, _ in others))}")
         return S3Response()
 
     async def _list(self, request: S3Request, subresource: str) -> S3Response:

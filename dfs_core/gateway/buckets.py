@@ -15,19 +15,19 @@ from typing import NamedTuple
 from dfs_core.client import Client, KeyEntry, KeyNotFound, VersionChanged
 from dfs_core.gateway.acls import EVERYONE, PUBLIC_READ, PUBLIC_WRITE
 from dfs_core.gateway.cors import read_cors
-from dfs_core.gateway.errors import S3Error, not_offered
+from dfs_core.gateway.errors import S3Error, not_implemented
 from dfs_core.gateway.key_mapping import FOLDER_PART, can_be_bucket, check_new_bucket
 from dfs_core.gateway.lifecycle_config import check_lifecycle
-from dfs_core.gateway.metadata import check_offered
+from dfs_core.gateway.metadata import check_supported
 from dfs_core.gateway.operations import ABSENT, SETTABLE
-from dfs_core.gateway.request import S3Request, S3Response, from_any_node, page_of
-from dfs_core.gateway.s3_xml import Element, Value, read, rewritten, written
+from dfs_core.gateway.request import S3Request, S3Response, page_of, with_failover
+from dfs_core.gateway.s3_xml import Element, Value, element_to_xml, read, to_xml
 from dfs_core.gateway.tags import read_tags
 from dfs_core.model.s3_versioning import CREATED, DOCUMENT, SPANS, STATUS, has_id, spans_of
 
 OWNER: dict[str, Value] = {"ID": "dfs", "DisplayName": "dfs"}
 NULL = "null"
-KNOWN_FOR_S = 1.0
+CACHE_TTL_S = 1.0
 _CACHED_MAX = 1000
 DOCUMENT_BYTES_MAX = 6 * 1024  # the attributes of a version are limited to 16 KiB in total
 _FOLDER_MODE = 0o755
@@ -71,7 +71,7 @@ class Bucket(NamedTuple):
         return {"x-amz-server-side-encryption": "AES256"} if "encryption" in self.documents else {}
 
     @property
-    def without_acls(self) -> bool:
+    def acls_disabled(self) -> bool:
         """Whether Object Ownership is BucketOwnerEnforced, which means that ACLs are ignored and cannot be set."""
         return _ENFORCED in self.documents.get("ownershipControls", "")
 
@@ -80,7 +80,7 @@ class Bucket(NamedTuple):
 
         `IgnorePublicAcls` also counts as on if Object Ownership disables ACLs.
         """
-        if setting == "IgnorePublicAcls" and self.without_acls:
+        if setting == "IgnorePublicAcls" and self.acls_disabled:
             return True
         text = self.documents.get("publicAccessBlock", "")
         return bool(text) and read(text.encode(), "PublicAccessBlockConfiguration").get(setting).lower() == "true"
@@ -118,15 +118,15 @@ class Buckets:
         self._cache: dict[str, tuple[float, Bucket]] = {}
         self._lookups: dict[str, asyncio.Task[Bucket | None]] = {}
 
-    async def get(self, name: str, *, anew: bool = False) -> Bucket:
+    async def get(self, name: str, *, refresh: bool = False) -> Bucket:
         """Return the bucket `name`, from a cache that is up to one second old unless `refresh` is set.
 
         Raises S3Error (NoSuchBucket) if it does not exist.
         """
-        at, bucket = self._cache.get(name, (-KNOWN_FOR_S, None))
-        if bucket is not None and time.monotonic() - at < KNOWN_FOR_S and not anew:
+        at, bucket = self._cache.get(name, (-CACHE_TTL_S, None))
+        if bucket is not None and time.monotonic() - at < CACHE_TTL_S and not refresh:
             return bucket
-        if anew or name not in self._lookups:  # concurrent requests share one lookup
+        if refresh or name not in self._lookups:  # concurrent requests share one lookup
             self._lookups[name] = asyncio.ensure_future(self._load_and_cache(name))
         found = await asyncio.shield(self._lookups[name])
         if found is None:
@@ -136,7 +136,7 @@ class Buckets:
     async def _load_and_cache(self, name: str) -> Bucket | None:
         began, found = time.monotonic(), None
         try:
-            found = await from_any_node(lambda: self._load(name))
+            found = await with_failover(lambda: self._load(name))
         finally:
             if self._lookups.get(name) is asyncio.current_task():  # otherwise the result may be out of date
                 del self._lookups[name]
@@ -196,15 +196,15 @@ class Buckets:
         Raises S3Error if the bucket exists with tags or an Object Ownership other than those requested.
         """
         name = request.bucket
-        check_offered(request.headers)
+        check_supported(request.headers)
         documents = {}
         if request.body.size:
             documents = _initial_tags(await request.document("CreateBucketConfiguration"))
         if ownership := request.headers.get("x-amz-object-ownership", ""):
             _check_ownership(ownership)
             if ownership == _ENFORCED and request.headers.get("x-amz-acl") in (PUBLIC_READ, PUBLIC_WRITE):
-                raise acl_against_ownership()
-            documents["ownershipControls"] = written(
+                raise acl_ownership_conflict()
+            documents["ownershipControls"] = to_xml(
                 "OwnershipControls", {"Rule": {"ObjectOwnership": ownership}}
             ).decode()
         found = await self._load(name)
@@ -237,7 +237,7 @@ class Buckets:
         *,
         status: str = "",
         documents: Mapping[str, str] | None = None,
-        missing: Mapping[str, str] | None = None,
+        defaults: Mapping[str, str] | None = None,
     ) -> None:
         """Update the versioning status or the configuration documents of a bucket. An empty document is removed.
 
@@ -249,7 +249,7 @@ class Buckets:
         attributes = {CREATED: str(bucket.created_ms)}
         if status or bucket.status:
             attributes |= {STATUS: status or bucket.status, SPANS: _format_spans(bucket.spans)}
-        kept = {**(missing or {}), **bucket.documents, **(documents or {})}
+        kept = {**(defaults or {}), **bucket.documents, **(documents or {})}
         attributes |= {f"{DOCUMENT}{subresource}": text for subresource, text in kept.items() if text}
         await self._write(name, attributes, bucket.entry)
 
@@ -290,19 +290,21 @@ class Buckets:
 
     # -- bucket configuration
 
-    async def configuration(self, request: S3Request, what: str) -> S3Response:
+    async def configuration(self, request: S3Request, subresource: str) -> S3Response:
         """Handle a GET of one bucket configuration, such as GetBucketCors (GET /bucket?cors)."""
         bucket = await self.get(request.bucket)
-        if what == "versioning":
+        if subresource == "versioning":
             return S3Response.document("VersioningConfiguration", {"Status": bucket.status} if bucket.status else {})
-        if what == "location":
+        if subresource == "location":
             return S3Response.document("LocationConstraint", {})
-        if what in bucket.documents:
-            return S3Response(headers={"content-type": "application/xml"}, body=bucket.documents[what].encode())
-        if what == "encryption":  # dfs always encrypts
+        if subresource in bucket.documents:
+            return S3Response(headers={"content-type": "application/xml"}, body=bucket.documents[subresource].encode())
+        if subresource == "encryption":  # dfs always encrypts
             rule: Value = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
             return S3Response.document("ServerSideEncryptionConfiguration", {"Rule": rule})
-        raise S3Error(_NOT_FOUND_CODES[what], f"The bucket has no {what} configuration", {"BucketName": bucket.name})
+        raise S3Error(
+            _NOT_FOUND_CODES[subresource], f"The bucket has no {subresource} configuration", {"BucketName": bucket.name}
+        )
 
     async def set_versioning(self, request: S3Request) -> S3Response:
         """Handle PutBucketVersioning (PUT /bucket?versioning)."""
@@ -312,9 +314,9 @@ class Buckets:
         if status not in ("Enabled", "Suspended"):
             raise S3Error("MalformedXML", "The versioning status must be Enabled or Suspended")
         if document.get("MfaDelete", "Disabled") != "Disabled":
-            raise not_offered("MFA delete")
-        if others := {each.name for each in document.inner if each.text != "false"} - {"Status", "MfaDelete"}:
-            raise not_offered(f"Versioning with {', '.join(sorted(others))}")  # MinIO can exclude folders
+            raise not_implemented("MFA delete")
+        if others := {each.name for each in document.children if each.text != "false"} - {"Status", "MfaDelete"}:
+            raise not_implemented(f"Versioning with {', '.join(sorted(others))}")  # MinIO can exclude folders
         if status == "Suspended" and "object-lock" in bucket.documents:
             raise S3Error("InvalidBucketState", "An Object Lock configuration is present on this bucket")
         if status != bucket.status:
@@ -322,27 +324,27 @@ class Buckets:
         return S3Response()
 
     async def set_document(
-        self, request: S3Request, what: str, check_now: Callable[[str, str], Awaitable[None]] | None = None
+        self, request: S3Request, subresource: str, check_now: Callable[[str, str], Awaitable[None]] | None = None
     ) -> S3Response:
         """Handle a PUT of a bucket configuration that is stored as XML, such as PutBucketCors (PUT /bucket?cors).
 
         `check_now` is called with the bucket name and the XML, and raises if they conflict with the bucket's state.
         """
-        name, check = _DOCUMENTS[what]
-        data = await request.body.whole(DOCUMENT_BYTES_MAX)
+        name, check = _DOCUMENTS[subresource]
+        data = await request.body.read_all(DOCUMENT_BYTES_MAX)
         document = read(data, name)
         check(document)
         await self.get(request.bucket)
-        text = rewritten(document)
+        text = element_to_xml(document)
         if check_now is not None:
             await check_now(request.bucket, text)
-        await self.change(request.bucket, documents={what: text})
-        return S3Response(204 if what == "tagging" else 200)
+        await self.change(request.bucket, documents={subresource: text})
+        return S3Response(204 if subresource == "tagging" else 200)
 
-    async def delete_document(self, request: S3Request, what: str) -> S3Response:
+    async def delete_document(self, request: S3Request, subresource: str) -> S3Response:
         """Handle a DELETE of one bucket configuration, such as DeleteBucketCors (DELETE /bucket?cors)."""
-        if what in (await self.get(request.bucket)).documents:
-            await self.change(request.bucket, documents={what: ""})
+        if subresource in (await self.get(request.bucket)).documents:
+            await self.change(request.bucket, documents={subresource: ""})
         return S3Response(204)
 
 
@@ -362,7 +364,7 @@ def _check_encryption(document: Element) -> None:
     for rule in document.all("Rule"):
         for each in rule.all("ApplyServerSideEncryptionByDefault"):
             if each.get("SSEAlgorithm") != "AES256":
-                raise not_offered(f"Encryption with {each.get('SSEAlgorithm')}")
+                raise not_implemented(f"Encryption with {each.get('SSEAlgorithm')}")
 
 
 def _initial_tags(configuration: Element) -> dict[str, str]:
@@ -370,13 +372,13 @@ def _initial_tags(configuration: Element) -> dict[str, str]:
 
     Raises S3Error if a tag is invalid, or if the configuration has elements other than LocationConstraint and Tags.
     """
-    if others := {each.name for each in configuration.inner} - {"LocationConstraint", "Tags"}:
-        raise not_offered(f"A bucket with {', '.join(sorted(others))}")
-    found = [tag for each in configuration.all("Tags") for tag in each.inner]
+    if others := {each.name for each in configuration.children} - {"LocationConstraint", "Tags"}:
+        raise not_implemented(f"A bucket with {', '.join(sorted(others))}")
+    found = [tag for each in configuration.all("Tags") for tag in each.children]
     if not found:
         return {}
     tags: list[Value] = [{"Key": tag.get("Key"), "Value": tag.get("Value")} for tag in found]
-    text = written("Tagging", {"TagSet": {"Tag": tags}})
+    text = to_xml("Tagging", {"TagSet": {"Tag": tags}})
     read_tags(read(text, "Tagging"))
     return {"tagging": text.decode()}
 
@@ -389,7 +391,7 @@ def _check_no_conflict(bucket: Bucket, documents: Mapping[str, str]) -> None:
     """
     requested = {subresource: text for subresource, text in documents.items() if subresource in bucket.documents}
     wanted = bucket._replace(documents={**bucket.documents, **requested})
-    if wanted.without_acls != bucket.without_acls or _tags(wanted) != _tags(bucket):
+    if wanted.acls_disabled != bucket.acls_disabled or _tags(wanted) != _tags(bucket):
         raise S3Error(
             "BucketAlreadyOwnedByYou",
             "The bucket already exists with different tags or object ownership. Set them in separate requests",
@@ -402,7 +404,7 @@ def _tags(bucket: Bucket) -> dict[str, str]:
     return read_tags(read(text.encode(), "Tagging")) if text else {}
 
 
-def acl_against_ownership() -> S3Error:
+def acl_ownership_conflict() -> S3Error:
     return S3Error("InvalidBucketAclWithObjectOwnership", f"Bucket cannot have ACLs set with {_ENFORCED}")
 
 
@@ -419,7 +421,7 @@ def _check_controls(document: Element) -> None:
 
 
 def _check_block(document: Element) -> None:
-    if any(each.text.lower() not in ("true", "false") for each in document.inner):
+    if any(each.text.lower() not in ("true", "false") for each in document.children):
         raise S3Error("MalformedXML", "Each setting of a public access block must be true or false")
 
 

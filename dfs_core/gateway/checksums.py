@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from functools import cache
 from typing import Any, Protocol
 
-from dfs_core.gateway.errors import S3Error, not_offered
+from dfs_core.gateway.errors import S3Error, not_implemented
 
 CRCS = {"crc32": ("CRC32", 4), "crc32c": ("CRC32C", 4), "crc64nvme": ("CRC64-NVME", 8)}  # (anycrc model, bytes)
 HASHES = {"md5": 16, "sha1": 20, "sha256": 32, "sha512": 64}
@@ -24,11 +24,11 @@ _SETTINGS = {f"x-amz-checksum-{name}" for name in ("algorithm", "mode", "type")}
 ELEMENTS = {header: f"Checksum{name.upper()}" for header, name in HEADERS.items()}  # header -> XML element
 
 
-def check_offered(headers: Iterable[str]) -> None:
+def check_supported(headers: Iterable[str]) -> None:
     """Raise S3Error (NotImplemented) if a header carries a checksum of an algorithm that the gateway cannot verify."""
     for name in headers:
         if name.startswith("x-amz-checksum-") and name not in HEADERS and name not in _SETTINGS:
-            raise not_offered(name)
+            raise not_implemented(name)
 
 
 class Hasher(Protocol):
@@ -83,13 +83,13 @@ def decoded(text: str, name: str) -> bytes:
     return digest
 
 
-def combined(name: str, parts: Sequence[tuple[bytes, int]], whole: bool) -> str:
+def combined(name: str, parts: Sequence[tuple[bytes, int]], full_object: bool) -> str:
     """Return the checksum of a multipart object, given the (digest, size) of each part.
 
     With `full_object`, return the checksum of the concatenated bytes, which is possible only for CRCs. Otherwise return
     the COMPOSITE checksum: the checksum of the parts' digests, followed by "-" and the number of parts.
     """
-    if whole:
+    if full_object:
         value = int.from_bytes(parts[0][0])
         for digest, size in parts[1:]:
             value = _model(name).combine(value, int.from_bytes(digest), size)

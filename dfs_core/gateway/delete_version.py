@@ -6,7 +6,7 @@ from dfs_core.client import Client, KeyEntry, NotFound
 from dfs_core.gateway.buckets import Bucket
 
 
-async def forget_version(client: Client, bucket: Bucket, entry: KeyEntry, *, bypass: bool = False) -> None:
+async def delete_version(client: Client, bucket: Bucket, entry: KeyEntry, *, bypass: bool = False) -> None:
     """Permanently delete a version that is visible through S3, and any older versions that it hides.
 
     Of the versions without a version id, S3 shows only the newest (the null version). The hidden ones are deleted

@@ -7,36 +7,36 @@ from functools import partial
 
 from dfs_core.client import Client
 from dfs_core.gateway.acls import PUBLIC_READ, PUBLIC_WRITE, with_acl
-from dfs_core.gateway.authorization import Rights
+from dfs_core.gateway.authorization import Authorizer
 from dfs_core.gateway.bucket_stubs import BucketStubs
 from dfs_core.gateway.buckets import READABLE, Buckets
-from dfs_core.gateway.errors import S3Error, not_offered
+from dfs_core.gateway.errors import S3Error, not_implemented
 from dfs_core.gateway.lifecycle import Lifecycle
 from dfs_core.gateway.listing import Listings
-from dfs_core.gateway.multipart import Uploads
+from dfs_core.gateway.multipart import MultipartUploads
 from dfs_core.gateway.object_lock import enables_locks
 from dfs_core.gateway.objects import Objects
 from dfs_core.gateway.operations import ACTIONS, BUCKET, OBJECT, SETTABLE
-from dfs_core.gateway.public_access import Public
+from dfs_core.gateway.public_access import PublicAccess
 from dfs_core.gateway.request import Operation, S3Request, S3Response, access_denied
-from dfs_core.gateway.request_scope import begin, reach_of, reached
+from dfs_core.gateway.request_scope import scope_of, scoped_client, set_scope
 
 _MINIO_HEADERS = ("x-minio-force-delete", "x-minio-extract")  # MinIO: recursive delete; read inside zip files
 _METHODS = ("GET", "HEAD", "PUT", "POST", "DELETE")
 
 
-class Service:
+class S3Dispatcher:
     """Routes each S3 request to the handler of its operation, after authorizing it."""
 
     def __init__(self, client: Client) -> None:
         buckets = self.buckets = Buckets(client)
         self.lifecycle = Lifecycle(client, buckets, Listings(client, buckets))
-        scoped = reached(client)
+        scoped = scoped_client(client)
         self._listings = Listings(scoped, buckets)
         self._objects = Objects(scoped, buckets, self._listings)
-        self._uploads = Uploads(scoped, buckets, self._objects)
-        self._public_access = Public(client, buckets)
-        self._authorizer = Rights(buckets, self._public_access, self._objects.find, self._uploads.asked)
+        self._uploads = MultipartUploads(scoped, buckets, self._objects)
+        self._public_access = PublicAccess(client, buckets)
+        self._authorizer = Authorizer(buckets, self._public_access, self._objects.find, self._uploads.initial_headers)
         self.operations = {  # each requires the policy action listed in `ACTIONS`
             **{(BUCKET, *each): operation for each, operation in self._bucket_operations().items()},
             **{(OBJECT, *each): operation for each, operation in self._object_operations().items()},
@@ -60,12 +60,20 @@ class Service:
             ("GET", "policyStatus"): public.policy_status,
             ("PUT", "object-lock"): self._objects.locks.configure,
             ("PUT", "versioning"): buckets.set_versioning,
-            **{("GET", subresource): partial(buckets.configuration, what=subresource) for subresource in READABLE},
-            **{("PUT", subresource): partial(buckets.set_document, what=subresource) for subresource in SETTABLE},
+            **{
+                ("GET", subresource): partial(buckets.configuration, subresource=subresource)
+                for subresource in READABLE
+            },
+            **{
+                ("PUT", subresource): partial(buckets.set_document, subresource=subresource) for subresource in SETTABLE
+            },
             ("PUT", "ownershipControls"): partial(
-                buckets.set_document, what="ownershipControls", check_now=public.check_ownership
+                buckets.set_document, subresource="ownershipControls", check_now=public.check_ownership
             ),
-            **{("DELETE", subresource): partial(buckets.delete_document, what=subresource) for subresource in SETTABLE},
+            **{
+                ("DELETE", subresource): partial(buckets.delete_document, subresource=subresource)
+                for subresource in SETTABLE
+            },
             **BucketStubs(buckets).operations(),
         }
 
@@ -94,29 +102,29 @@ class Service:
             ("PUT", "legal-hold"): objects.locks.put_hold,
         }
 
-    async def carry_out(self, request: S3Request) -> S3Response:
+    async def execute(self, request: S3Request) -> S3Response:
         """Authorize and execute a request. Raises S3Error if it is denied, is not supported, or fails."""
-        subresource, method = request.what, request.method
+        subresource, method = request.subresource, request.method
         if unsupported := [name for name in _MINIO_HEADERS if request.headers.get(name, "").lower() == "true"]:
-            raise not_offered(unsupported[0])
+            raise not_implemented(unsupported[0])
         if not request.bucket:
-            if request.anyone is not None:
+            if request.public_kinds is not None:
                 raise access_denied()
             if method != "GET" or subresource:
-                raise not_offered(f"{method} /{subresource and '?' + subresource}")
+                raise not_implemented(f"{method} /{subresource and '?' + subresource}")
             return await self.buckets.list_all(request)
         kind = OBJECT if request.key else BUCKET
         operation = self.operations.get((kind, method, subresource))
         if operation is None or (kind, method, subresource) not in ACTIONS:
-            if not request.may_itself(subresource):
+            if not request.key_allows(subresource):
                 raise access_denied()
             if method not in _METHODS:
                 raise S3Error("MethodNotAllowed", "The specified method is not allowed against this resource")
-            raise not_offered(f"{method} {kind}{subresource and '?' + subresource}")
-        begin(reach_of(request))
+            raise not_implemented(f"{method} {kind}{subresource and '?' + subresource}")
+        set_scope(scope_of(request))
         if (headers := with_acl(request.headers)) is not request.headers:
             request = dataclasses.replace(request, headers=headers)
-        return await operation(await self._authorizer.permitted(request, subresource))
+        return await operation(await self._authorizer.authorize(request, subresource))
 
     # -- operations that can also change public access
 
@@ -132,7 +140,7 @@ class Service:
     async def _delete_bucket(self, request: S3Request) -> S3Response:
         """Handle DeleteBucket (DELETE /bucket), and revoke the bucket's public permissions."""
         response = await self.buckets.delete(request)
-        await self._public_access.forget(request.bucket)
+        await self._public_access.revoke_all(request.bucket)
         return response
 
     async def _put(self, request: S3Request) -> S3Response:
@@ -149,7 +157,7 @@ class Service:
 
     async def _set_acl(self, request: S3Request) -> S3Response:
         """Handle PutBucketAcl (PUT /bucket?acl) and PutObjectAcl (PUT /bucket/key?acl)."""
-        acl = await self._public_access.wanted_acl(request)
+        acl = await self._public_access.requested_acl(request)
         if not request.key:
             return await self._public_access.set_acl(request, acl)
         if acl != "private":

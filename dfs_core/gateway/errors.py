@@ -81,14 +81,14 @@ class S3Error(Exception):
     """
 
     def __init__(
-        self, code: str, text: str, facts: dict[str, str] | None = None, headers: dict[str, str] | None = None
+        self, code: str, text: str, details: dict[str, str] | None = None, headers: dict[str, str] | None = None
     ) -> None:
         super().__init__(text)
         self.code, self.text = code, text
         self.status = STATUS[code]
-        self.facts, self.headers = facts or {}, headers or {}
+        self.details, self.headers = details or {}, headers or {}
 
 
-def not_offered(feature: str) -> S3Error:
+def not_implemented(feature: str) -> S3Error:
     """Return the NotImplemented error for an S3 feature that the gateway does not support."""
     return S3Error("NotImplemented", f"{feature} is not supported by this S3 gateway")

@@ -14,13 +14,13 @@ import re
 from typing import NamedTuple
 from urllib.parse import unquote
 
-from dfs_core.client.filenames import one_spelling
+from dfs_core.client.filenames import to_nfc
 from dfs_core.gateway.errors import S3Error
 
 FOLDER_PART = "‛folder"
 UPLOADS = "‛uploads"  # a hidden folder; the cluster deletes its contents after a week
 IMPORTED = "dfs-imported"  # attribute of an imported object: its ETag and key in the source service
-VERSION_THERE = "dfs-version-id"  # attribute of an imported version: its id in the source service
+SOURCE_VERSION_ID = "dfs-version-id"  # attribute of an imported version: its id in the source service
 _KEY_BYTES_MAX = 1024
 _DFS_KEY_BYTES_MAX = 4096
 _MARK = "‛"  # the escape character
@@ -31,7 +31,7 @@ _BUCKET = re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
 _ADDRESS = re.compile(r"\d+\.\d+\.\d+\.\d+")
 
 
-class Source(NamedTuple):
+class CopySource(NamedTuple):
     """The source object of a CopyObject or UploadPartCopy request."""
 
     bucket: str
@@ -39,16 +39,16 @@ class Source(NamedTuple):
     version_id: str
 
 
-def copy_source(text: str) -> Source:
+def copy_source(text: str) -> CopySource:
     """Parse the x-amz-copy-source header. Raises S3Error if it lacks a bucket or a key."""
     path, _, version = text.partition("?versionId=")
     bucket, _, key = unquote(path).removeprefix("/").partition("/")
     if not bucket or not key:
         raise S3Error("InvalidArgument", "x-amz-copy-source must be BUCKET/KEY")
-    return Source(bucket, key, version)
+    return CopySource(bucket, key, version)
 
 
-def uploads_into(bucket: str) -> str:
+def uploads_prefix(bucket: str) -> str:
     """Return the prefix of the hidden keys that hold a bucket's multipart uploads.
 
     The uploads of a bucket whose name continues with `~` have this prefix too; `is_upload_into` tells them apart.
@@ -58,7 +58,7 @@ def uploads_into(bucket: str) -> str:
 
 def is_upload_into(bucket: str, key: str) -> bool:
     """Return whether a hidden key belongs to a multipart upload into `bucket`, and not into a bucket `bucket~...`."""
-    begins = uploads_into(bucket)
+    begins = uploads_prefix(bucket)
     return key.startswith(begins) and "~" not in key[len(begins) :].partition("/")[0]
 
 
@@ -89,10 +89,10 @@ def new_key(bucket: str, key: str) -> str:
     """Return the dfs key for a new object, like `dfs_key`. Also raises S3Error if the key exceeds S3's length limit."""
     if len(key.encode("utf-8", "surrogateescape")) > _KEY_BYTES_MAX:
         raise S3Error("KeyTooLongError", "Your key is too long")
-    return store_key(bucket, key)
+    return dfs_key(bucket, key)
 
 
-def store_key(bucket: str, key: str) -> str:
+def dfs_key(bucket: str, key: str) -> str:
     """Return the dfs key of an S3 object.
 
     S3's length limit is not enforced here, because other dfs clients can store longer keys. Raises S3Error if the
@@ -112,7 +112,7 @@ def store_key(bucket: str, key: str) -> str:
     return full_key
 
 
-def store_prefix(prefix: str) -> str:
+def dfs_prefix(prefix: str) -> str:
     """Convert a prefix of S3 keys to the prefix of the corresponding dfs keys, without the bucket."""
     if not _NEEDS_ESCAPE.search(prefix) and _MARK not in prefix:
         return prefix
@@ -120,12 +120,12 @@ def store_prefix(prefix: str) -> str:
     return "/".join((*(_escape(part) for part in folders), last))
 
 
-def begins(key: str, prefix: str) -> bool:
+def has_prefix(key: str, prefix: str) -> bool:
     """Return whether `key` starts with `prefix`, ignoring Unicode normalization as a node does when it finds a key."""
-    return one_spelling(key).startswith(one_spelling(prefix))
+    return to_nfc(key).startswith(to_nfc(prefix))
 
 
-def sorts_elsewhere(key: str) -> bool:
+def sorts_differently(key: str) -> bool:
     """Return whether this S3 key sorts differently as a dfs key, because its last component is escaped."""
     return key.rpartition("/")[2] in ("", ".", "..")
 

@@ -20,16 +20,16 @@ from typing import NamedTuple, NoReturn
 
 from dfs_core.client import Client, DfsError, KeyEntry, KeyNotFound, Refused, VersionChanged
 from dfs_core.gateway.buckets import Bucket, Buckets
-from dfs_core.gateway.delete_version import forget_version
+from dfs_core.gateway.delete_version import delete_version
 from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.key_mapping import UPLOADS, is_upload_into, uploads_into
+from dfs_core.gateway.key_mapping import UPLOADS, is_upload_into, uploads_prefix
 from dfs_core.gateway.lifecycle_config import Rule, read_lifecycle
 from dfs_core.gateway.listing import Listings
 from dfs_core.gateway.request import page_of
 from dfs_core.gateway.s3_xml import read
 
 _START_DELAY_S, _POLL_INTERVAL_S = 300.0, 3600.0
-AGAIN_AFTER_S = (60.0, 600.0, 3600.0)
+RETRY_DELAYS_S = (60.0, 600.0, 3600.0)
 _DAY_MS = 86_400_000
 _PERIOD_MS = _DAY_MS - 1_800_000
 _TAKEOVER_AFTER_MS = 4 * 3_600_000  # a gateway that has not finished by then has probably stopped
@@ -39,7 +39,7 @@ _TURN, _CLOCK = f"{UPLOADS}/~lifecycle/turn", f"{UPLOADS}/~lifecycle/clock"
 log = logging.getLogger("dfs.s3")
 
 
-class Done(NamedTuple):
+class LifecycleCounts(NamedTuple):
     """The numbers of objects, versions and incomplete multipart uploads that lifecycle rules deleted."""
 
     objects: int = 0
@@ -62,7 +62,7 @@ class Lifecycle:
                 names = await self._buckets_with_rules()
                 now_ms = await self.take_turn() if names else 0
                 if now_ms:
-                    done = await self.carry_out(names, now_ms)
+                    done = await self.apply_rules(names, now_ms)
                     await self.end_turn()
                     if any(done):
                         log.info("lifecycle rules deleted %d objects, %d versions and %d incomplete uploads", *done)
@@ -104,13 +104,13 @@ class Lifecycle:
         stored = await self._client.store(key, b"")
         return (await self._client.stat(key, stored.version, holders=False)).entry.log_ms
 
-    async def carry_out(self, names: Sequence[str], now_ms: int) -> Done:
+    async def apply_rules(self, names: Sequence[str], now_ms: int) -> LifecycleCounts:
         """Apply the lifecycle rules of the buckets `names` at log time `now_ms`, and return how much was deleted.
 
         A bucket that fails with a cluster error is retried later, and does not delay the other buckets.
         """
-        done = Done()
-        for pause_s in (0.0, *AGAIN_AFTER_S):
+        done = LifecycleCounts()
+        for pause_s in (0.0, *RETRY_DELAYS_S):
             await asyncio.sleep(pause_s)
             failed = []
             for name in names:
@@ -118,7 +118,7 @@ class Lifecycle:
                     bucket = await self._buckets.get(name)  # its rules may have changed since the pass began
                     for rule in _rules(bucket):
                         found = await self._apply(bucket, rule, now_ms)
-                        done = Done(*(one + other for one, other in zip(done, found, strict=True)))
+                        done = LifecycleCounts(*(one + other for one, other in zip(done, found, strict=True)))
                 except (DfsError, S3Error) as error:
                     log.warning("could not apply the lifecycle rules of %s: %s", name, error)
                     if isinstance(error, DfsError):
@@ -145,7 +145,7 @@ class Lifecycle:
             if not after:
                 return found
 
-    async def _apply(self, bucket: Bucket, rule: Rule, now_ms: int) -> Done:
+    async def _apply(self, bucket: Bucket, rule: Rule, now_ms: int) -> LifecycleCounts:
         objects = versions = uploads = 0
         before_ms = now_ms - rule.days * _DAY_MS if rule.days else -1
         if rule.date_ms and bucket.log_began_ms and rule.date_ms <= bucket.log_began_ms + now_ms:
@@ -156,14 +156,14 @@ class Lifecycle:
             versions = await self._expire_noncurrent(bucket, rule, now_ms, before_ms)
         if rule.upload_days:
             uploads = await self._abort_uploads(bucket, rule, now_ms - rule.upload_days * _DAY_MS)
-        return Done(objects, versions, uploads)
+        return LifecycleCounts(objects, versions, uploads)
 
     async def _expire(self, bucket: Bucket, rule: Rule, before_ms: int) -> int:
         count, after = 0, ""
         while True:
-            page = await self._listings.level(bucket.name, rule.prefix, "", after, 1000)
+            page = await self._listings.list_page(bucket.name, rule.prefix, "", after, 1000)
             for entry in page.items.values():
-                if entry is not None and 0 <= entry.log_ms <= before_ms and rule.fits(entry):
+                if entry is not None and 0 <= entry.log_ms <= before_ms and rule.matches(entry):
                     count += await self._remove(entry)
             after = page.last
             if not after:
@@ -186,12 +186,12 @@ class Lifecycle:
         which objects have expired, or negative if none have.
         """
         markers_ms = -1 if rule.tags else before_ms
-        has_versions = bool(rule.old_days or rule.kept)
+        has_versions = bool(rule.noncurrent_days or rule.noncurrent_kept)
         count = 0
         for removed in (False, True):
             after = ""
-            while has_versions or (removed and (rule.lone_markers or markers_ms >= 0)):
-                page = await self._listings.level(bucket.name, rule.prefix, "", after, 1000, removed=removed)
+            while has_versions or (removed and (rule.expire_markers or markers_ms >= 0)):
+                page = await self._listings.list_page(bucket.name, rule.prefix, "", after, 1000, removed=removed)
                 for key in page.items:
                     count += await self._expire_history(bucket, key, rule, now_ms, markers_ms)
                 after = page.last
@@ -200,15 +200,15 @@ class Lifecycle:
         return count
 
     async def _expire_history(self, bucket: Bucket, key: str, rule: Rule, now_ms: int, markers_ms: int) -> int:
-        shown = await self._listings.shown_versions(bucket, key)
+        shown = await self._listings.visible_versions(bucket, key)
         due = [
             entry
             for at, entry in enumerate(shown[1:])
-            if (rule.old_days or rule.kept) and at >= rule.kept
-            if 0 <= shown[at].log_ms <= now_ms - rule.old_days * _DAY_MS and rule.fits(entry)
+            if (rule.noncurrent_days or rule.noncurrent_kept) and at >= rule.noncurrent_kept
+            if 0 <= shown[at].log_ms <= now_ms - rule.noncurrent_days * _DAY_MS and rule.matches(entry)
         ]
         count = await self._delete_versions(bucket, due)
-        if shown and shown[0].removed and (rule.lone_markers or 0 <= shown[0].log_ms <= markers_ms):
+        if shown and shown[0].removed and (rule.expire_markers or 0 <= shown[0].log_ms <= markers_ms):
             left = (await self._client.page_history(shown[0].key, limit=2)).entries
             if [entry.version for entry in left] == [shown[0].version]:  # no hidden version would reappear
                 count += await self._delete_versions(bucket, left)
@@ -218,7 +218,7 @@ class Lifecycle:
         count = 0
         for entry in entries:
             try:
-                await forget_version(self._client, bucket, entry)
+                await delete_version(self._client, bucket, entry)
             except Refused as error:
                 if error.reason != "locked":
                     raise
@@ -229,7 +229,7 @@ class Lifecycle:
     async def _abort_uploads(self, bucket: Bucket, rule: Rule, before_ms: int) -> int:
         count, after = 0, ""
         while True:
-            page = await page_of(self._client, uploads_into(bucket.name), "/", after=after)
+            page = await page_of(self._client, uploads_prefix(bucket.name), "/", after=after)
             for folder in page.folders:
                 if not is_upload_into(bucket.name, folder):
                     continue

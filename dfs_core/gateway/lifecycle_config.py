@@ -6,7 +6,7 @@ from datetime import UTC, datetime, time
 from typing import NamedTuple
 
 from dfs_core.client import KeyEntry
-from dfs_core.gateway.errors import S3Error, not_offered
+from dfs_core.gateway.errors import S3Error, not_implemented
 from dfs_core.gateway.s3_xml import Element
 from dfs_core.gateway.tags import tags_of
 
@@ -35,18 +35,18 @@ class Rule(NamedTuple):
 
     prefix: str
     days: int = 0
-    old_days: int = 0
-    kept: int = 0
-    lone_markers: bool = False
+    noncurrent_days: int = 0
+    noncurrent_kept: int = 0
+    expire_markers: bool = False
     upload_days: int = 0
     tags: frozenset[tuple[str, str]] = frozenset()
-    above: int = -1
-    below: int = 2**63
+    size_above: int = -1
+    size_below: int = 2**63
     date_ms: int = 0
 
-    def fits(self, entry: KeyEntry) -> bool:
+    def matches(self, entry: KeyEntry) -> bool:
         """Return whether a version passes the rule's tag and size filters."""
-        return self.above < entry.size < self.below and self.tags <= tags_of(entry.attributes).items()
+        return self.size_above < entry.size < self.size_below and self.tags <= tags_of(entry.attributes).items()
 
 
 def read_lifecycle(document: Element) -> list[Rule]:
@@ -64,7 +64,7 @@ def read_lifecycle(document: Element) -> list[Rule]:
         if not rule.get("ID"):  # clients expect every rule to have an ID
             id_ = Element("ID")
             id_.text = f"rule-{number}"
-            rule.inner = [id_, *(each for each in rule.inner if each.name != "ID")]
+            rule.children = [id_, *(each for each in rule.children if each.name != "ID")]
     found = [_read_rule(rule) for rule in rules]
     return [rule for rule, element in zip(found, rules, strict=True) if element.get("Status") == "Enabled"]
 
@@ -75,26 +75,26 @@ def check_lifecycle(document: Element) -> None:
     This is stricter than `read_lifecycle`, which ignores unknown elements of a rule because older releases accepted and
     stored them.
     """
-    if others := {part.name for rule in document.all("Rule") for part in rule.inner} - _PARTS:
-        raise not_offered(f"A lifecycle rule with {', '.join(sorted(others))}")
+    if others := {part.name for rule in document.all("Rule") for part in rule.children} - _PARTS:
+        raise not_implemented(f"A lifecycle rule with {', '.join(sorted(others))}")
     read_lifecycle(document)
 
 
 def _read_rule(rule: Element) -> Rule:
     if rule.get("Status") not in ("Enabled", "Disabled"):
         raise S3Error("MalformedXML", "The status of a rule must be Enabled or Disabled")
-    dates = [_midnight_ms(date.text) for part in rule.inner for date in part.all("Date")]
+    dates = [_midnight_ms(date.text) for part in rule.children for date in part.all("Date")]
     if rule.all("Transition") or rule.all("NoncurrentVersionTransition"):
-        raise not_offered("A transition to another storage class")
+        raise not_implemented("A transition to another storage class")
     expiration = _part(rule, "Expiration", {"Days", "Date", "ExpiredObjectDeleteMarker"})
     noncurrent = _part(rule, "NoncurrentVersionExpiration", {"NoncurrentDays", "NewerNoncurrentVersions"})
     upload = _part(rule, "AbortIncompleteMultipartUpload", {"DaysAfterInitiation"})
     filters = [rule, *rule.all("Filter")]
     filters += [both for each in filters for both in each.all("And")]
-    if others := {part.name for each in filters[1:] for part in each.inner} - _FILTERS:
-        raise not_offered(f"A filter by {', '.join(sorted(others))}")
+    if others := {part.name for each in filters[1:] for part in each.children} - _FILTERS:
+        raise not_implemented(f"A filter by {', '.join(sorted(others))}")
     found = Element("And")
-    found.inner = [part for each in filters for part in each.inner]
+    found.children = [part for each in filters for part in each.children]
     parsed = Rule(
         _prefix(found),
         _days(expiration, "Days"),
@@ -109,10 +109,15 @@ def _read_rule(rule: Element) -> Rule:
     )
     if parsed.days and parsed.date_ms:
         raise S3Error("MalformedXML", "An expiration cannot have both 'Days' and 'Date'")
-    if parsed.tags and (parsed.lone_markers or parsed.upload_days):
+    if parsed.tags and (parsed.expire_markers or parsed.upload_days):
         raise S3Error("InvalidRequest", "A tag filter cannot apply to delete markers or incomplete multipart uploads")
     if not (
-        parsed.days or parsed.date_ms or parsed.old_days or parsed.kept or parsed.lone_markers or parsed.upload_days
+        parsed.days
+        or parsed.date_ms
+        or parsed.noncurrent_days
+        or parsed.noncurrent_kept
+        or parsed.expire_markers
+        or parsed.upload_days
     ):
         raise S3Error("InvalidRequest", "At least one action needs to be specified in a rule")
     return parsed
@@ -133,8 +138,8 @@ def _part(rule: Element, name: str, known: set[str]) -> Element:
     found = rule.all(name)
     if not found:
         return Element(name)
-    if others := {each.name for each in found[0].inner} - known:
-        raise not_offered(f"{name} with {', '.join(sorted(others))}")
+    if others := {each.name for each in found[0].children} - known:
+        raise not_implemented(f"{name} with {', '.join(sorted(others))}")
     return found[0]
 
 

@@ -17,10 +17,10 @@ from dfs_core.client import Client, KeyEntry, KeyNotFound, LevelPage
 from dfs_core.gateway.buckets import NULL, OWNER, Bucket, Buckets, timestamp
 from dfs_core.gateway.checksums import HEADERS
 from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.key_mapping import FOLDER_PART, object_key, sorts_elsewhere, store_key, store_prefix
+from dfs_core.gateway.key_mapping import FOLDER_PART, dfs_key, dfs_prefix, object_key, sorts_differently
 from dfs_core.gateway.metadata import etag_of, listed_class, modified_ms
 from dfs_core.gateway.request import S3Request, S3Response, page_of
-from dfs_core.gateway.s3_xml import Value, Written, text
+from dfs_core.gateway.s3_xml import RawXml, Value, text
 from dfs_core.model.s3_versioning import visible
 
 _ITEMS_MAX = 1000
@@ -29,7 +29,7 @@ _ESCAPE_CHARS = set(f"/.{FOLDER_PART}")  # the characters that escaping can add 
 _OWNER = f"<Owner><ID>{text(str(OWNER['ID']))}</ID></Owner>"  # as in S3, without the display name
 
 
-class Level(NamedTuple):
+class ListingPage(NamedTuple):
     """One page of a bucket listing.
 
     `items` maps each S3 key to its entry, or to None if it is a common prefix. `more` is true if the page is truncated.
@@ -58,7 +58,7 @@ class Listings:
         is_v2 = query.get("list-type") == "2"
         token = query.get("continuation-token", "")
         marker = query.get("start-after" if is_v2 else "marker", "")
-        page = await self.level(bucket.name, prefix, delimiter, _decode_token(token) if token else marker, limit)
+        page = await self.list_page(bucket.name, prefix, delimiter, _decode_token(token) if token else marker, limit)
         encode = _key_encoder(query)
         owner = not is_v2 or query.get("fetch-owner") == "true"
         contents: list[Value] = [
@@ -88,15 +88,15 @@ class Listings:
         value["CommonPrefixes"] = [{"Prefix": encode(key)} for key, entry in page.items.items() if entry is None]
         return S3Response.document("ListBucketResult", value)
 
-    async def level(
+    async def list_page(
         self, bucket: str, prefix: str, delimiter: str, after: str, limit: int, *, removed: bool = False
-    ) -> Level:
+    ) -> ListingPage:
         """Return up to `limit` objects and common prefixes that sort after the S3 key `after`.
 
         With `removed`, list the deleted keys instead of the current ones.
         """
         if not limit:
-            return Level({}, False)
+            return ListingPage({}, False)
         items: dict[str, KeyEntry | None] = {}
         at = "" if after <= prefix else _position(bucket, after)
         while True:
@@ -105,7 +105,7 @@ class Listings:
             if not at or len(items) > limit:
                 break
         ordered = sorted(items)
-        return Level({key: items[key] for key in ordered[:limit]}, len(ordered) > limit)
+        return ListingPage({key: items[key] for key in ordered[:limit]}, len(ordered) > limit)
 
     async def _fetch_page(
         self, bucket: str, prefix: str, delimiter: str, at: str, limit: int, removed: bool
@@ -116,7 +116,7 @@ class Listings:
         dfs keys by the delimiter, unless the delimiter has a character that escaping can add; then they are grouped
         here.
         """
-        start = f"{bucket}/{store_prefix(prefix)}"
+        start = f"{bucket}/{dfs_prefix(prefix)}"
         node_groups = delimiter == "/" or not set(delimiter) & _ESCAPE_CHARS
         page = await page_of(
             self._client,
@@ -138,7 +138,7 @@ class Listings:
         if page.after:
             found |= await self._out_of_order_entries(bucket, page, prefix, delimiter, found.keys(), removed)
         if page.after and group.rpartition("/")[2].strip("."):  # skip the remaining keys of this common prefix
-            return found, f"{bucket}/{store_prefix(group)}\U0010ffff"
+            return found, f"{bucket}/{dfs_prefix(group)}\U0010ffff"
         return found, page.after
 
     async def _out_of_order_entries(
@@ -152,7 +152,7 @@ class Listings:
         wanted = [
             key
             for key in (last[:end] for end in range(1, len(last) + 1))
-            if sorts_elsewhere(key)
+            if sorts_differently(key)
             and key.startswith(prefix)
             and key not in known
             and not (delimiter and delimiter in key[len(prefix) :])
@@ -163,7 +163,7 @@ class Listings:
 
         async def look_up(key: str) -> KeyEntry | None:
             try:
-                page = await self._client.page_history(store_key(bucket, key), limit=1, hashes=True)
+                page = await self._client.page_history(dfs_key(bucket, key), limit=1, hashes=True)
             except KeyNotFound:
                 return None
             return next((entry for entry in page.entries if entry.removed == removed), None)
@@ -228,9 +228,9 @@ class Listings:
 
         The two kinds are listed separately, so the result stops at the end of the truncated listing that ends first.
         """
-        pages = [await self.level(bucket.name, prefix, delimiter, after, limit)]
+        pages = [await self.list_page(bucket.name, prefix, delimiter, after, limit)]
         if bucket.status:
-            pages.append(await self.level(bucket.name, prefix, delimiter, after, limit, removed=True))
+            pages.append(await self.list_page(bucket.name, prefix, delimiter, after, limit, removed=True))
         ends = [page.last for page in pages if page.more]
         merged: dict[str, KeyEntry | None] = {}
         for page in pages:
@@ -243,9 +243,9 @@ class Listings:
         """Return the versions of a key that are visible through S3, newest first, or [None] for a common prefix."""
         if entry is None or not bucket.status:
             return [entry]
-        return list(await self.shown_versions(bucket, key))
+        return list(await self.visible_versions(bucket, key))
 
-    async def shown_versions(self, bucket: Bucket, key: str) -> list[KeyEntry]:
+    async def visible_versions(self, bucket: Bucket, key: str) -> list[KeyEntry]:
         """Return the versions of a key that are visible through S3, newest first.
 
         These are the versions that have a version id, and the newest of the others (the null version).
@@ -254,7 +254,7 @@ class Listings:
         before = 0
         while True:
             try:
-                page = await self._client.page_history(store_key(bucket.name, key), before, hashes=True)
+                page = await self._client.page_history(dfs_key(bucket.name, key), before, hashes=True)
             except KeyNotFound:
                 break
             entries += page.entries
@@ -266,7 +266,7 @@ class Listings:
 
     async def _versions_after(self, bucket: Bucket, key: str, marker: str) -> list[tuple[str, KeyEntry | None, bool]]:
         """Return the versions of `key` that follow the version id `marker`, at which the previous page ended."""
-        shown = await self.shown_versions(bucket, key)
+        shown = await self.visible_versions(bucket, key)
         if marker.isascii() and marker.isdigit():  # compare numbers: the client may have deleted that version
             left = [entry for entry in shown if entry.version < int(marker)]
         else:
@@ -275,12 +275,12 @@ class Listings:
         return [(key, entry, entry is shown[0]) for entry in left]
 
 
-def _object(key: str, entry: KeyEntry, *, owner: bool) -> Written:
+def _object(key: str, entry: KeyEntry, *, owner: bool) -> RawXml:
     checksums = "".join(
         f"<ChecksumAlgorithm>{HEADERS[header].upper()}</ChecksumAlgorithm>"
         for header in (() if HEADERS.keys().isdisjoint(entry.attributes) else HEADERS.keys() & entry.attributes.keys())
     )
-    return Written(
+    return RawXml(
         f"<Key>{text(key)}</Key><LastModified>{timestamp(modified_ms(entry))}</LastModified>"
         f"<ETag>&quot;{text(etag_of(entry)[1:-1])}&quot;</ETag><Size>{entry.size}</Size>"
         f"<StorageClass>{text(listed_class(entry))}</StorageClass>{checksums}{_OWNER if owner else ''}"
@@ -301,7 +301,7 @@ def _version(bucket: Bucket, key: str, entry: KeyEntry, *, newest: bool) -> Valu
 
 def _position(bucket: str, after: str) -> str:
     """Return the dfs key after which a listing resumes, given the S3 key `after`."""
-    return f"{bucket}/{store_prefix(after)}" if sorts_elsewhere(after) else store_key(bucket, after)
+    return f"{bucket}/{dfs_prefix(after)}" if sorts_differently(after) else dfs_key(bucket, after)
 
 
 def _key_encoder(query: Mapping[str, str]) -> Callable[[str], str]:

@@ -19,10 +19,10 @@ from urllib.parse import quote
 
 from dfs_core.client import KeyEntry
 from dfs_core.client.filenames import is_folder_key
-from dfs_core.gateway.acls import ACLS, GRANTS, HARMLESS
+from dfs_core.gateway.acls import ACCEPTED_ACLS, ACLS, GRANTS
 from dfs_core.gateway.body import Body
 from dfs_core.gateway.checksums import HEADERS, SIZES, encoded
-from dfs_core.gateway.errors import S3Error, not_offered
+from dfs_core.gateway.errors import S3Error, not_implemented
 from dfs_core.gateway.tags import TAGGING, tagging_of
 
 META = "x-amz-meta-"
@@ -40,7 +40,14 @@ _WORD = re.compile(r"=\?([^?\s]+)\?([bBqQ])\?([^?\s]*)\?=")  # RFC 2047
 _WORDS = re.compile(rf"{_WORD.pattern}(?:\s+{_WORD.pattern})*")  # whitespace between encoded words is ignored
 _FILE_NAME = re.compile(r'filename=(?:"((?:[^"\\]|\\.)*)"|([^;\s]+))')
 _HEADER_NAME = re.compile(r"[!#$%&'*+.^_`|~0-9a-z-]+")
-KEPT = ("cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires")
+CONTENT_HEADERS = (
+    "cache-control",
+    "content-disposition",
+    "content-encoding",
+    "content-language",
+    "content-type",
+    "expires",
+)
 _CLASS = "x-amz-storage-class"
 _CLASSES = {
     "STANDARD",
@@ -58,7 +65,7 @@ _REDIRECT = "x-amz-website-redirect-location"
 _STORED_ONLY = (_CLASS, "x-amz-server-side-encryption", _REDIRECT)  # stored and returned, but have no effect
 ACL = "dfs-acl"  # the canned ACL, if the client set one; on an object, PUBLIC_WRITE allows no more than PUBLIC_READ
 _ACCEPTED_VALUES: dict[str, set[str]] = {  # header -> the values that are accepted; all others are rejected
-    "x-amz-acl": set(HARMLESS),
+    "x-amz-acl": set(ACCEPTED_ACLS),
     "x-amz-server-side-encryption": {"AES256"},  # all objects are encrypted anyway
     "x-amz-server-side-encryption-customer-algorithm": set(),
     "x-amz-copy-source-server-side-encryption-customer-algorithm": set(),
@@ -72,7 +79,7 @@ _LOCKS = ("x-amz-object-lock-mode", "x-amz-object-lock-retain-until-date", "x-am
 _HOISTED = {*_ACCEPTED_VALUES, *_LOCKS, *_STORED_ONLY, TAGGING, "x-amz-metadata-directive", "x-amz-tagging-directive"}
 
 
-def hoisted(query: Iterable[tuple[str, str]]) -> dict[str, str]:
+def hoisted_headers(query: Iterable[tuple[str, str]]) -> dict[str, str]:
     """Return the object headers that an SDK has moved ("hoisted") into the query of a presigned URL.
 
     Checksums are left out, because they were computed over the empty body with which the URL was signed.
@@ -80,11 +87,11 @@ def hoisted(query: Iterable[tuple[str, str]]) -> dict[str, str]:
     return {name.lower(): value for name, value in query if name.lower().startswith(META) or name.lower() in _HOISTED}
 
 
-def check_offered(headers: Mapping[str, str]) -> None:
+def check_supported(headers: Mapping[str, str]) -> None:
     """Raise S3Error if the headers request an unsupported feature, or an invalid storage class or redirect."""
     for name, harmless in _ACCEPTED_VALUES.items():
         if name in headers and headers[name] not in harmless:
-            raise not_offered(f"{name}: {headers[name]}")
+            raise not_implemented(f"{name}: {headers[name]}")
     if headers.get(_CLASS, "STANDARD") not in _CLASSES:
         raise S3Error("InvalidStorageClass", "The storage class you specified is not valid")
     if not headers.get(_REDIRECT, "/").startswith(("/", "http://", "https://")):
@@ -95,17 +102,17 @@ def attributes_of(headers: Mapping[str, str]) -> dict[str, str]:
     """Return the attributes for a new object, given the request headers. Raises S3Error if its metadata is too
     large.
     """
-    found = described(headers)
+    found = content_attributes(headers)
     if sum(len(name) - len(META) + len(text.encode()) for name, text in found.items() if name.startswith(META)) > (
         _META_BYTES_MAX
     ):
         raise S3Error("MetadataTooLarge", f"Your metadata headers exceed {_META_BYTES_MAX} bytes")
-    return found | choices_of(headers)
+    return found | option_attributes(headers)
 
 
-def described(headers: Mapping[str, str]) -> dict[str, str]:
+def content_attributes(headers: Mapping[str, str]) -> dict[str, str]:
     """Return the content headers, such as Content-Type, and the user metadata in `headers` as attributes."""
-    found = {name: _decode_header(headers[name]) for name in KEPT if headers.get(name)}
+    found = {name: _decode_header(headers[name]) for name in CONTENT_HEADERS if headers.get(name)}
     if "content-encoding" in found:  # aws-chunked describes the transfer, not the object
         codings = [one.strip() for one in found["content-encoding"].split(",")]
         found["content-encoding"] = ", ".join(one for one in codings if one != "aws-chunked")
@@ -116,17 +123,17 @@ def described(headers: Mapping[str, str]) -> dict[str, str]:
     }
 
 
-def told(headers: Mapping[str, str]) -> dict[str, str]:
+def imported_attributes(headers: Mapping[str, str]) -> dict[str, str]:
     """Convert another S3 service's response headers for an object to attributes, dropping unsupported values."""
     kept: dict[str, str] = {}
     for name in headers.keys() & set(_STORED_ONLY):
         with suppress(S3Error):
-            check_offered({name: headers[name]})
+            check_supported({name: headers[name]})
             kept[name] = headers[name]
-    return described(headers) | choices_of(kept)
+    return content_attributes(headers) | option_attributes(kept)
 
 
-def choices_of(headers: Mapping[str, str]) -> dict[str, str]:
+def option_attributes(headers: Mapping[str, str]) -> dict[str, str]:
     """Return the attributes for the storage class, encryption, redirect, tags and ACL that `headers` specify.
 
     Unlike content attributes, these are not inherited through `inherited_attributes` when an object is copied.
@@ -147,7 +154,7 @@ def changes_copy(headers: Mapping[str, str]) -> bool:
     return replaces or any(name in headers for name in _STORED_ONLY) or "?versionId=" in headers["x-amz-copy-source"]
 
 
-def copied(attributes: Mapping[str, str]) -> dict[str, str]:
+def inherited_attributes(attributes: Mapping[str, str]) -> dict[str, str]:
     """Return the attributes that a copy inherits from its source object."""
     return {
         name: text
@@ -219,7 +226,7 @@ def _decoded(words: re.Match[str]) -> str:
         return words[0]
 
 
-def facts_of_body(body: Body) -> dict[str, str]:
+def digest_attributes(body: Body) -> dict[str, str]:
     """Return the ETag and checksum attributes of a body that has been read completely."""
     found = {"etag": body.digests["md5"].hex()} if "md5" in body.digests else {}
     if body.checksum:
@@ -269,7 +276,7 @@ def headers_of(entry: KeyEntry, *, checksums: bool) -> dict[str, str]:
         if name.startswith(META) and not _HEADER_NAME.fullmatch(name):  # a POST form can send such a name
             unnamed += 1
         elif (
-            name in KEPT
+            name in CONTENT_HEADERS
             or name in _STORED_ONLY
             or name.startswith(META)
             or (checksums and (name in HEADERS or name == "x-amz-checksum-type"))
@@ -305,11 +312,11 @@ def checksum_of_part(entry: KeyEntry, number: int) -> dict[str, str]:
     return {}
 
 
-def overridden(query: Mapping[str, str]) -> dict[str, str]:
+def response_overrides(query: Mapping[str, str]) -> dict[str, str]:
     """Return the response headers that a signed request overrides with `response-*` query parameters."""
     return {
         name: _encode_header(name, _decode_header(query[f"response-{name}"]))
-        for name in KEPT
+        for name in CONTENT_HEADERS
         if f"response-{name}" in query
     }
 

@@ -28,18 +28,18 @@ from dfs_core.client import Client, DfsError, FileVersion, KeyEntry, KeyNotFound
 from dfs_core.gateway import checksums, metadata
 from dfs_core.gateway.buckets import OWNER, Bucket, Buckets, timestamp
 from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.key_mapping import is_upload_into, new_key, store_key, uploads_into
+from dfs_core.gateway.key_mapping import dfs_key, is_upload_into, new_key, uploads_prefix
 from dfs_core.gateway.multipart_hashes import RunningHashes
-from dfs_core.gateway.object_lock import RequestedLock, asked_locks, saved_locks, wanted_lock
+from dfs_core.gateway.object_lock import RequestedLock, lock_attributes, requested_lock, saved_lock_headers
 from dfs_core.gateway.objects import Objects, conditions
-from dfs_core.gateway.request import S3Request, S3Response, from_any_node, page_of
+from dfs_core.gateway.request import S3Request, S3Response, page_of, with_failover
 from dfs_core.gateway.s3_xml import Element, Value
 from dfs_core.gateway.tags import TAGGING
 
 PARTS_MAX = 10_000
 PART_BYTES_MIN = 5 * 1024 * 1024
 _VERSIONS_SEARCHED = 100  # how many versions of an object are searched for the one that an upload created
-KNOWN_FOR_S = 1.0
+CACHE_TTL_S = 1.0
 _CACHED_MAX = 1000
 _BUCKET, _KEY, _ALGORITHM, _KIND = "dfs-bucket", "dfs-key", "dfs-checksum", "dfs-checksum-type"
 _UPLOAD_ATTRIBUTES = (_BUCKET, _KEY, _ALGORITHM, _KIND)
@@ -69,7 +69,7 @@ class Upload(NamedTuple):
         return f"{self.folder}/{number:05}"
 
 
-class Uploads:
+class MultipartUploads:
     """Handles the S3 multipart upload operations."""
 
     def __init__(self, client: Client, buckets: Buckets, objects: Objects) -> None:
@@ -81,7 +81,7 @@ class Uploads:
 
     async def create(self, request: S3Request) -> S3Response:
         """Handle CreateMultipartUpload (POST /bucket/key?uploads)."""
-        metadata.check_offered(request.headers)
+        metadata.check_supported(request.headers)
         bucket = await self._buckets.get(request.bucket)
         new_key(bucket.name, request.key)
         algorithm = request.headers.get("x-amz-checksum-algorithm", "").lower()
@@ -95,10 +95,10 @@ class Uploads:
         if algorithm == "crc64nvme" and kind == "COMPOSITE":
             raise S3Error("InvalidRequest", "The COMPOSITE checksum type cannot be used with crc64nvme")
         upload_id = secrets.token_hex(16)
-        wanted_lock(request.headers, bucket)
+        requested_lock(request.headers, bucket)
         attributes = bucket.defaults | metadata.attributes_of(request.headers)
         attributes |= {_BUCKET: bucket.name, _KEY: request.key}
-        attributes |= asked_locks(request.headers)
+        attributes |= lock_attributes(request.headers)
         attributes |= {
             f"{_SAVED_HEADER}{name}": request.headers[name] for name in _POLICY_HEADERS if name in request.headers
         }
@@ -129,10 +129,10 @@ class Uploads:
     async def _find_cached(self, request: S3Request) -> tuple[Bucket, Upload]:
         """Like `_find`, but cache the upload for a second, because a lookup for each part causes work on every node."""
         name = request.query["uploadId"]
-        at, upload = self._cache.get(name, (-KNOWN_FOR_S, None))
+        at, upload = self._cache.get(name, (-CACHE_TTL_S, None))
         now = time.monotonic()
         bucket = await self._buckets.get(request.bucket)
-        if upload is not None and now - at < KNOWN_FOR_S and upload.is_for(bucket.name, request.key):
+        if upload is not None and now - at < CACHE_TTL_S and upload.is_for(bucket.name, request.key):
             return bucket, upload
         bucket, upload = await self._find(request)
         if len(self._cache) >= _CACHED_MAX:
@@ -140,7 +140,7 @@ class Uploads:
         self._cache[name] = now, upload
         return bucket, upload
 
-    async def asked(self, request: S3Request) -> dict[str, str]:
+    async def initial_headers(self, request: S3Request) -> dict[str, str]:
         """Return the policy-relevant headers of the CreateMultipartUpload request that started this request's upload.
 
         The completed object keeps them too, so that a completion can be authorized again if its response was lost.
@@ -170,13 +170,15 @@ class Uploads:
         bucket, upload = await self._find_cached(request)
         if "x-amz-copy-source" in request.headers:
             return await self._copy_part(request, upload, upload.part(number))
-        request.body.also("md5")  # scripts compute the object's ETag from the MD5s of its parts
+        request.body.add_digest("md5")  # scripts compute the object's ETag from the MD5s of its parts
         if upload.algorithm:
-            request.body.also(upload.algorithm)
+            request.body.add_digest(upload.algorithm)
             request.body.checksum = request.body.checksum or upload.algorithm
         attributes: dict[str, str] = {}
         with self._hashes.arriving(upload.folder) as part:
-            stored = await self._objects.store(request, bucket, upload.part(number), attributes, seen=part.take)
+            stored = await self._objects.store(
+                request, bucket, upload.part(number), attributes, on_block=part.add_block
+            )
             await part.stored(number, stored.version)
         headers = {name: value for name, value in attributes.items() if name in checksums.HEADERS}
         return S3Response(
@@ -296,9 +298,9 @@ class Uploads:
         size = request.headers.get("x-amz-mp-object-size", "")
         if size and size != str(sum(part.size for part in parts)):
             raise S3Error("InvalidRequest", "The total size of the parts does not match x-amz-mp-object-size")
-        saved = saved_locks(upload.attributes)
-        lock = wanted_lock(saved, bucket)
-        own = {*_UPLOAD_ATTRIBUTES, *asked_locks(saved)}
+        saved = saved_lock_headers(upload.attributes)
+        lock = requested_lock(saved, bucket)
+        own = {*_UPLOAD_ATTRIBUTES, *lock_attributes(saved)}
         attributes = {name: value for name, value in upload.attributes.items() if name not in own}
         attributes |= {"etag": _etag(parts), metadata.UPLOAD: request.query["uploadId"]} | _checksum(parts, upload)
         for header in checksums.HEADERS.keys() & request.headers.keys():
@@ -309,12 +311,12 @@ class Uploads:
 
         async def completed() -> S3Response:
             try:
-                expects = await self._objects.expected(request, bucket)
+                expects = await self._objects.expected_version(request, bucket)
                 sources = await self._sources(upload, parts)
                 with conditions():
-                    stored = await from_any_node(
+                    stored = await with_failover(
                         lambda: self._client.compose(
-                            store_key(bucket.name, request.key),
+                            dfs_key(bucket.name, request.key),
                             sources,
                             attributes=attributes,
                             expects=expects,
@@ -322,7 +324,7 @@ class Uploads:
                             content_hash=self._hashes.hash_of(upload.folder, [part.version for part in parts]),
                         )
                     )
-                await self._objects.locks.store(stored, lock)
+                await self._objects.locks.apply(stored, lock)
             except (NotFound, Refused, S3Error):
                 done = await self._completed(request)
                 if done is None:
@@ -337,7 +339,7 @@ class Uploads:
         """Delete the parts of a completed upload. If this fails, the cluster deletes them after a week."""
         self._forget(upload)
         with suppress(DfsError):
-            await from_any_node(lambda: self._client.remove(upload.folder, prefix=True, purge=True))
+            await with_failover(lambda: self._client.remove(upload.folder, prefix=True, purge=True))
 
     async def _resume_completion(
         self, request: S3Request, bucket: Bucket, upload: Upload, created: KeyEntry
@@ -345,8 +347,8 @@ class Uploads:
         """Finish a completion that was interrupted after it created the object: set a missing lock and delete the
         parts.
         """
-        if await self._objects.locks.of(bucket, created) == RequestedLock():
-            await self._objects.locks.store(created, wanted_lock(saved_locks(upload.attributes), bucket))
+        if await self._objects.locks.lock_of(bucket, created) == RequestedLock():
+            await self._objects.locks.apply(created, requested_lock(saved_lock_headers(upload.attributes), bucket))
         await self._clean_up(upload)
         return _completion(request, bucket, created.version, created.attributes)
 
@@ -365,7 +367,7 @@ class Uploads:
         bucket = await self._buckets.get(request.bucket)
         try:
             page = await self._client.page_history(
-                store_key(bucket.name, request.key), limit=_VERSIONS_SEARCHED, hashes=True
+                dfs_key(bucket.name, request.key), limit=_VERSIONS_SEARCHED, hashes=True
             )
         except KeyNotFound:
             return None
@@ -454,7 +456,7 @@ class Uploads:
         folders: list[str] = []
         after = ""
         while True:
-            page = await page_of(self._client, uploads_into(bucket), "/", after=after)
+            page = await page_of(self._client, uploads_prefix(bucket), "/", after=after)
             folders += [folder for folder in page.folders if is_upload_into(bucket, folder)]
             after = page.after
             if not after:
@@ -481,7 +483,7 @@ def _range_of(part: KeyEntry) -> tuple[int, int, int] | None:
 
 
 def _folder(bucket: str, upload_id: str) -> str:
-    return uploads_into(bucket) + upload_id
+    return uploads_prefix(bucket) + upload_id
 
 
 def _select_parts(wanted: list[Element], parts: Mapping[int, KeyEntry], upload: Upload) -> list[KeyEntry]:

@@ -13,8 +13,8 @@ from collections.abc import Sequence
 
 from blake3 import blake3
 
-HELD_BYTES_MAX = 128 * 1024 * 1024  # common clients have at most 10 parts of 8 MiB in flight
-QUIET_S = 60.0  # stop tracking an upload that receives no data for this long
+BUFFERED_BYTES_MAX = 128 * 1024 * 1024  # common clients have at most 10 parts of 8 MiB in flight
+IDLE_TIMEOUT_S = 60.0  # stop tracking an upload that receives no data for this long
 
 
 class _Upload:
@@ -28,8 +28,8 @@ class _Upload:
         self.hasher = blake3()
         self.hashed: list[int] = []
         self.waiting: dict[int, tuple[int, list[bytes]]] = {}
-        self.turn = asyncio.Lock()
-        self.held = 0
+        self.lock = asyncio.Lock()
+        self.buffered = 0
         self.timer: asyncio.TimerHandle | None = None
 
 
@@ -38,7 +38,7 @@ class RunningHashes:
 
     def __init__(self) -> None:
         self._uploads: dict[str, _Upload] = {}
-        self.held = 0  # bytes buffered for all uploads
+        self.buffered = 0  # bytes buffered for all uploads
 
     def begin(self, folder: str) -> None:
         """Start tracking a newly created upload."""
@@ -49,7 +49,7 @@ class RunningHashes:
         """Stop tracking an upload and release its memory. Does nothing if it is not tracked."""
         upload = self._uploads.pop(folder, None)
         if upload is not None:
-            self.held -= upload.held
+            self.buffered -= upload.buffered
             if upload.timer is not None:
                 upload.timer.cancel()
 
@@ -66,28 +66,28 @@ class RunningHashes:
         upload = self._uploads[folder]
         if upload.timer is not None:
             upload.timer.cancel()
-        upload.timer = asyncio.get_running_loop().call_later(QUIET_S, self.forget, folder)
+        upload.timer = asyncio.get_running_loop().call_later(IDLE_TIMEOUT_S, self.forget, folder)
 
-    def hold(self, folder: str, upload: _Upload, size: int) -> bool:
+    def reserve(self, folder: str, upload: _Upload, size: int) -> bool:
         """Reserve `size` more bytes of buffer for `upload`, and return whether that succeeded.
 
         Returns False if the upload is no longer tracked. An upload that would exceed the memory limit is dropped.
         """
         if self._uploads.get(folder) is not upload:
             return False
-        if self.held + size > HELD_BYTES_MAX:
+        if self.buffered + size > BUFFERED_BYTES_MAX:
             self.forget(folder)
             return False
-        self.held += size
-        upload.held += size
+        self.buffered += size
+        upload.buffered += size
         self._restart_timer(folder)
         return True
 
     def release(self, folder: str, upload: _Upload, size: int) -> None:
         """Return `size` bytes of buffer that `reserve` granted to `upload`."""
         if self._uploads.get(folder) is upload:
-            self.held -= size
-            upload.held -= size
+            self.buffered -= size
+            upload.buffered -= size
 
 
 class ArrivingPart:
@@ -108,11 +108,11 @@ class ArrivingPart:
         if self._upload is not None:
             self._hashes.release(self._folder, self._upload, self._size)
 
-    def take(self, block: bytes) -> None:
+    def add_block(self, block: bytes) -> None:
         """Buffer the next block of the part. The block is not copied, so it must not change afterwards."""
         if self._upload is None:
             return
-        if self._hashes.hold(self._folder, self._upload, len(block)):
+        if self._hashes.reserve(self._folder, self._upload, len(block)):
             self._blocks.append(block)
             self._size += len(block)
         else:
@@ -133,7 +133,7 @@ class ArrivingPart:
         upload.waiting[number] = version, self._blocks
         self._size = 0  # the upload now owns the buffered bytes
         try:
-            async with upload.turn:
+            async with upload.lock:
                 while (following := len(upload.hashed) + 1) in upload.waiting:
                     version, blocks = upload.waiting[following]
                     await asyncio.to_thread(_update, upload.hasher, blocks)

@@ -28,13 +28,13 @@ from dfs_core.gateway.buckets import Bucket, Buckets
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.key_mapping import IMPORTED, UPLOADS, object_key
 from dfs_core.gateway.metadata import ACL, COPIED, UPLOAD, etag_of
-from dfs_core.gateway.policy import ARN, fits
+from dfs_core.gateway.policy import ARN, wildcard_match
 from dfs_core.gateway.tags import TAGGING
 
 _TIMEOUT_S = 15.0
 _CHECKPOINT_INTERVAL_S = 10.0
 _CHECKPOINT_REFRESH_S = 86_400.0  # hidden keys are purged after a week without a new version
-AGAIN_AFTER_S = (1.0, 5.0, 30.0, 60.0)
+RETRY_DELAYS_S = (1.0, 5.0, 30.0, 60.0)
 _REFUSALS = {f"HTTP status {status}" for status in range(400, 500) if status not in (408, 429)}  # 408, 429: retry later
 
 log = logging.getLogger("dfs.s3")
@@ -97,7 +97,7 @@ def _content(entry: KeyEntry) -> tuple[object, ...]:
     return entry.hash, entry.mtime_ns, entry.mode, kept
 
 
-class Events:
+class EventNotifier:
     """The background task of a gateway that posts S3 event notifications to one webhook."""
 
     def __init__(self, client: Client, url: str, patterns: Sequence[str] = ()) -> None:
@@ -141,20 +141,22 @@ class Events:
                 if problem not in ("", logged):
                     log.warning("notifications to %s are paused until the node responds again: %s", self._host, problem)
                     logged = problem
-                await asyncio.sleep(AGAIN_AFTER_S[0])
+                await asyncio.sleep(RETRY_DELAYS_S[0])
 
     async def _message(self, changed: KeyEntry) -> dict[str, Any] | None:
         """Return the notification message for a changed key, or None if the change is not to be reported."""
         name, _, _ = changed.key.partition("/")
         if name == UPLOADS:
             return None
-        if self._patterns and not any(fits(each, f"{name}/{object_key(changed.key)}") for each in self._patterns):
+        if self._patterns and not any(
+            wildcard_match(each, f"{name}/{object_key(changed.key)}") for each in self._patterns
+        ):
             return None
         found: list[KeyEntry] = []
         with suppress(KeyNotFound):  # all versions of the key may already be deleted
             found = (await self._client.page_history(changed.key, changed.version + 1, 2, hashes=True)).entries
         try:
-            bucket = await self._buckets.get(name, anew=True)
+            bucket = await self._buckets.get(name, refresh=True)
         except S3Error:
             bucket = Bucket(name, 0)
         if not found or found[0].version != changed.version:
@@ -194,12 +196,12 @@ class Events:
         failures = refusals = 0
         while problem := await self._post(http, message):
             refusals += problem in _REFUSALS
-            if refusals > len(AGAIN_AFTER_S):
+            if refusals > len(RETRY_DELAYS_S):
                 log.warning(
                     "%s keeps rejecting the notification for %s (%s); dropping it", self._host, message["Key"], problem
                 )
                 return
-            pause_s = AGAIN_AFTER_S[min(failures, len(AGAIN_AFTER_S) - 1)]
+            pause_s = RETRY_DELAYS_S[min(failures, len(RETRY_DELAYS_S) - 1)]
             failures += 1
             log.warning("could not deliver a notification to %s (%s); retrying in %g s", self._host, problem, pause_s)
             await self._save_checkpoint()  # the checkpoint expires unless it is rewritten

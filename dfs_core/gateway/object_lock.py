@@ -16,8 +16,8 @@ from typing import NamedTuple
 from dfs_core.client import Client, DfsError, FileStored, KeyEntry
 from dfs_core.gateway.buckets import Bucket, Buckets
 from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.request import S3Request, S3Response, access_denied, from_any_node
-from dfs_core.gateway.s3_xml import Element, Value, read, written
+from dfs_core.gateway.request import S3Request, S3Response, access_denied, with_failover
+from dfs_core.gateway.s3_xml import Element, Value, read, to_xml
 from dfs_core.model.default_retention import OBJECT_LOCK, default_lock
 from dfs_core.model.s3_versioning import DOCUMENT
 
@@ -56,7 +56,7 @@ def _parse_mode(text: str) -> str:
     return text.lower()
 
 
-def wanted_lock(headers: Mapping[str, str], bucket: Bucket) -> RequestedLock:
+def requested_lock(headers: Mapping[str, str], bucket: Bucket) -> RequestedLock:
     """Return the lock that the request headers specify, falling back to the bucket's default retention.
 
     Raises S3Error if the headers are invalid, or if they request a lock in a bucket without Object Lock.
@@ -83,7 +83,7 @@ def wanted_lock(headers: Mapping[str, str], bucket: Bucket) -> RequestedLock:
     )
 
 
-def told_lock(headers: Mapping[str, str]) -> RequestedLock:
+def imported_lock(headers: Mapping[str, str]) -> RequestedLock:
     """Return a version's lock from another S3 service's response headers. An expired retention is ignored."""
     hold = 1 if headers.get(_HOLD) == "ON" else -1
     try:
@@ -109,12 +109,12 @@ def _check(document: Element) -> None:
     _parse_mode(rules[0].get("Mode"))
 
 
-def asked_locks(headers: Mapping[str, str]) -> dict[str, str]:
+def lock_attributes(headers: Mapping[str, str]) -> dict[str, str]:
     """Convert the Object Lock headers of a request to attributes, to be saved with a multipart upload."""
     return {f"{_SAVED}{name}": headers[name] for name in (_MODE, _UNTIL, _HOLD) if name in headers}
 
 
-def saved_locks(attributes: Mapping[str, str]) -> dict[str, str]:
+def saved_lock_headers(attributes: Mapping[str, str]) -> dict[str, str]:
     """Recover the Object Lock headers that `lock_attributes` saved with a multipart upload."""
     return {name.removeprefix(_SAVED): text for name, text in attributes.items() if name.startswith(_SAVED)}
 
@@ -129,7 +129,7 @@ def enables_locks(request: S3Request) -> bool:
     return request.headers.get("x-amz-bucket-object-lock-enabled", "").lower() == "true"
 
 
-class Locks:
+class ObjectLocks:
     """Handles the S3 Object Lock operations, and locks new versions."""
 
     def __init__(
@@ -140,12 +140,12 @@ class Locks:
 
     async def enable(self, bucket: str) -> None:
         """Enable Object Lock and versioning on a new bucket. An existing Object Lock configuration is kept."""
-        document = written("ObjectLockConfiguration", {"ObjectLockEnabled": "Enabled"}).decode()
-        await self._buckets.change(bucket, status="Enabled", missing={OBJECT_LOCK: document})
+        document = to_xml("ObjectLockConfiguration", {"ObjectLockEnabled": "Enabled"}).decode()
+        await self._buckets.change(bucket, status="Enabled", defaults={OBJECT_LOCK: document})
 
     async def configure(self, request: S3Request) -> S3Response:
         """Handle PutObjectLockConfiguration (PUT /bucket?object-lock)."""
-        data = await request.body.whole(4096)
+        data = await request.body.read_all(4096)
         _check(read(data, "ObjectLockConfiguration"))
         bucket = await self._buckets.get(request.bucket)
         if bucket.status != "Enabled":
@@ -153,20 +153,20 @@ class Locks:
         await self._buckets.change(bucket.name, documents={OBJECT_LOCK: data.decode()})
         return S3Response()
 
-    async def store(self, stored: FileStored | KeyEntry, wanted: RequestedLock) -> None:
+    async def apply(self, stored: FileStored | KeyEntry, wanted: RequestedLock) -> None:
         """Apply the lock `wanted` to a new version. If that fails, delete the version and raise the error."""
         if wanted == RequestedLock():
             return
         try:
-            await from_any_node(
+            await with_failover(
                 lambda: self._client.lock(stored.key, stored.version, wanted.mode, wanted.until, hold=wanted.hold)
             )
         except BaseException:
             with suppress(DfsError):  # fails if the lock was set after all; report the original error
-                await from_any_node(lambda: self._client.forget(stored.key, stored.version))
+                await with_failover(lambda: self._client.forget(stored.key, stored.version))
             raise
 
-    async def of(self, bucket: Bucket, entry: KeyEntry) -> RequestedLock:
+    async def lock_of(self, bucket: Bucket, entry: KeyEntry) -> RequestedLock:
         """Return the lock of an existing version, in a form that can be applied to a version that replaces it."""
         if OBJECT_LOCK not in bucket.documents:
             return RequestedLock()

@@ -21,18 +21,18 @@ from dfs_core.client import (
     VersionChanged,
     VersionNotFound,
 )
-from dfs_core.client.connection import concerns_all, lasting
+from dfs_core.client.connection import is_node_unreachable, with_reconnect
 from dfs_core.gateway import checksums, metadata
 from dfs_core.gateway.acls import PUBLIC_READ, PUBLIC_WRITE
 from dfs_core.gateway.buckets import NULL, Bucket, Buckets, acl_document, timestamp
-from dfs_core.gateway.delete_version import forget_version
-from dfs_core.gateway.errors import S3Error, not_offered
-from dfs_core.gateway.key_mapping import IMPORTED, VERSION_THERE, new_key, store_key, uploads_into
+from dfs_core.gateway.delete_version import delete_version
+from dfs_core.gateway.errors import S3Error, not_implemented
+from dfs_core.gateway.key_mapping import IMPORTED, SOURCE_VERSION_ID, dfs_key, new_key, uploads_prefix
 from dfs_core.gateway.listing import Listings
-from dfs_core.gateway.object_lock import Locks, may_bypass, wanted_lock
+from dfs_core.gateway.object_lock import ObjectLocks, may_bypass, requested_lock
 from dfs_core.gateway.replay_buffer import ReplayBuffer
-from dfs_core.gateway.request import S3Request, S3Response, access_denied, from_any_node, s3_error
-from dfs_core.gateway.request_scope import judged
+from dfs_core.gateway.request import S3Request, S3Response, access_denied, s3_error, with_failover
+from dfs_core.gateway.request_scope import extend_scope
 from dfs_core.gateway.s3_xml import Value
 from dfs_core.gateway.tags import TAGGING, read_tags, tag_set, written_tags
 
@@ -46,7 +46,7 @@ class Objects:
 
     def __init__(self, client: Client, buckets: Buckets, listings: Listings) -> None:
         self._client, self._buckets, self._listings = client, buckets, listings
-        self.locks = Locks(client, buckets, self.find)
+        self.locks = ObjectLocks(client, buckets, self.find)
         self._replay_buffer = ReplayBuffer()
 
     # -- resolving versions
@@ -63,22 +63,22 @@ class Objects:
                 raise S3Error("MethodNotAllowed", "This version is a delete marker", headers=headers)
             return entry
         try:
-            return (await self._client.find(store_key(bucket.name, key)))[0]
+            return (await self._client.find(dfs_key(bucket.name, key)))[0]
         except KeyNotFound:
-            shown = await self._listings.shown_versions(bucket, key) if bucket.spans else []
+            shown = await self._listings.visible_versions(bucket, key) if bucket.spans else []
             marker_headers = {"x-amz-delete-marker": "true", **bucket.id_header(shown[0].version)} if shown else {}
             raise S3Error("NoSuchKey", "The specified key does not exist", {"Key": key}, marker_headers) from None
 
     async def _version(self, bucket: Bucket, key: str, version_id: str) -> KeyEntry:
         """Return the version with this id, which may be a delete marker. Raises S3Error if there is none."""
-        stored = store_key(bucket.name, key)
+        stored = dfs_key(bucket.name, key)
         if version_id == NULL:
-            for entry in await self._listings.shown_versions(bucket, key):
+            for entry in await self._listings.visible_versions(bucket, key):
                 if not bucket.has_id(entry.version):
                     return entry
         elif not version_id.isascii() or not version_id.isdigit() or len(version_id) > 18:
-            for entry in await self._listings.shown_versions(bucket, key):  # an imported version keeps its old id too
-                if entry.attributes.get(VERSION_THERE) == version_id:
+            for entry in await self._listings.visible_versions(bucket, key):  # an imported version keeps its old id too
+                if entry.attributes.get(SOURCE_VERSION_ID) == version_id:
                     return entry
             raise S3Error("InvalidArgument", "Invalid version id specified")
         elif bucket.has_id(int(version_id)):
@@ -96,7 +96,7 @@ class Objects:
         """Handle GetObject and HeadObject (GET and HEAD /bucket/key)."""
         bucket = await self._buckets.get(request.bucket)
         key, version_id = request.key, request.query.get("versionId", "")
-        if request.anyone == frozenset(("OBJECTS",)):  # without list permission, do not reveal which keys exist
+        if request.public_kinds == frozenset(("OBJECTS",)):  # without list permission, do not reveal which keys exist
             try:
                 await self.find(bucket, key)
             except S3Error:
@@ -108,7 +108,7 @@ class Objects:
         async with AsyncExitStack() as opened:
             if simple:  # one request to the node returns the entry and, if it is small, the content
                 try:
-                    entry, content = await self._client.find(store_key(bucket.name, key), small=True)
+                    entry, content = await self._client.find(dfs_key(bucket.name, key), small=True)
                 except KeyNotFound:
                     await self.find(bucket, key)
                     raise
@@ -128,15 +128,15 @@ class Objects:
         `content` is the whole object, if the node has already returned it. If the response is streamed, the stream
         takes over the resources in `opened`.
         """
-        request.may_use_version(entry.version)
-        request.may_read(entry.attributes.get(metadata.ACL, ""))
+        request.check_version(entry.version)
+        request.check_object_acl(entry.attributes.get(metadata.ACL, ""))
         headers = metadata.headers_of(
             entry, checksums=request.headers.get("x-amz-checksum-mode", "").lower() == "enabled"
         )
         headers |= bucket.id_header(entry.version) | await self.locks.headers_of(bucket, entry)
         if not metadata.check_conditions(entry, request.headers):
             return S3Response(304, {name: headers[name] for name in ("etag", "last-modified")})
-        headers |= metadata.overridden(request.query)
+        headers |= metadata.response_overrides(request.query)
         span = await self._span(request, entry, headers)
         start, end = span or (0, entry.size)
         if span is not None:
@@ -174,11 +174,11 @@ class Objects:
                         at += len(block)
                 return
             except PeerUnreachable as error:
-                if not concerns_all(error) or at == end:
+                if not is_node_unreachable(error) or at == end:
                     raise
             opened = AsyncExitStack()
             rest = partial(self._client.retrieve_stream, entry.key, version=entry.version, start=at, end=end)
-            retrieval = await lasting(lambda: opened.enter_async_context(rest()))  # noqa: B023 - not called later
+            retrieval = await with_reconnect(lambda: opened.enter_async_context(rest()))  # noqa: B023 - not called later
 
     async def _span(self, request: S3Request, entry: KeyEntry, headers: dict[str, str]) -> tuple[int, int] | None:
         """Return the (start, end) that `partNumber` or the Range header selects, or None for the whole object.
@@ -234,7 +234,7 @@ class Objects:
         """Return the bucket and the object version that a request refers to."""
         bucket = await self._buckets.get(request.bucket)
         entry = await self.find(bucket, request.key, request.query.get("versionId", ""))
-        request.may_use_version(entry.version)
+        request.check_version(entry.version)
         return bucket, entry
 
     async def get_acl(self, request: S3Request) -> S3Response:
@@ -253,7 +253,7 @@ class Objects:
         if request.body.size:
             wanted = await request.document("RestoreRequest")
             if wanted.all("SelectParameters") or wanted.all("OutputLocation"):
-                raise not_offered("Selecting from an archived object")
+                raise not_implemented("Selecting from an archived object")
         _, entry = await self._find_target(request)
         if metadata.storage_class(entry) not in metadata.ARCHIVES:
             raise S3Error("InvalidObjectState", "Restore is not allowed for the object's current storage class")
@@ -277,14 +277,14 @@ class Objects:
         bucket = await self._buckets.get(request.bucket)
         version_id = request.query.get("versionId", "")
         entry = await self.find(bucket, request.key, version_id)
-        request.may_use_version(entry.version)
+        request.check_version(entry.version)
         if version_id and entry.version != (await self.find(bucket, request.key)).version:
-            raise not_offered("Changing the tags or ACL of a noncurrent version")
+            raise not_implemented("Changing the tags or ACL of a noncurrent version")
         attributes = {name: text for name, text in {**entry.attributes, **changes}.items() if text}
         if attributes != entry.attributes:
             attributes.pop(IMPORTED, None)  # so that another import does not undo the change
             source = FileVersion(entry.key, entry.version)
-            lock = await self.locks.of(bucket, entry)
+            lock = await self.locks.lock_of(bucket, entry)
             with conditions():
                 stored = await self._client.compose(
                     entry.key,
@@ -294,7 +294,7 @@ class Objects:
                     attributes=attributes,
                     expects=entry.version,
                 )
-            await self.locks.store(stored, lock)
+            await self.locks.apply(stored, lock)
             return S3Response(status, headers=bucket.new_id_header(stored.version))
         return S3Response(status, headers=bucket.id_header(entry.version))
 
@@ -302,14 +302,14 @@ class Objects:
 
     async def put(self, request: S3Request) -> S3Response:
         """Handle PutObject (PUT /bucket/key)."""
-        metadata.check_offered(request.headers)
+        metadata.check_supported(request.headers)
         bucket = await self._buckets.get(request.bucket)
         attributes = bucket.defaults | metadata.attributes_of(request.headers)
-        lock = wanted_lock(request.headers, bucket)
+        lock = requested_lock(request.headers, bucket)
         if 0 <= request.body.size <= metadata.MD5_BYTES_MAX:  # compute the MD5 even if the client sent none
-            request.body.also("md5")
+            request.body.add_digest("md5")
         stored = await self.store(request, bucket, new_key(bucket.name, request.key), attributes)
-        await self.locks.store(stored, lock)
+        await self.locks.apply(stored, lock)
         headers = {"etag": f'"{attributes.get("etag") or metadata.opaque_etag(stored.hash)}"'}
         checksum_values = {name: value for name, value in attributes.items() if name in checksums.HEADERS}
         headers |= (
@@ -326,7 +326,7 @@ class Objects:
         key: str,
         attributes: dict[str, str],
         *,
-        seen: Callable[[bytes], None] = lambda _: None,
+        on_block: Callable[[bytes], None] = lambda _: None,
     ) -> FileStored:
         """Store the request body under the dfs key `key`, and call `on_block` with each block.
 
@@ -336,11 +336,11 @@ class Objects:
 
         async def blocks() -> AsyncIterator[bytes]:
             async for block in body:
-                seen(block)
+                on_block(block)
                 yield block
-            attributes.update(metadata.facts_of_body(body))
+            attributes.update(metadata.digest_attributes(body))
 
-        expects = await self.expected(request, bucket)
+        expects = await self.expected_version(request, bucket)
         if 0 <= body.size <= _SHORT_BYTES:  # read a short body first, so that the upload is a single message
             data = b"".join([block async for block in blocks()])
             with conditions():
@@ -366,7 +366,7 @@ class Objects:
                 ),
             )
 
-    async def expected(self, request: S3Request, bucket: Bucket) -> int:
+    async def expected_version(self, request: S3Request, bucket: Bucket) -> int:
         """Check If-Match and If-None-Match for a write, and return the version that must still be current at commit.
 
         Returns -1 if the write is unconditional, and 0 if the object must not exist. Raises S3Error if a condition
@@ -390,7 +390,7 @@ class Objects:
     async def copy(self, request: S3Request) -> S3Response:
         """Handle CopyObject (PUT /bucket/key with x-amz-copy-source). The copy shares the source's chunks."""
         headers = request.headers
-        metadata.check_offered(headers)
+        metadata.check_supported(headers)
         bucket, source = await self._buckets.get(request.bucket), await self.source(request)
         entry, source_bucket = source
         directive = headers.get("x-amz-metadata-directive", "COPY").upper()
@@ -404,21 +404,21 @@ class Objects:
                 "object's metadata, storage class, website redirect location or encryption attributes.",
             )
         tags = entry.attributes.get(TAGGING, "")
-        attributes = metadata.copied(entry.attributes)
+        attributes = metadata.inherited_attributes(entry.attributes)
         if directive == "REPLACE":
             own = {"etag", "x-amz-checksum-type", *checksums.HEADERS}
             attributes = {name: value for name, value in attributes.items() if name in own}
             attributes |= metadata.attributes_of(headers)
         else:
-            attributes |= metadata.choices_of(headers)
+            attributes |= metadata.option_attributes(headers)
         attributes = bucket.defaults | attributes | {metadata.COPIED: "1"}
         if tags and headers.get("x-amz-tagging-directive", "COPY").upper() == "COPY":
             attributes[TAGGING] = tags
-        expects, lock = await self.expected(request, bucket), wanted_lock(headers, bucket)
+        expects, lock = await self.expected_version(request, bucket), requested_lock(headers, bucket)
 
         async def copied() -> S3Response:
             with conditions():
-                stored = await from_any_node(
+                stored = await with_failover(
                     lambda: self._client.compose(
                         target,
                         [FileVersion(entry.key, entry.version)],
@@ -428,7 +428,7 @@ class Objects:
                         expects=expects,
                     )
                 )
-            await self.locks.store(stored, lock)
+            await self.locks.apply(stored, lock)
             result = (await self._client.stat(target, stored.version, holders=False)).entry
             value: dict[str, Value] = {"LastModified": timestamp(result.stored_ms), "ETag": metadata.etag_of(result)}
             sent = bucket.new_id_header(stored.version)
@@ -447,7 +447,7 @@ class Objects:
         assert source is not None
         bucket = await self._buckets.get(source.bucket)
         entry = await self.find(bucket, source.key, source.version_id)
-        request.may_use_version(entry.version)
+        request.check_version(entry.version)
         if not metadata.check_conditions(entry, request.headers, "x-amz-copy-source-"):
             raise precondition_failed()
         return entry, bucket
@@ -457,7 +457,7 @@ class Objects:
     async def delete(self, request: S3Request) -> S3Response:
         """Handle DeleteObject (DELETE /bucket/key)."""
         if any(name in request.headers for name in ("x-amz-if-match-size", "x-amz-if-match-last-modified-time")):
-            raise not_offered("A delete condition other than If-Match")
+            raise not_implemented("A delete condition other than If-Match")
         bucket = await self._buckets.get(request.bucket)
         version_id, match = request.query.get("versionId", ""), request.headers.get("if-match")
         is_marker, version = await self._remove(bucket, request.key, version_id, match, bypass=may_bypass(request))
@@ -472,9 +472,9 @@ class Objects:
         Returns whether a delete marker was created or deleted, and the version id to report. If `match` is given, the
         object is deleted only if its current version has that ETag.
         """
-        stored = store_key(bucket.name, key)
+        stored = dfs_key(bucket.name, key)
         if version_id and match is not None:
-            raise not_offered("A conditional delete of a specific version")
+            raise not_implemented("A conditional delete of a specific version")
         if version_id and bucket.status:
             try:
                 entry = await self._version(bucket, key, version_id)
@@ -482,7 +482,7 @@ class Objects:
                 if error.code != "NoSuchVersion":
                     raise
                 return False, version_id
-            await forget_version(self._client, bucket, entry, bypass=bypass)
+            await delete_version(self._client, bucket, entry, bypass=bypass)
             return entry.removed, version_id
         if version_id not in ("", NULL):
             raise S3Error(
@@ -501,7 +501,7 @@ class Objects:
         try:
             return bool((await self._client.remove(keys)).removed)
         except PeerUnreachable as error:
-            if not concerns_all(error):
+            if not is_node_unreachable(error):
                 raise
             lost = error
         return any([await self._finish_removal(key, lost) for key in ([keys] if isinstance(keys, str) else keys)])
@@ -543,13 +543,13 @@ class Objects:
         there.
         """
         entry = await self.find(bucket, key)
-        stored = store_key(bucket.name, key)
+        stored = dfs_key(bucket.name, key)
         if entry.key != stored and (await self._client.page_history(stored, limit=1)).entries[0].key == stored:
             # The key itself is deleted; `find` returned the same name in another Unicode form.
             raise S3Error("NoSuchKey", "The specified key does not exist", {"Key": key})
         if not metadata.matches(match, metadata.etag_of(entry)):
             raise precondition_failed()
-        hidden = f"{uploads_into(bucket.name)}{secrets.token_hex(16)}/removed"
+        hidden = f"{uploads_prefix(bucket.name)}{secrets.token_hex(16)}/removed"
         try:
             await self._client.move(entry.key, hidden, entry.version)
         except (Refused, VersionNotFound):
@@ -581,9 +581,9 @@ class Objects:
         if not all(key for key, *_ in wanted):  # an empty key would delete the bucket's own folder entry
             raise S3Error("MalformedXML", "Each object to delete needs a key")
         if any(each.get(name) for each in document.all("Object") for name in ("Size", "LastModifiedTime")):
-            raise not_offered("A delete condition other than ETag")
-        may_delete = request.deletes or request.may_delete
-        judged(store_key(bucket.name, key) for key, version, _ in wanted if may_delete(key, version))
+            raise not_implemented("A delete condition other than ETag")
+        may_delete = request.delete_check or request.may_delete
+        extend_scope(dfs_key(bucket.name, key) for key, version, _ in wanted if may_delete(key, version))
         deleted: list[Value] = []
         errors: list[Value] = [
             {"Key": key, "VersionId": version, "Code": "AccessDenied", "Message": "Access Denied"}
@@ -593,7 +593,7 @@ class Objects:
         wanted = [each for each in wanted if may_delete(*each[:2])]
         if not bucket.status and not any(version or match is not None for _, version, match in wanted):
             if wanted:
-                await self._remove_current([store_key(bucket.name, key) for key, *_ in wanted])
+                await self._remove_current([dfs_key(bucket.name, key) for key, *_ in wanted])
             deleted = [{"Key": key} for key, *_ in wanted]
         else:
             slots = asyncio.Semaphore(16)

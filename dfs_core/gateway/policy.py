@@ -14,8 +14,8 @@ from functools import lru_cache
 from ipaddress import ip_address, ip_network
 from typing import Any, NamedTuple
 
-from dfs_core.client.filenames import one_spelling
-from dfs_core.gateway.errors import S3Error, not_offered
+from dfs_core.client.filenames import to_nfc
+from dfs_core.gateway.errors import S3Error, not_implemented
 
 ARN = "arn:aws:s3:::"
 _USER = re.compile(r"arn:aws:iam::\d*:user/(.+)")
@@ -110,9 +110,9 @@ def _is_true(text: str) -> bool:
 
 
 _OPERATORS: dict[str, Callable[[str, str], bool]] = {  # operator -> test(request's value, policy's value)
-    "stringequals": lambda actual, wanted: one_spelling(actual) == one_spelling(wanted),
-    "stringequalsignorecase": lambda actual, wanted: one_spelling(actual).casefold() == one_spelling(wanted).casefold(),
-    "stringlike": lambda actual, wanted: fits(wanted, actual),
+    "stringequals": lambda actual, wanted: to_nfc(actual) == to_nfc(wanted),
+    "stringequalsignorecase": lambda actual, wanted: to_nfc(actual).casefold() == to_nfc(wanted).casefold(),
+    "stringlike": lambda actual, wanted: wildcard_match(wanted, actual),
     "bool": lambda actual, wanted: _is_true(actual) == _is_true(wanted),
     "ipaddress": lambda actual, wanted: ip_address(actual) in ip_network(wanted, strict=False),
     "numericequals": lambda actual, wanted: float(actual) == float(wanted),
@@ -144,16 +144,16 @@ _TYPES = {
 
 @lru_cache(maxsize=1024)
 def _pattern(text: str) -> re.Pattern[str]:
-    parts = (".*" if sign == "*" else "." if sign == "?" else re.escape(sign) for sign in one_spelling(text))
+    parts = (".*" if sign == "*" else "." if sign == "?" else re.escape(sign) for sign in to_nfc(text))
     return re.compile("".join(parts), re.DOTALL)
 
 
-def fits(pattern: str, text: str) -> bool:
+def wildcard_match(pattern: str, text: str) -> bool:
     """Return whether `text` matches `pattern`, in which `*` matches any text and `?` matches any one character.
 
     Unicode normalization is ignored, as it is when a node looks up a key.
     """
-    return _pattern(pattern).fullmatch(one_spelling(text)) is not None
+    return _pattern(pattern).fullmatch(to_nfc(text)) is not None
 
 
 class Condition(NamedTuple):
@@ -169,7 +169,7 @@ class Condition(NamedTuple):
     if_exists: bool = False
 
     @property
-    def names_networks(self) -> bool:
+    def limits_networks(self) -> bool:
         """Whether the condition limits access to specific IP networks, none of them larger than a /8."""
         if self.operator != "ipaddress" or self.negated or self.if_exists:
             return False
@@ -202,15 +202,15 @@ class Statement(NamedTuple):
     resources: tuple[str, ...]
     conditions: tuple[Condition, ...]
 
-    def is_about(self, name: str, action: str, resource: str) -> bool:
+    def applies_to(self, name: str, action: str, resource: str) -> bool:
         """Return whether the statement covers this access key, action and resource, ignoring its conditions.
 
         `name` is the name of the access key, or "" for an anonymous request.
         """
         return (
             (self.everyone or name in self.names)
-            and any(fits(pattern, action) for pattern in self.actions)
-            and any(fits(pattern, resource) for pattern in self.resources)
+            and any(wildcard_match(pattern, action) for pattern in self.actions)
+            and any(wildcard_match(pattern, resource) for pattern in self.resources)
         )
 
 
@@ -229,33 +229,36 @@ class Policy(NamedTuple):
         """The names of all access keys that appear as principals."""
         return {name for each in self.statements for name in each.names}
 
-    def everyone_may(self) -> set[str]:
+    def public_actions(self) -> set[str]:
         """Return the actions that the policy allows anonymously, including those that are subject to conditions."""
         patterns = {pattern for each in self.statements if each.allows and each.everyone for pattern in each.actions}
         return {
-            action for action in _BUCKET_ACTIONS | _OBJECT_ACTIONS if any(fits(pattern, action) for pattern in patterns)
+            action
+            for action in _BUCKET_ACTIONS | _OBJECT_ACTIONS
+            if any(wildcard_match(pattern, action) for pattern in patterns)
         }
 
     @property
     def is_public(self) -> bool:
         """Whether the policy allows some action to everyone without limiting it to specific IP networks."""
         return any(
-            each.allows and each.everyone and not any(one.names_networks for one in each.conditions)
+            each.allows and each.everyone and not any(one.limits_networks for one in each.conditions)
             for each in self.statements
         )
 
-    def asks_for(self, name: str, action: str, kind: str) -> bool:
+    def tests_key(self, name: str, action: str, kind: str) -> bool:
         """Return whether a statement for the access key `name` and `action` tests a condition key with the prefix
         `kind`.
         """
         return any(
             condition.name.startswith(kind)
             for each in self.statements
-            if (each.everyone or name in each.names) and any(fits(pattern, action) for pattern in each.actions)
+            if (each.everyone or name in each.names)
+            and any(wildcard_match(pattern, action) for pattern in each.actions)
             for condition in each.conditions
         )
 
-    def judge(
+    def evaluate(
         self, name: str, action: str, key: str, value_of: Callable[[str], str | None], *, public: bool
     ) -> bool | None:
         """Evaluate the policy for an action on the object `key`: True is Allow, False is Deny, None is no match.
@@ -266,7 +269,7 @@ class Policy(NamedTuple):
         resource = self.bucket + (f"/{key}" if action in _OBJECT_ACTIONS else "")
         decision = None
         for each in self.statements:
-            if (decision and each.allows) or not each.is_about(name, action, resource):
+            if (decision and each.allows) or not each.applies_to(name, action, resource):
                 continue
             if each.allows and not public and name not in each.names:
                 continue
@@ -286,7 +289,7 @@ def read_policy(data: bytes, bucket: str) -> Policy:
         document = json.loads(data)
         if unknown := document.keys() - {"Version", "Id", "Statement"}:
             raise KeyError(f"unknown: {', '.join(sorted(unknown))}")
-        statements = several(document["Statement"])
+        statements = as_list(document["Statement"])
         if not statements:
             raise KeyError("Statement")
         return Policy(bucket, tuple(_statement(each, bucket) for each in statements))
@@ -294,7 +297,7 @@ def read_policy(data: bytes, bucket: str) -> Policy:
         raise S3Error("MalformedPolicy", f"This policy contains invalid JSON, or lacks a part: {error}") from None
 
 
-def several(value: Any) -> list[Any]:
+def as_list(value: Any) -> list[Any]:
     return value if isinstance(value, list) else [value]
 
 
@@ -302,19 +305,19 @@ def _statement(statement: dict[str, Any], bucket: str) -> Statement:
     if "NotPrincipal" in statement and statement["Effect"] == "Allow":
         raise S3Error("MalformedPolicy", "Allow with NotPrincipal is not supported")
     if others := statement.keys() - {"Sid", "Effect", "Principal", "Action", "Resource", "Condition"}:
-        raise not_offered(f"{', '.join(sorted(others))} in a policy")
+        raise not_implemented(f"{', '.join(sorted(others))} in a policy")
     if statement["Effect"] not in ("Allow", "Deny"):
         raise S3Error("MalformedPolicy", "The effect of a statement must be Allow or Deny")
     everyone, names = _principals(statement["Principal"])
-    resources = tuple(_resource(str(each), bucket) for each in several(statement["Resource"]))
+    resources = tuple(_resource(str(each), bucket) for each in as_list(statement["Resource"]))
     known: set[str] = set()
     actions = []
-    for each in several(statement["Action"]):
+    for each in as_list(statement["Action"]):
         service, _, action = str(each).lower().partition(":")
         pattern = "*" if service == "*" else action
-        found = {one for one in _BUCKET_ACTIONS | _OBJECT_ACTIONS if fits(pattern, one)}
+        found = {one for one in _BUCKET_ACTIONS | _OBJECT_ACTIONS if wildcard_match(pattern, one)}
         if service not in ("s3", "*") or not found:
-            raise not_offered(f"{each} in a policy")
+            raise not_implemented(f"{each} in a policy")
         if not any(_applies(one, resource, bucket) for one in found for resource in resources):
             raise S3Error("MalformedPolicy", "Action does not apply to any resource(s) in statement")
         actions.append(pattern)
@@ -326,27 +329,27 @@ def _statement(statement: dict[str, Any], bucket: str) -> Statement:
 
 
 def _applies(action: str, resource: str, bucket: str) -> bool:
-    return ("/" in resource or "*" in resource) if action in _OBJECT_ACTIONS else fits(resource, bucket)
+    return ("/" in resource or "*" in resource) if action in _OBJECT_ACTIONS else wildcard_match(resource, bucket)
 
 
 def _principals(principal: Any) -> tuple[bool, frozenset[str]]:
     """Parse the Principal of a statement into (whether it includes everyone, names of access keys)."""
     if principal == "*":
         return True, frozenset()
-    if not isinstance(principal, dict) or list(principal) != ["AWS"] or not several(principal["AWS"]):
-        raise not_offered("A principal other than everyone (*) and access keys (arn:aws:iam:::user/NAME)")
-    found = [_USER.fullmatch(str(each)) for each in several(principal["AWS"]) if each != "*"]
+    if not isinstance(principal, dict) or list(principal) != ["AWS"] or not as_list(principal["AWS"]):
+        raise not_implemented("A principal other than everyone (*) and access keys (arn:aws:iam:::user/NAME)")
+    found = [_USER.fullmatch(str(each)) for each in as_list(principal["AWS"]) if each != "*"]
     if None in found:
-        raise not_offered("A principal other than everyone (*) and access keys (arn:aws:iam:::user/NAME)")
-    return "*" in several(principal["AWS"]), frozenset(each[1] for each in found if each)
+        raise not_implemented("A principal other than everyone (*) and access keys (arn:aws:iam:::user/NAME)")
+    return "*" in as_list(principal["AWS"]), frozenset(each[1] for each in found if each)
 
 
 def _resource(text: str, bucket: str) -> str:
     pattern = text.removeprefix(ARN)
-    if pattern == text or not fits(pattern.partition("/")[0], bucket):
+    if pattern == text or not wildcard_match(pattern.partition("/")[0], bucket):
         raise S3Error("MalformedPolicy", "Policy has invalid resource")
     if "${" in pattern:
-        raise not_offered("A variable in a policy")
+        raise not_implemented("A variable in a policy")
     return pattern
 
 
@@ -362,22 +365,22 @@ def _conditions(conditions: Mapping[str, Mapping[str, Any]], actions: set[str]) 
         negated = operator in _OPPOSITES
         operator = _OPPOSITES.get(operator, operator)
         if operator not in _OPERATORS and name != "null":
-            raise not_offered(f"The condition {written} in a policy")
+            raise not_implemented(f"The condition {written} in a policy")
         for key, given in wanted.items():
             kind, slash, tag = key.partition("/")
             condition_key = kind.lower() + slash + tag
             known = CONDITION_KEYS.get(kind.lower() + slash, frozenset())
             if (known is not None and not known) or (slash and not tag):
-                raise not_offered(f"A condition for {key} in a policy")
+                raise not_implemented(f"A condition for {key} in a policy")
             if known is not None and actions - known:
                 raise S3Error(
                     "MalformedPolicy",
                     f"Conditions do not apply to combination of actions and resources in statement: {key} and "
                     f"s3:{min(actions - known)}",
                 )
-            values = tuple(str(value).lower() if isinstance(value, bool) else str(value) for value in several(given))
+            values = tuple(str(value).lower() if isinstance(value, bool) else str(value) for value in as_list(given))
             if not values or any("${" in value for value in values):
-                raise not_offered("A condition without a value, or with a variable, in a policy")
+                raise not_implemented("A condition without a value, or with a variable, in a policy")
             _check_types(operator, condition_key, values)
             yield Condition(condition_key, operator, values, negated, name != operator and name.endswith("ifexists"))
 

@@ -23,12 +23,12 @@ from aiohttp import BodyPartReader
 from aiohttp.http_exceptions import HttpProcessingError
 from aiohttp.web_request import BaseRequest
 
-from dfs_core.gateway.body import SILENCE_MAX_S
+from dfs_core.gateway.body import STALL_TIMEOUT_S
 from dfs_core.gateway.checksums import HEADERS
 from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.metadata import KEPT
+from dfs_core.gateway.metadata import CONTENT_HEADERS
 from dfs_core.gateway.request import S3Response, access_denied
-from dfs_core.gateway.s3_xml import read, written
+from dfs_core.gateway.s3_xml import read, to_xml
 from dfs_core.gateway.signing import ALGORITHM, Claim, read_credential, sign, signing_key
 from dfs_core.gateway.tags import TAGGING, read_tags, written_tags
 
@@ -80,7 +80,11 @@ class Form:
     @property
     def headers(self) -> dict[str, str]:
         """The headers of the equivalent PutObject request."""
-        found = {name: text for name, text in self.fields.items() if name in KEPT or name.startswith("x-amz-meta-")}
+        found = {
+            name: text
+            for name, text in self.fields.items()
+            if name in CONTENT_HEADERS or name.startswith("x-amz-meta-")
+        }
         found |= {
             name: text for name, text in self.fields.items() if name.startswith(("x-amz-checksum-", *_OPTION_FIELDS))
         }
@@ -144,7 +148,7 @@ class Form:
         if left:
             raise S3Error("AccessDenied", f"Invalid according to Policy: Extra input fields: {', '.join(sorted(left))}")
 
-    def answer(self, stored: S3Response, bucket: str, url: str) -> S3Response:
+    def response(self, stored: S3Response, bucket: str, url: str) -> S3Response:
         """Return the redirect or status that the form requests for a successful upload.
 
         `stored` is the PutObject response, and `url` is the URL of the new object.
@@ -157,7 +161,7 @@ class Form:
             return S3Response(303, {**stored.headers, "location": urlunsplit(target._replace(query=query))})
         status = self.fields.get("success_action_status", "")
         if status == "201":
-            body = written("PostResponse", {"Location": url, "Bucket": bucket, "Key": self.key, "ETag": etag}, "")
+            body = to_xml("PostResponse", {"Location": url, "Bucket": bucket, "Key": self.key, "ETag": etag}, "")
             return S3Response(201, {**stored.headers, "location": url, "content-type": "application/xml"}, body)
         return S3Response(200 if status == "200" else 204, {**stored.headers, "location": url})
 
@@ -200,7 +204,7 @@ async def read_form(request: BaseRequest) -> Form:
     if not request.headers.get("content-type", "").lower().startswith("multipart/form-data"):
         raise S3Error("MalformedPOSTRequest", "The body of a POST must be multipart/form-data")
     try:
-        async with asyncio.timeout(SILENCE_MAX_S):
+        async with asyncio.timeout(STALL_TIMEOUT_S):
             parts = await request.multipart()
             while isinstance(part := await parts.next(), BodyPartReader) and len(fields) < _FIELDS_MAX:
                 name = (part.name or "").lower()

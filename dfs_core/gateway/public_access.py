@@ -33,16 +33,16 @@ from typing import NamedTuple
 from blake3 import blake3
 
 from dfs_core.client import Client, InvalidInput, NotFound, Refused
-from dfs_core.gateway.acls import ACLS, HARMLESS, PUBLIC_READ, PUBLIC_WRITE, acl_of
-from dfs_core.gateway.buckets import DOCUMENT_BYTES_MAX, Bucket, Buckets, acl_against_ownership, acl_document
-from dfs_core.gateway.errors import S3Error, not_offered
-from dfs_core.gateway.key_mapping import begins
-from dfs_core.gateway.policy import ARN, Policy, read_policy, several
-from dfs_core.gateway.request import Granted, S3Request, S3Response, access_denied, subresources
+from dfs_core.gateway.acls import ACCEPTED_ACLS, ACLS, PUBLIC_READ, PUBLIC_WRITE, acl_of
+from dfs_core.gateway.buckets import DOCUMENT_BYTES_MAX, Bucket, Buckets, acl_document, acl_ownership_conflict
+from dfs_core.gateway.errors import S3Error, not_implemented
+from dfs_core.gateway.key_mapping import has_prefix
+from dfs_core.gateway.policy import ARN, Policy, as_list, read_policy
+from dfs_core.gateway.request import GrantedAccess, S3Request, S3Response, access_denied, subresources
 from dfs_core.gateway.s3_xml import Element
 
 _ID = re.compile(r"PUBLIC-([A-Z]+)-.*")
-KNOWN_FOR_S = 0.5
+CACHE_TTL_S = 0.5
 _NAME_BYTES_MAX = 64
 _POLICY_BYTES_MAX = 20 * 1024
 _POLICY_KEPT_BYTES_MAX = 2048  # a longer simple policy is regenerated on GET: a bucket's documents share 16 KiB
@@ -76,7 +76,7 @@ class Permission(NamedTuple):
     id: str = ""
 
 
-def rules_of(bucket: Bucket) -> Policy | None:
+def bucket_policy(bucket: Bucket) -> Policy | None:
     """Return the policy to evaluate for requests to `bucket`.
 
     Returns None if the bucket has no policy, or only a simple one that its public permissions represent completely.
@@ -94,17 +94,17 @@ def _rules(text: str, bucket: str) -> Policy:
     return policy._replace(statements=tuple(each for each in policy.statements if not each.allows))
 
 
-class Public:
+class PublicAccess:
     """Manages the permissions of anonymous requests, and handles the bucket ACL and bucket policy operations."""
 
     def __init__(self, client: Client, buckets: Buckets) -> None:
         self._client, self._buckets = client, buckets
-        self._cache: tuple[float, list[Permission]] = (-KNOWN_FOR_S, [])
+        self._cache: tuple[float, list[Permission]] = (-CACHE_TTL_S, [])
 
     async def _all_permissions(self, *, refresh: bool = False) -> list[Permission]:
         at, known = self._cache
         now = time.monotonic()
-        if refresh or now - at >= KNOWN_FOR_S:
+        if refresh or now - at >= CACHE_TTL_S:
             keys = await self._client.list_access()
             found = ((_ID.fullmatch(key.access_key_id), key) for key in keys)
             known = [Permission(id_[1], key.bucket, key.prefix, key.access_key_id) for id_, key in found if id_]
@@ -123,12 +123,12 @@ class Public:
             found = [each for each in found if each.kind != "WRITES"]
         return [each for each in found if not kinds or each.kind in kinds]
 
-    async def has_rules(self, bucket: str) -> bool:
+    async def policy_grants_active(self, bucket: str) -> bool:
         """Return whether the bucket policy's grants to everyone are in force, that is, neither revoked nor blocked."""
         found = await self._permissions_of(bucket, "RULES", "CHANGES")
         return bool(found) and not (await self._buckets.get(bucket)).blocks("RestrictPublicBuckets")
 
-    async def as_anyone(self, request: S3Request) -> S3Request:
+    async def authorize_anonymous(self, request: S3Request) -> S3Request:
         """Authorize a request by the bucket's public permissions alone, and return it restricted to them.
 
         Raises S3Error if they do not allow the request.
@@ -140,7 +140,7 @@ class Public:
             if request.user:  # do not reveal to a limited access key whether the bucket exists
                 raise access_denied() from None
             raise
-        kinds = frozenset(each.kind for each in found if begins(key, each.prefix)) - {"RULES", "CHANGES"}
+        kinds = frozenset(each.kind for each in found if has_prefix(key, each.prefix)) - {"RULES", "CHANGES"}
         if kinds:
             blocks = (await self._buckets.get(bucket)).blocks
             kinds -= {"ACL", "OBJECTS", "WRITES"} if blocks("IgnorePublicAcls") else set()
@@ -156,7 +156,10 @@ class Public:
         if not allowed or subresources(request.query) - allowed_subresources:
             raise access_denied()
         return dataclasses.replace(
-            request, access=Granted(request.access.name), anyone=allowed, deletes=lambda _, version: not version
+            request,
+            access=GrantedAccess(request.access.name),
+            public_kinds=allowed,
+            delete_check=lambda _, version: not version,
         )
 
     # -- ACL
@@ -174,11 +177,11 @@ class Public:
 
         The ACL would otherwise be ignored at first, and take effect again once the setting is removed.
         """
-        if Bucket(bucket, 0, documents={"ownershipControls": controls}).without_acls:
-            await self._buckets.get(bucket, anew=True)
+        if Bucket(bucket, 0, documents={"ownershipControls": controls}).acls_disabled:
+            await self._buckets.get(bucket, refresh=True)
             await self._all_permissions(refresh=True)
             if await self._permissions_of(bucket, "ACL", "WRITES"):
-                raise acl_against_ownership()
+                raise acl_ownership_conflict()
 
     async def get_acl(self, request: S3Request) -> S3Response:
         """Handle GetBucketAcl (GET /bucket?acl)."""
@@ -201,40 +204,44 @@ class Public:
 
         For BlockPublicAcls, also raise if Object Ownership disables ACLs.
         """
-        found = await self._buckets.get(bucket, anew=True)
-        if found.without_acls and setting == "BlockPublicAcls":
+        found = await self._buckets.get(bucket, refresh=True)
+        if found.acls_disabled and setting == "BlockPublicAcls":
             raise S3Error("AccessControlListNotSupported", "The bucket does not allow ACLs")
         if found.blocks(setting):
             raise S3Error("AccessDenied", f"Access Denied by the bucket's public access block ({setting})")
 
-    async def wanted_acl(self, request: S3Request) -> str:
+    async def requested_acl(self, request: S3Request) -> str:
         """Return the canned ACL, one of `ACLS`, that a PUT ?acl request specifies in its headers or body.
 
         Raises S3Error if the request specifies an ACL that is not supported.
         """
         if "x-amz-acl" in request.headers:
             acl = request.headers["x-amz-acl"]
-            if acl not in HARMLESS:
-                raise not_offered(f"x-amz-acl: {acl}")
+            if acl not in ACCEPTED_ACLS:
+                raise not_implemented(f"x-amz-acl: {acl}")
             return acl if acl in ACLS else "private"
         if any(name.startswith("x-amz-grant-") for name in request.headers):
-            raise not_offered("A grant in a header")
+            raise not_implemented("A grant in a header")
         document = await request.document("AccessControlPolicy")
         grants = [grant for each in document.all("AccessControlList") for grant in each.all("Grant")]
         acl = acl_of(map(_grant_of, grants))
         if not acl:
-            raise not_offered("A grant other than FULL_CONTROL for the owner and READ, or READ and WRITE, for everyone")
+            raise not_implemented(
+                "A grant other than FULL_CONTROL for the owner and READ, or READ and WRITE, for everyone"
+            )
         return acl
 
     # -- policies
 
     async def set_policy(self, request: S3Request) -> S3Response:
         """Handle PutBucketPolicy (PUT /bucket?policy)."""
-        data, bucket = await request.body.whole(_POLICY_BYTES_MAX), request.bucket
+        data, bucket = await request.body.read_all(_POLICY_BYTES_MAX), request.bucket
         policy = read_policy(data, bucket)
-        simple, allowed = _simple_permissions(policy), policy.everyone_may()
+        simple, allowed = _simple_permissions(policy), policy.public_actions()
         if refused := {each for each in allowed - _WRITES if not each.startswith(("get", "list"))}:
-            raise not_offered(f"A policy that allows s3:{min(refused)} to everyone, rather than to named access keys,")
+            raise not_implemented(
+                f"A policy that allows s3:{min(refused)} to everyone, rather than to named access keys,"
+            )
         wanted = simple or []
         if simple is None and allowed:
             wanted = [Permission("CHANGES" if allowed & _WRITES else "RULES", bucket, "")]
@@ -265,11 +272,11 @@ class Public:
         bucket = known.name
         found = await self._permissions_of(bucket, *_BY_POLICY)
         sent = known.documents.get(_POLICY, "").encode()
-        if rules := rules_of(known):
+        if rules := bucket_policy(known):
             sent = known.documents[_RULES].partition("/")[2].encode()
-            if found or not rules.everyone_may():
+            if found or not rules.public_actions():
                 return S3Response(headers={"content-type": "application/json"}, body=sent)
-            statements = [each for each in several(json.loads(sent)["Statement"]) if each["Effect"] == "Deny"]
+            statements = [each for each in as_list(json.loads(sent)["Statement"]) if each["Effect"] == "Deny"]
         elif not found:
             statements = []
         elif sent and {each[:3] for each in _simple_permissions(read_policy(sent, bucket)) or ()} == {
@@ -294,7 +301,7 @@ class Public:
     async def policy_status(self, request: S3Request) -> S3Response:
         """Handle GetBucketPolicyStatus (GET /bucket?policyStatus)."""
         bucket = await self._buckets.get(request.bucket)
-        kinds, rules = {each.kind for each in await self._permissions_of(bucket.name)}, rules_of(bucket)
+        kinds, rules = {each.kind for each in await self._permissions_of(bucket.name)}, bucket_policy(bucket)
         if rules is not None and not rules.is_public:
             kinds -= {"RULES", "CHANGES"}
         return S3Response.document("PolicyStatus", {"IsPublic": bool(kinds)})
@@ -314,7 +321,7 @@ class Public:
         text = data.decode(errors="ignore")
         if text.encode() != data:
             text = ""
-        documents = (await self._buckets.get(bucket, anew=True)).documents
+        documents = (await self._buckets.get(bucket, refresh=True)).documents
         if text == documents.get(_POLICY, "") and _RULES not in documents:
             return
         try:
@@ -326,13 +333,13 @@ class Public:
             if _RULES in documents:
                 await self._buckets.change(bucket, documents={_POLICY: "", _RULES: ""})
 
-    async def forget(self, bucket: str) -> None:
+    async def revoke_all(self, bucket: str) -> None:
         """Revoke the public permissions of a deleted bucket, so that they no longer appear among the access keys."""
         await self._revoke(each for each in await self._all_permissions(refresh=True) if each.bucket == bucket)
 
     async def _replace(self, bucket: str, kinds: tuple[str, ...], wanted: list[Permission]) -> None:
         known = [each for each in await self._all_permissions(refresh=True) if each.bucket == bucket]
-        found = await self._buckets.get(bucket, anew=True)  # read second, so that `known` is not newer
+        found = await self._buckets.get(bucket, refresh=True)  # read second, so that `known` is not newer
         if found.documents.get(_MARKER) != bucket:
             await self._revoke(known)  # left over from an earlier folder with this name
             known = []
@@ -346,14 +353,14 @@ class Public:
             requested = {each[:3] for each in wanted}
             await self._revoke(each for each in known if each.kind in kinds and each[:3] not in requested)
         finally:
-            self._cache = (-KNOWN_FOR_S, [])
+            self._cache = (-CACHE_TTL_S, [])
 
     async def _write_marker(self, bucket: str) -> None:
         try:
             await self._buckets.change(bucket, documents={_MARKER: bucket})
         except S3Error as error:  # concurrent requests may race to write the marker; one success is enough
             changed = error.code == "OperationAborted"
-            if not changed or (await self._buckets.get(bucket, anew=True)).documents.get(_MARKER) != bucket:
+            if not changed or (await self._buckets.get(bucket, refresh=True)).documents.get(_MARKER) != bucket:
                 raise
 
     async def _revoke(self, permissions: Iterable[Permission]) -> None:
@@ -384,7 +391,7 @@ class Public:
             raise S3Error("InvalidRequest", f"{error}; revoke it, or give it another name") from None
         if not _ID.fullmatch(created.access_key_id):
             await self._client.revoke_access(created.access_key_id)
-            raise not_offered("Public access while a node runs an older release of dfs")
+            raise not_implemented("Public access while a node runs an older release of dfs")
 
 
 def _grant_of(grant: Element) -> tuple[str, str]:

@@ -7,9 +7,9 @@ from contextlib import aclosing
 from typing import TypeVar
 
 from dfs_core.client import PeerUnreachable
-from dfs_core.client.connection import concerns_all
+from dfs_core.client.connection import is_node_unreachable
 
-KEPT_BYTES_MAX = 64 * 1024 * 1024  # for all uploads together; most clients send parts of 5 to 16 MiB
+BUFFERED_BYTES_MAX = 64 * 1024 * 1024  # for all uploads together; most clients send parts of 5 to 16 MiB
 
 T = TypeVar("T")
 
@@ -35,7 +35,7 @@ class ReplayBuffer:
             for block in list(buffered or ()):
                 yield block
             async for block in blocks:
-                if buffered is not None and self._buffered_bytes + len(block) <= KEPT_BYTES_MAX:
+                if buffered is not None and self._buffered_bytes + len(block) <= BUFFERED_BYTES_MAX:
                     buffered.append(block)
                     size += len(block)
                     self._buffered_bytes += len(block)
@@ -50,7 +50,7 @@ class ReplayBuffer:
                 try:
                     return await store(sent())
                 except PeerUnreachable as error:
-                    if buffered is None or not concerns_all(error):
+                    if buffered is None or not is_node_unreachable(error):
                         raise
                 return await store(sent())
         finally:

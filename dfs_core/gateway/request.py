@@ -23,11 +23,11 @@ from dfs_core.client import (
     Refused,
     StoreFull,
 )
-from dfs_core.client.connection import concerns_all
+from dfs_core.client.connection import is_node_unreachable
 from dfs_core.gateway.body import Body
 from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.key_mapping import Source, begins, copy_source
-from dfs_core.gateway.s3_xml import BYTES_MAX, Element, Value, read, written
+from dfs_core.gateway.key_mapping import CopySource, copy_source, has_prefix
+from dfs_core.gateway.s3_xml import BYTES_MAX, Element, Value, read, to_xml
 
 T = TypeVar("T")
 _RESTIC_LOCK = re.compile(r"(.*/)?locks/[0-9a-f]{64}", re.DOTALL)
@@ -88,7 +88,7 @@ class Access(Protocol):
     def prefix(self) -> str: ...
 
 
-class Granted(NamedTuple):
+class GrantedAccess(NamedTuple):
     """An unrestricted stand-in for an access key.
 
     It is used for anonymous requests, and for a request that a bucket policy or public access allows although the
@@ -146,19 +146,19 @@ class S3Request:
     headers: Mapping[str, str]
     access: Access
     body: Body
-    anyone: frozenset[str] | None = None
+    public_kinds: frozenset[str] | None = None
     peer: Peer = _UNKNOWN
-    seen: frozenset[int] = frozenset()
-    deletes: Callable[[str, str], bool] | None = None
+    allowed_versions: frozenset[int] = frozenset()
+    delete_check: Callable[[str, str], bool] | None = None
     url: str = ""
 
     @property
     def user(self) -> str:
         """The name of the access key, or "" if the request is treated as anonymous."""
-        return self.access.name if self.anyone is None else ""
+        return self.access.name if self.public_kinds is None else ""
 
     @property
-    def what(self) -> str:
+    def subresource(self) -> str:
         """The query parameter that selects the operation, such as "acl" or "uploadId", or "" if there is none.
 
         In a write, an unknown parameter without a value also counts. Otherwise an unsupported operation would be
@@ -175,10 +175,10 @@ class S3Request:
         return ""
 
     @property
-    def source(self) -> Source | None:
+    def source(self) -> CopySource | None:
         """The source object of a CopyObject or UploadPartCopy request, or None for any other request."""
         text = self.headers.get("x-amz-copy-source")
-        copies = text is not None and self.key and self.method == "PUT" and self.what in ("", "uploadId")
+        copies = text is not None and self.key and self.method == "PUT" and self.subresource in ("", "uploadId")
         return copy_source(text) if text is not None and copies else None
 
     def number(self, name: str, default: int, maximum: int) -> int:
@@ -195,58 +195,58 @@ class S3Request:
 
     async def document(self, name: str) -> Element:
         """Read the body and parse it as XML. Raises S3Error if it is malformed or its root element is not `name`."""
-        return read(await self.body.whole(BYTES_MAX), name)
+        return read(await self.body.read_all(BYTES_MAX), name)
 
-    def may_itself(self, subresource: str) -> bool:
+    def key_allows(self, subresource: str) -> bool:
         """Return whether the access key's own permissions allow the request, ignoring policies and public access."""
-        if self.anyone is not None:
+        if self.public_kinds is not None:
             return False
         try:
-            self.may_use(self.bucket, write=self.method not in ("GET", "HEAD"))
-            self.may_do(subresource)
+            self.check_bucket(self.bucket, write=self.method not in ("GET", "HEAD"))
+            self.check_operation(subresource)
         except S3Error:
             return False
         return True
 
-    def may_use(self, bucket: str, *, write: bool) -> None:
+    def check_bucket(self, bucket: str, *, write: bool) -> None:
         """Raise S3Error if the access key is limited to another bucket, or is read-only and `write` is set."""
         if (write and self.access.read_only) or (self.access.bucket and self.access.bucket != bucket):
             raise access_denied()
 
-    def may_do(self, subresource: str) -> None:
+    def check_operation(self, subresource: str) -> None:
         """Raise S3Error if the access key's prefix or add-only restriction forbids this operation.
 
         The keys in the body of a DeleteObjects request are checked separately, with `may_delete`.
         """
         reads = self.method in ("GET", "HEAD")
         if self.key:
-            self.may_touch(self.key)
+            self.check_prefix(self.key)
             ends_object = self.method == "DELETE" and subresource != "uploadId"
             if ends_object and not self.may_delete(self.key, self.query.get("versionId", "")):
                 raise access_denied()
         elif self.method == "GET" and subresource in ("", "versions", "uploads"):  # listings
-            self.may_touch(self.query.get("prefix", ""))
+            self.check_prefix(self.query.get("prefix", ""))
         elif (self.access.prefix or self.access.can) and not reads and subresource != "delete":  # changes the bucket
             raise access_denied()
 
-    def may_use_version(self, version: int) -> None:
+    def check_version(self, version: int) -> None:
         """Raise a retryable S3Error if the request was authorized by the tags of a version other than `version`."""
-        if self.seen and version not in self.seen:
+        if self.allowed_versions and version not in self.allowed_versions:
             raise S3Error(
                 "ServiceUnavailable", "The object changed during the request; try again", headers={"retry-after": "1"}
             )
 
-    def may_read(self, acl: str) -> None:
+    def check_object_acl(self, acl: str) -> None:
         """Raise S3Error if the request relies on public access, and that does not cover an object with this ACL."""
-        if self.anyone is None or "READ" in self.anyone:
+        if self.public_kinds is None or "READ" in self.public_kinds:
             return
-        by_object = acl.startswith("public-read") and self.anyone & {"ACL", "OBJECTS"}
-        if not by_object and not ("ACL" in self.anyone and acl != "private"):
+        by_object = acl.startswith("public-read") and self.public_kinds & {"ACL", "OBJECTS"}
+        if not by_object and not ("ACL" in self.public_kinds and acl != "private"):
             raise access_denied()
 
-    def may_touch(self, key: str) -> None:
+    def check_prefix(self, key: str) -> None:
         """Raise S3Error if `key` is outside the prefix to which the access key is limited."""
-        if not begins(key, self.access.prefix):
+        if not has_prefix(key, self.access.prefix):
             raise access_denied()
 
     def may_delete(self, key: str, version_id: str = "") -> bool:
@@ -254,7 +254,7 @@ class S3Request:
 
         An add-only key may still delete restic's lock files, which would otherwise block the next backup.
         """
-        if not begins(key, self.access.prefix):
+        if not has_prefix(key, self.access.prefix):
             return False
         return self.access.can != "add" or (not version_id and _RESTIC_LOCK.fullmatch(key) is not None)
 
@@ -280,7 +280,7 @@ class S3Response:
 
     @classmethod
     def document(cls, name: str, value: dict[str, Value], headers: Mapping[str, str] | None = None) -> S3Response:
-        return cls(200, {"content-type": "application/xml", **(headers or {})}, written(name, value))
+        return cls(200, {"content-type": "application/xml", **(headers or {})}, to_xml(name, value))
 
 
 Operation = Callable[[S3Request], Awaitable[S3Response]]
@@ -300,7 +300,7 @@ async def page_of(
     return await client.list_level(prefix, delimiter, after, limit, removed, folders=True, hashes=True, above=above)
 
 
-async def from_any_node(call: Callable[[], Awaitable[T]]) -> T:
+async def with_failover(call: Callable[[], Awaitable[T]]) -> T:
     """Await `call()`, and retry once if the node is lost. By then the client uses another node, or the restarted one.
 
     This is safe for reads. It is also safe for the client's uploads, which raise PeerUnreachable only if nothing was
@@ -309,7 +309,7 @@ async def from_any_node(call: Callable[[], Awaitable[T]]) -> T:
     try:
         return await call()
     except PeerUnreachable as error:
-        if not concerns_all(error):
+        if not is_node_unreachable(error):
             raise
     return await call()
 

@@ -12,8 +12,8 @@ from contextvars import ContextVar
 from typing import Any, cast
 
 from dfs_core.client import Client, FileVersion
-from dfs_core.client.filenames import one_spelling
-from dfs_core.gateway.key_mapping import is_upload_into, store_key, store_prefix, uploads_into
+from dfs_core.client.filenames import to_nfc
+from dfs_core.gateway.key_mapping import dfs_key, dfs_prefix, is_upload_into, uploads_prefix
 from dfs_core.gateway.request import S3Request, access_denied
 
 
@@ -33,53 +33,53 @@ class Scope:
         uploads: str = "",
         writes_uploads: bool = False,
     ) -> None:
-        self._reads, self._writes = set(map(one_spelling, reads)), set(map(one_spelling, writes))
-        self._lists = None if lists is None else one_spelling(lists)
-        self._uploads, self._writes_uploads = one_spelling(uploads), writes_uploads
+        self._reads, self._writes = set(map(to_nfc, reads)), set(map(to_nfc, writes))
+        self._lists = None if lists is None else to_nfc(lists)
+        self._uploads, self._writes_uploads = to_nfc(uploads), writes_uploads
 
     def add(self, keys: Iterable[str]) -> None:
         """Add writable keys to the scope. The caller must have authorized each of them."""
-        self._writes.update(map(one_spelling, keys))
+        self._writes.update(map(to_nfc, keys))
 
     def check(self, key: str, *, writes: bool) -> None:
         """Raise S3Error if `key` is outside the scope, or if `writes` is set and the key is in scope only for
         reading.
         """
-        name = one_spelling(key)  # a node finds a key under any Unicode normal form
+        name = to_nfc(key)  # a node finds a key under any Unicode normal form
         if name in self._writes or (self._uploads and self._is_upload(name) and (self._writes_uploads or not writes)):
             return
         if writes or not (name in self._reads or (self._lists is not None and name.startswith(self._lists))):
             raise access_denied()
 
     def _is_upload(self, name: str) -> bool:
-        return is_upload_into(self._uploads, name) or name == uploads_into(self._uploads)
+        return is_upload_into(self._uploads, name) or name == uploads_prefix(self._uploads)
 
 
 _EMPTY_SCOPE = Scope()
 _current_scope: ContextVar[Scope] = ContextVar("scope")  # the scope of the request that the current task handles
 
 
-def begin(scope: Scope) -> None:
+def set_scope(scope: Scope) -> None:
     """Set the scope of the request that the current task handles."""
     _current_scope.set(scope)
 
 
-def judged(keys: Iterable[str]) -> None:
+def extend_scope(keys: Iterable[str]) -> None:
     """Add dfs keys from the request body to the current scope as writable. The caller must have authorized them."""
     _current_scope.get().add(keys)
 
 
-def reach_of(request: S3Request) -> Scope:
+def scope_of(request: S3Request) -> Scope:
     """Return the scope of a request. Raises S3Error if it names an object that cannot be mapped to a dfs key."""
     bucket, writes = request.bucket, request.method not in ("GET", "HEAD")
     if request.key:
-        own, source = [store_key(bucket, request.key)], request.source
-        reads = [] if source is None else [store_key(source.bucket, source.key)]
+        own, source = [dfs_key(bucket, request.key)], request.source
+        reads = [] if source is None else [dfs_key(source.bucket, source.key)]
         if writes:
             return Scope(writes=own, reads=reads, uploads=bucket, writes_uploads=True)
         return Scope(reads=own, uploads=bucket)
-    if request.what in ("", "versions") and not writes:
-        return Scope(lists=f"{bucket}/{store_prefix(request.query.get('prefix', ''))}")
+    if request.subresource in ("", "versions") and not writes:
+        return Scope(lists=f"{bucket}/{dfs_prefix(request.query.get('prefix', ''))}")
     return Scope(uploads=bucket, writes_uploads=writes)
 
 
@@ -130,7 +130,7 @@ class ScopedClient:
         return call
 
 
-def reached(client: Client) -> Client:
+def scoped_client(client: Client) -> Client:
     """Wrap `client` in a `ScopedClient`, for use by operation handlers."""
     return cast(Client, ScopedClient(client))
 

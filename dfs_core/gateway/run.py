@@ -13,15 +13,15 @@ from typing import NoReturn
 
 from aiohttp import web
 
-from dfs_core.advice import REMOVE_PASSWORD, advised
+from dfs_core.advice import REMOVE_PASSWORD, with_advice
 from dfs_core.client import Client, ConfigError, InvalidInput
 from dfs_core.client.service_registration import keep_announced
-from dfs_core.gateway.notifications import Events
-from dfs_core.gateway.server import Endpoint
+from dfs_core.gateway.notifications import EventNotifier
+from dfs_core.gateway.server import S3Gateway
 from dfs_core.util.format import shell_word
 
 _CLOSE_TIMEOUT_S = 10.0
-RENEWED_S = 3600.0  # hourly is enough: a certificate is renewed weeks before it expires
+CERTIFICATE_POLL_S = 3600.0  # hourly is enough: a certificate is renewed weeks before it expires
 
 log = logging.getLogger("dfs.s3")
 
@@ -65,10 +65,12 @@ def tls_context(certificate: Path, key: Path | None) -> ssl.SSLContext:
 
 def _refuse_password(key: Path) -> NoReturn:
     """Raise ConfigError for an encrypted private key: a gateway that starts at boot cannot prompt for a password."""
-    raise ConfigError(advised(f"the private key in {key} has a password", REMOVE_PASSWORD(key=shell_word(str(key)))))
+    raise ConfigError(
+        with_advice(f"the private key in {key} has a password", REMOVE_PASSWORD(key=shell_word(str(key))))
+    )
 
 
-async def keep_certificate(context: ssl.SSLContext, certificate: Path, key: Path | None) -> NoReturn:
+async def watch_certificate(context: ssl.SSLContext, certificate: Path, key: Path | None) -> NoReturn:
     """Poll the certificate files, and use a renewed certificate for new connections. Runs until cancelled.
 
     If the new certificate is unusable, log a warning and keep the previous one.
@@ -84,7 +86,7 @@ async def keep_certificate(context: ssl.SSLContext, certificate: Path, key: Path
             known = found
         except (ConfigError, OSError) as error:
             log.warning("the previous certificate stays in use: %s", error)
-        await asyncio.sleep(RENEWED_S)
+        await asyncio.sleep(CERTIFICATE_POLL_S)
 
 
 def _mtimes(*files: Path) -> list[int]:
@@ -118,7 +120,7 @@ async def serve(
     for each in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(each, stop.set)
     await client.gather()
-    gateway = Endpoint(client, domains)
+    gateway = S3Gateway(client, domains)
     server = web.Server(gateway.handle)
     listening = await loop.create_server(lambda: gateway.connection(server), host, port, ssl=tls, backlog=128)
     at = listening.sockets[0].getsockname()
@@ -126,9 +128,9 @@ async def serve(
     announcing = asyncio.create_task(keep_announced(lambda: client.announce_gateway(url)), name="announce")
     tasks = [announcing, asyncio.create_task(gateway.lifecycle.run(), name="lifecycle")]
     if tls is not None and certificate is not None:
-        tasks.append(asyncio.create_task(keep_certificate(tls, certificate, key), name="certificate"))
+        tasks.append(asyncio.create_task(watch_certificate(tls, certificate, key), name="certificate"))
     if events:
-        tasks.append(asyncio.create_task(Events(client, events, events_for).run(), name="events"))
+        tasks.append(asyncio.create_task(EventNotifier(client, events, events_for).run(), name="events"))
     try:
         ready(url)
         await stop.wait()

@@ -18,7 +18,7 @@ _ENTITIES = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;"}
 Value: TypeAlias = "str | int | bool | dict[str, Value] | list[Value]"
 
 
-def written(name: str, value: dict[str, Value], namespace: str = NAMESPACE) -> bytes:
+def to_xml(name: str, value: dict[str, Value], namespace: str = NAMESPACE) -> bytes:
     """Serialise `value` as an XML document with the root element `name`.
 
     A list repeats its element once for each item. Empty elements are written too.
@@ -28,7 +28,7 @@ def written(name: str, value: dict[str, Value], namespace: str = NAMESPACE) -> b
     return text.encode("utf-8", "replace")
 
 
-class Written(str):
+class RawXml(str):
     """A string that is already XML, and is inserted as an element's content without escaping.
 
     Listings use it to write their thousands of entries in a fifth of the time.
@@ -51,7 +51,7 @@ def _content(value: Value) -> str:
             parts += [f"<{name}>{_content(one)}</{name}>" for one in (inner if isinstance(inner, list) else (inner,))]
         return "".join(parts)
     if isinstance(value, str):
-        return value if isinstance(value, Written) else text(value)
+        return value if isinstance(value, RawXml) else text(value)
     return str(value).lower()  # a number, true or false
 
 
@@ -61,26 +61,26 @@ class Element:
     def __init__(self, name: str) -> None:
         self.name = name
         self.text = ""
-        self.inner: list[Element] = []
+        self.children: list[Element] = []
 
     def all(self, name: str) -> list[Element]:
-        return [each for each in self.inner if each.name == name]
+        return [each for each in self.children if each.name == name]
 
     def get(self, name: str, default: str = "") -> str:
         """Return the text of the first child element called `name`, or `default` if there is none."""
-        return next((each.text for each in self.inner if each.name == name), default)
+        return next((each.text for each in self.children if each.name == name), default)
 
 
-def rewritten(element: Element) -> str:
+def element_to_xml(element: Element) -> str:
     """Serialise a parsed, and possibly modified, element as XML. Only the outermost element declares the namespace."""
     space = f' xmlns="{NAMESPACE}"'
     return f"<{element.name}{space}>{_inside(element)}</{element.name}>"
 
 
 def _inside(element: Element) -> str:
-    if not element.inner:
+    if not element.children:
         return _content(element.text)
-    return "".join(f"<{each.name}>{_inside(each)}</{each.name}>" for each in element.inner)
+    return "".join(f"<{each.name}>{_inside(each)}</{each.name}>" for each in element.children)
 
 
 class _Reader:
@@ -96,12 +96,12 @@ class _Reader:
         if len(self.open) > _DEPTH_MAX or self._count > _ELEMENTS_MAX:
             raise S3Error("MalformedXML", "The XML you provided has too many elements")
         element = Element(name.rpartition(" ")[2])
-        self.open[-1].inner.append(element)
+        self.open[-1].children.append(element)
         self.open.append(element)
 
     def end(self, _: str) -> None:
         element = self.open.pop()
-        if element.inner:
+        if element.children:
             element.text = element.text.strip()
 
     def text(self, data: str) -> None:
@@ -123,7 +123,7 @@ def read(data: bytes, name: str) -> Element:
         parser.Parse(data, True)
     except expat.ExpatError as error:
         raise S3Error("MalformedXML", f"The XML you provided was not well-formed: {error}") from None
-    (root,) = reader.open[0].inner
+    (root,) = reader.open[0].children
     if root.name != name:
         raise S3Error("MalformedXML", f"The XML you provided must be a {name}")
     return root

@@ -21,21 +21,21 @@ from dfs_core.client import Client, DfsError, KeyNotFound
 from dfs_core.gateway.body import Body
 from dfs_core.gateway.checksums import HEADERS
 from dfs_core.gateway.cors import cors_headers
-from dfs_core.gateway.dispatch import Service
+from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.metadata import hoisted
+from dfs_core.gateway.metadata import hoisted_headers
 from dfs_core.gateway.post_object import read_form
 from dfs_core.gateway.request import (
     Access,
-    Granted,
+    GrantedAccess,
     Peer,
     S3Request,
     S3Response,
-    from_any_node,
     s3_error,
     subresources,
+    with_failover,
 )
-from dfs_core.gateway.s3_xml import written
+from dfs_core.gateway.s3_xml import to_xml
 from dfs_core.gateway.signing import V2_RESOURCE, Claim, SignedRequest, read_claim
 from dfs_core.gateway.streaming import send_blocks
 
@@ -43,7 +43,7 @@ REQUESTS_MAX = 256
 IDLE_MAX_S = 75.0  # timeout for an idle connection, and for receiving a request's headers
 _READ_BUFFER_BYTES = 256 * 1024
 _ACCESS_CACHE_TTL_S = 0.5
-ANSWER_AFTER_S = 10.0  # after this long, a slow operation sends spaces as a keep-alive, as S3 does
+KEEPALIVE_INTERVAL_S = 10.0  # after this long, a slow operation sends spaces as a keep-alive, as S3 does
 _QUERY_FIELDS_MAX = 100
 _BROWSER_HEADERS = ("referer", "user-agent")  # policies can test these headers, but a form has no fields for them
 _MINIO_HEADERS = ("x-minio-force-delete", "x-minio-extract")  # MinIO: recursive delete; read inside zip files
@@ -105,7 +105,7 @@ class Connection(web.RequestHandler):
         return response
 
 
-class Endpoint:
+class S3Gateway:
     """The HTTP request handler of the S3 gateway. It serves a cluster's files to S3 clients through one `Client`."""
 
     def __init__(self, client: Client, domains: Sequence[str] = ()) -> None:
@@ -114,7 +114,7 @@ class Endpoint:
         self._access_cache: dict[str, tuple[float, Access]] = {}
         self._lookups: dict[str, asyncio.Task[Access]] = {}
         self._in_flight = 0
-        self._dispatcher = Service(client)
+        self._dispatcher = S3Dispatcher(client)
         self._buckets, self.lifecycle = self._dispatcher.buckets, self._dispatcher.lifecycle
 
     def connection(self, server: web.Server) -> Connection:
@@ -232,7 +232,15 @@ class Endpoint:
             body = _NO_BODY if request.method in _WITHOUT_BODY else _with_md5(Body(content, headers))
             return await self._execute(
                 S3Request(
-                    request.method, bucket, key, dict(query), headers, Granted(), body, frozenset(), _peer(request)
+                    request.method,
+                    bucket,
+                    key,
+                    dict(query),
+                    headers,
+                    GrantedAccess(),
+                    body,
+                    frozenset(),
+                    _peer(request),
                 )
             )
         if claim.version == 2 and by_host:  # SigV2 signs the bucket as part of the path, and not the host name
@@ -245,7 +253,7 @@ class Endpoint:
                 "This request needs signature version 4; version 2 does not sign all of its query parameters",
             )
         if claim.presigned:
-            headers |= hoisted(query)
+            headers |= hoisted_headers(query)
         if request.method in _WITHOUT_BODY:
             body = _NO_BODY
         elif request.method == "POST" and any(name == "uploadId" for name, _ in query):  # CompleteMultipartUpload
@@ -263,24 +271,24 @@ class Endpoint:
     async def _execute(self, parsed: S3Request) -> S3Response:
         """Execute a request. A GET or HEAD is retried on another node if the current node is lost."""
         if parsed.method in ("GET", "HEAD"):
-            return await from_any_node(lambda: self._dispatcher.carry_out(parsed))
-        return await self._dispatcher.carry_out(parsed)
+            return await with_failover(lambda: self._dispatcher.execute(parsed))
+        return await self._dispatcher.execute(parsed)
 
     async def _post_object(self, request: BaseRequest, content: _Content, bucket: str) -> S3Response:
         """Handle POST Object (POST /bucket): an upload with an HTML form that carries the signature in a field."""
         await content.send_continue()
         form = await read_form(request)
         claim = form.claim()
-        access: Access = Granted() if claim is None else await self._access_of(claim)
+        access: Access = GrantedAccess() if claim is None else await self._access_of(claim)
         if claim is not None:
             form.check(claim, access.secret_access_key, bucket, time.time())
         anyone = frozenset[str]() if claim is None else None
         headers = form.headers | {name: request.headers[name] for name in _BROWSER_HEADERS if name in request.headers}
         body = _with_md5(Body(form, headers))
-        stored = await self._dispatcher.carry_out(
+        stored = await self._dispatcher.execute(
             S3Request("PUT", bucket, form.key, {}, headers, access, body, anyone, _peer(request))
         )
-        return form.answer(stored, bucket, f"{_url(request).rstrip('/')}/{quote(form.key)}")
+        return form.response(stored, bucket, f"{_url(request).rstrip('/')}/{quote(form.key)}")
 
     async def _access_of(self, claim: Claim) -> Access:
         at, access = self._access_cache.get(claim.access_key_id, (-_ACCESS_CACHE_TTL_S, None))
@@ -289,7 +297,7 @@ class Endpoint:
             self._access_cache.pop(claim.access_key_id, None)
             id_ = claim.access_key_id
             if id_ not in self._lookups:  # concurrent requests share one lookup
-                self._lookups[id_] = asyncio.ensure_future(from_any_node(lambda: self._client.find_access(id_)))
+                self._lookups[id_] = asyncio.ensure_future(with_failover(lambda: self._client.find_access(id_)))
                 self._lookups[id_].add_done_callback(lambda _: self._lookups.pop(id_, None))
             try:
                 access = await asyncio.shield(self._lookups[id_])
@@ -335,14 +343,14 @@ class Endpoint:
         """
         task = asyncio.ensure_future(later)
         try:
-            done, _ = await asyncio.wait([task], timeout=ANSWER_AFTER_S)
+            done, _ = await asyncio.wait([task], timeout=KEEPALIVE_INTERVAL_S)
             if done:
                 return await self._send(request, await task, common)
             response = web.StreamResponse(headers={"content-type": "application/xml", **common})
             await response.prepare(request)
-            declaration, _, _ = written("Error", {}).partition(b"\n")
+            declaration, _, _ = to_xml("Error", {}).partition(b"\n")
             await response.write(declaration)
-            while not (await asyncio.wait([task], timeout=ANSWER_AFTER_S))[0]:
+            while not (await asyncio.wait([task], timeout=KEEPALIVE_INTERVAL_S))[0]:
                 await response.write(b" ")
             try:
                 body = task.result().body
@@ -372,7 +380,7 @@ def _with_md5(body: Body) -> Body:
     They do not come from an S3 SDK, and their senders (GitLab, for example) compare the ETag with their own MD5. No
     other digest is computed for these bodies.
     """
-    body.also("md5")
+    body.add_digest("md5")
     return body
 
 
@@ -403,14 +411,14 @@ def _peer(request: BaseRequest) -> Peer:
 
 
 def _error_document(error: S3Error, request: BaseRequest, request_id: str) -> bytes:
-    return written(
+    return to_xml(
         "Error",
         {
             "Code": error.code,
             "Message": error.text,
             "Resource": unquote(_target(request)[0]),
             "RequestId": request_id,
-            **error.facts,
+            **error.details,
         },
         namespace="",
     )

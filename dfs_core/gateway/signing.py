@@ -318,12 +318,12 @@ def presigned(
 
 
 def signed_headers(
-    request: SignedRequest, access_key_id: str, secret: str, *, now_s: float, where: str
+    request: SignedRequest, access_key_id: str, secret: str, *, now_s: float, region: str
 ) -> dict[str, str]:
     """Sign a request that has no body with SigV4, and return its headers including Authorization."""
     time = datetime.fromtimestamp(now_s, UTC).strftime(_TIME)
     headers = {**request.headers, "x-amz-date": time, "x-amz-content-sha256": _EMPTY_HASH}
-    names, scope = tuple(sorted(headers)), f"{time[:8]}/{where}/s3/aws4_request"
+    names, scope = tuple(sorted(headers)), f"{time[:8]}/{region}/s3/aws4_request"
     claim = Claim(access_key_id, 4, False, "", names, time, scope)
     signature = _v4_signature(claim, request._replace(headers=headers), request.path, secret)
     signed = f"Credential={access_key_id}/{scope}, SignedHeaders={';'.join(names)}, Signature={signature}"

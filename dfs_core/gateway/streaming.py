@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 from aiohttp import web
 from aiohttp.web_request import BaseRequest
 
-from dfs_core.gateway.body import SILENCE_MAX_S
+from dfs_core.gateway.body import STALL_TIMEOUT_S
 
 _NOT_AWAITED_BYTES = 64 * 1024  # aiohttp does not wait for a write this small to drain, so it is copied
 _TLS_WRITE_BYTES = 128 * 1024  # size of each TLS write; progress within one write cannot be observed
@@ -49,7 +49,7 @@ class _StallWatchdog:
         self._stuck_at = -1  # bytes sent as of the last check, or -1 if none were pending then
 
     def __enter__(self) -> None:
-        self._timer = self._loop.call_later(SILENCE_MAX_S, self._check)
+        self._timer = self._loop.call_later(STALL_TIMEOUT_S, self._check)
 
     def __exit__(self, *_: object) -> None:
         self._timer.cancel()
@@ -62,4 +62,4 @@ class _StallWatchdog:
             self._transport.abort()
             return
         self._stuck_at = sent if pending else -1
-        self._timer = self._loop.call_later(SILENCE_MAX_S, self._check)
+        self._timer = self._loop.call_later(STALL_TIMEOUT_S, self._check)

@@ -25,18 +25,18 @@ import msgspec
 
 from dfs_core.client import Client, DfsError, InvalidInput, NodeNotRunning
 from dfs_core.errors import NodeFailed, StoreError
-from dfs_core.limits import LOCAL_AGAIN_TIMEOUT_S, LOCAL_DOWN_TIMEOUT_S, LOCAL_LOCK_TIMEOUT_S, NODE_START_TIMEOUT_S
+from dfs_core.limits import LOCAL_DOWN_TIMEOUT_S, LOCAL_LOCK_TIMEOUT_S, LOCAL_RETRY_TIMEOUT_S, NODE_START_TIMEOUT_S
 from dfs_core.local import process, state
 from dfs_core.local.nodes import LocalNode, NodeProcesses, OnProgress
 from dfs_core.local.state import (
     NodeRecord,
     NodeWish,
     choose_port,
-    lacked_port,
+    port_was_in_use,
     preferred_port,
     problems,
+    raise_first_problem,
     record_of,
-    refuse,
     with_defaults,
 )
 from dfs_core.paths import local_root
@@ -46,7 +46,7 @@ Result = TypeVar("Result")
 
 SHEET_NAME = "recovery-sheet.txt"
 NODES_DEFAULT = 3
-ASK_AGAIN_S = 0.1  # each poll takes a few milliseconds of CPU time away from nodes that are starting
+READY_POLL_S = 0.1  # each poll takes a few milliseconds of CPU time away from nodes that are starting
 OUT_AFTER = "15s"  # short, so that a user who kills a node on purpose soon sees the repair
 
 
@@ -66,11 +66,11 @@ class LocalCluster:
 
     def nodes(self) -> list[LocalNode]:
         """Return all nodes in the order of their creation. Reads a few small files."""
-        return [self._processes.look(record) for record in state.load(self.root).nodes]
+        return [self._processes.inspect(record) for record in state.load(self.root).nodes]
 
     def node(self, name: str) -> LocalNode:
         """Return the node called `name`. Raises InvalidInput if there is no such node."""
-        return self._processes.look(self._record(name))
+        return self._processes.inspect(self._record(name))
 
     def log_tail(self, name: str, lines: int = 50) -> list[str]:
         """Return the last lines of a node's log."""
@@ -144,7 +144,7 @@ class LocalCluster:
         report = on_progress or _ignore_progress
         async with self._change():
             wish = wish or NodeWish()
-            refuse(await self.check(wish))
+            raise_first_problem(await self.check(wish))
             wish = self.fill(wish)  # if another program has just taken the default port, this picks a new one
             if not state.load(self.root).nodes:
                 await self._start_first(wish, report)
@@ -188,7 +188,7 @@ class LocalCluster:
                 except StoreError as error:
                     left = any(node.pid for node in self.nodes())
                     report("local", f"{error}; {'stopping its nodes anyway' if left else 'no node is running'}")
-                    timeout_s = LOCAL_AGAIN_TIMEOUT_S
+                    timeout_s = LOCAL_RETRY_TIMEOUT_S
                 else:
                     left = False
                 await _run_all(self._processes.stop(node, report) for node in state.load(self.root).nodes)
@@ -202,7 +202,7 @@ class LocalCluster:
         try:
             async with asyncio.timeout(timeout_s):
                 while waiting is not None:
-                    await asyncio.sleep(ASK_AGAIN_S)
+                    await asyncio.sleep(READY_POLL_S)
                     waiting = await self._why_not_ready()
         except TimeoutError:
             assert waiting is not None
@@ -287,7 +287,7 @@ class LocalCluster:
         Yields a message about the repair, or "" if none was needed.
         """
         async with self._lock, state.locked(self.root, timeout_s=timeout_s):
-            yield state.mend(self.root)
+            yield state.repair(self.root)
 
     def _plan(self, count: int, base_port: int | None, report: OnProgress) -> list[NodeWish]:
         """Choose names, directories and ports for `count` more nodes. Names are never reused."""
@@ -297,12 +297,12 @@ class LocalCluster:
             wish = with_defaults(NodeWish(), self.root, known, base_port)
             if wish.port != (preferred := preferred_port(known.made, base_port)):
                 report(wish.name, f"port {preferred} is in use, using {wish.port}")
-            known = known.with_made(record_of(wish, self.root))
+            known = known.with_created(record_of(wish, self.root))
             made.append(wish)
         return made
 
     def _save(self, record: NodeRecord) -> None:
-        state.change(self.root, lambda known: known.with_made(record))
+        state.change(self.root, lambda known: known.with_created(record))
 
     async def _start_first(self, wish: NodeWish, report: OnProgress) -> None:
         await self._create_first(wish, report)
@@ -391,7 +391,7 @@ class LocalCluster:
             try:
                 return record, await self._processes.set_up(plan, arguments, given=given)
             except NodeFailed as error:
-                if not lacked_port(error, record.port):
+                if not port_was_in_use(error, record.port):
                     raise
             port = choose_port(record.port + 1, {node.port for node in state.load(self.root).nodes})
             report(record.name, f"port {record.port} is in use, using {port}")

@@ -7,7 +7,7 @@ import secrets
 import time
 from pathlib import Path
 
-from dfs_core.disk.fsync import sync_file
+from dfs_core.disk.fsync import fsync_file
 from dfs_core.disk.mounts import Mount, is_network
 
 SYNCS = 5
@@ -30,7 +30,7 @@ UNSUITABLE = {
 _NO_FLUSH_OPTIONS = {"nobarrier", "barrier=0"}  # mount options with which fsync does not flush the drive's cache
 
 
-def trouble_of(mount: Mount) -> tuple[str, str]:
+def mount_problem(mount: Mount) -> tuple[str, str]:
     """Return why this file system is unsuitable for a node and what to do, or two empty strings if it is fine."""
     if is_network(mount.kind):
         return _NETWORK
@@ -41,7 +41,7 @@ def trouble_of(mount: Mount) -> tuple[str, str]:
     return "", ""
 
 
-def sync_seconds(directory: Path) -> float:
+def measure_fsync(directory: Path) -> float:
     """Measure how many seconds a small write takes to fsync in `directory`, as the median of a few attempts.
 
     Raises OSError if the test file cannot be written.
@@ -53,7 +53,7 @@ def sync_seconds(directory: Path) -> float:
         for _ in range(SYNCS):
             os.write(file, bytes(SYNC_BYTES))
             begun = time.perf_counter()
-            sync_file(file)
+            fsync_file(file)
             times.append(time.perf_counter() - begun)
         return sorted(times)[SYNCS // 2]
     finally:

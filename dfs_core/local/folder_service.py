@@ -14,7 +14,7 @@ from contextlib import suppress
 
 from blake3 import blake3
 
-from dfs_core.client.sync_service.config import listed, place, runner_pid
+from dfs_core.client.sync_service.config import daemon_pid, default_config_dir, load_folders
 from dfs_core.errors import ConfigError, NodeFailed
 from dfs_core.local.service import FoldersPlan, Service, program, service
 from dfs_core.paths import home
@@ -30,13 +30,13 @@ def folder_service() -> Service:
     return service(name, system=False, of_node=False)
 
 
-def keep_running() -> str:
+def ensure_running() -> str:
     """Make sure that the folder sync daemon runs now, and if possible after every reboot.
 
     Returns what the user still has to do so that it starts at boot, or "" if nothing. Raises NodeFailed if the daemon
     does not start.
     """
-    running_pid = runner_pid()
+    running_pid = daemon_pid()
     try:
         found = folder_service()
         if running_pid and found.state().state == "active":
@@ -48,7 +48,7 @@ def keep_running() -> str:
     except (ConfigError, NodeFailed) as error:
         if running_pid:
             return ""
-        start_alone()
+        start_standalone()
         _await_start("the output of 'dfs-core folder run'")
         if isinstance(error, ConfigError):
             return "this machine has no systemd: start 'dfs-core folder run' at boot, or run it after each restart"
@@ -59,9 +59,9 @@ def keep_running() -> str:
 
 def renew() -> int:
     """Reinstall and restart the sync service, as after an upgrade, if any folders are synced. Return their number."""
-    count = len(listed())
+    count = len(load_folders())
     if count:
-        if pid := runner_pid():
+        if pid := daemon_pid():
             _terminate(pid)
         _install(folder_service())
         _await_start(folder_service().logs())
@@ -72,7 +72,7 @@ def end() -> None:
     """Stop syncing all folders and remove the service. The list of synced folders is kept."""
     with suppress(ConfigError, NodeFailed):  # a leftover service does nothing without a list
         folder_service().remove()
-    if pid := runner_pid():
+    if pid := daemon_pid():
         _terminate(pid)
 
 
@@ -88,24 +88,24 @@ def _install(found: Service) -> None:
 
 
 def _await_start(log: str) -> None:
-    _wait(lambda: runner_pid() != 0, f"the process that syncs the folders has not started; see {log}")
+    _wait(lambda: daemon_pid() != 0, f"the process that syncs the folders has not started; see {log}")
 
 
 def _wait(reached: Callable[[], bool], failed: str) -> None:
     give_up_at = time.monotonic() + _WAIT_S
     while not reached():
         if time.monotonic() >= give_up_at:
-            raise NodeFailed(str(place()), failed)
+            raise NodeFailed(str(default_config_dir()), failed)
         time.sleep(_POLL_S)
 
 
 def _terminate(pid: int) -> None:
     with suppress(ProcessLookupError):
         os.kill(pid, signal.SIGTERM)
-    _wait(lambda: runner_pid() != pid, f"process {pid}, which syncs the folders, does not exit")
+    _wait(lambda: daemon_pid() != pid, f"process {pid}, which syncs the folders, does not exit")
 
 
-def start_alone() -> None:
+def start_standalone() -> None:
     """Start the folder sync daemon as a detached process, without a service manager.
 
     It runs in "/". In the user's working directory it would prevent that disk from being unmounted, and Python might

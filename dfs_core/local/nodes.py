@@ -18,11 +18,11 @@ from typing import Literal, TypeVar
 
 import msgspec
 
-from dfs_core.advice import STOP_AS, advised
+from dfs_core.advice import STOP_AS, with_advice
 from dfs_core.errors import DfsError, NodeFailed
 from dfs_core.limits import NODE_START_TIMEOUT_S, NODE_STOP_TIMEOUT_S
 from dfs_core.local import process, state
-from dfs_core.local.state import HOST, NodeRecord, choose_port, lacked_port
+from dfs_core.local.state import HOST, NodeRecord, choose_port, port_was_in_use
 from dfs_core.transport.sockets import owner_of, user_name
 from dfs_core.util.format import shell_word
 
@@ -56,7 +56,7 @@ class NodeProcesses:
         self._environment = dict(environment)
         self._children: dict[int, subprocess.Popen[bytes]] = {}
 
-    def look(self, record: NodeRecord) -> LocalNode:
+    def inspect(self, record: NodeRecord) -> LocalNode:
         """Return the node's current state, from its record and its process."""
         self._reap()
         alive = process.is_running(record.pid, record.mark)
@@ -89,12 +89,12 @@ class NodeProcesses:
         """
         return await process.run(plan, arguments, self._environment, given=given)
 
-    async def start(self, record: NodeRecord, tell: OnProgress) -> None:
+    async def start(self, record: NodeRecord, report: OnProgress) -> None:
         """Start the node unless it is running, and wait until it is ready. It dials the nodes created before it."""
         for tries_left in reversed(range(_PORT_TRIES)):
             if not process.is_running(record.pid, record.mark):
                 self._reap()
-                record = await self._spawn(record, tell)
+                record = await self._spawn(record, report)
             if record.ready:
                 return
             try:
@@ -102,10 +102,10 @@ class NodeProcesses:
             except NodeFailed as error:
                 # Another program may take the port between our check and the node's start.
                 running = process.is_running(record.pid, record.mark)
-                if running or not tries_left or not lacked_port(error, record.port):
+                if running or not tries_left or not port_was_in_use(error, record.port):
                     raise
             else:
-                tell(record.name, "ready")
+                report(record.name, "ready")
                 return
 
     async def _spawn(self, record: NodeRecord, report: OnProgress) -> NodeRecord:
@@ -123,7 +123,7 @@ class NodeProcesses:
         def begin() -> NodeRecord:
             child = process.spawn(plan, self._environment)
             self._children[child.pid] = child
-            begun = msgspec.structs.replace(record, pid=child.pid, mark=process.mark_of(child.pid) or "")
+            begun = msgspec.structs.replace(record, pid=child.pid, mark=process.start_mark(child.pid) or "")
             self.save(begun)
             return begun
 
@@ -152,7 +152,7 @@ class NodeProcesses:
             raise NodeFailed(record.name, f"not ready after {NODE_START_TIMEOUT_S:.0f} s; see {log}") from None
         self.save(msgspec.structs.replace(record, node_id=ready.node_id, control=ready.control, ready=True))
 
-    async def stop(self, record: NodeRecord, tell: OnProgress) -> None:
+    async def stop(self, record: NodeRecord, report: OnProgress) -> None:
         """Stop the node and wait until its process has exited. It is killed if it takes over NODE_STOP_TIMEOUT_S."""
         if process.is_running(record.pid, record.mark):
             # Save before sending the signal, because this process may exit before the node does.
@@ -162,12 +162,12 @@ class NodeProcesses:
         except PermissionError as error:
             raise DfsError(self._not_owner_message(record)) from error
         if signalled:
-            tell(record.name, "stopping")
+            report(record.name, "stopping")
             try:
                 async with asyncio.timeout(NODE_STOP_TIMEOUT_S):
                     await self._wait_gone(record)
             except TimeoutError:
-                tell(record.name, "did not stop; killing it")
+                report(record.name, "did not stop; killing it")
                 await self.kill(record)
         self._reap()
         self.save(msgspec.structs.replace(record, pid=0, mark="", ready=False, stopping=False))
@@ -177,7 +177,7 @@ class NodeProcesses:
         proc = Path(f"/proc/{record.pid}")  # does not exist on macOS
         user, root = owner_of(proc) if proc.exists() else "root", shell_word(str(self._root))
         problem = f"{record.name} was started by {user}, and only {user} can stop it"
-        return advised(problem, STOP_AS(user=user, root=root, me=user_name(os.getuid())))
+        return with_advice(problem, STOP_AS(user=user, root=root, me=user_name(os.getuid())))
 
     async def kill(self, record: NodeRecord) -> None:
         """Kill the node and wait until its process has exited. It counts as crashed, because no stop is recorded."""

@@ -36,7 +36,7 @@ POLL_S = 0.02  # polling interval for files, and for processes that are not our 
 PROC = Path("/proc")
 
 
-def mark_of(pid: int) -> str | None:
+def start_mark(pid: int) -> str | None:
     """Return a string that tells process `pid` apart from others that reuse the pid, based on its start time.
 
     Returns None if the process does not exist or is a zombie.
@@ -65,7 +65,7 @@ def _mark_by_ps(pid: int) -> str | None:
 
 def is_running(pid: int, mark: str) -> bool:
     """Return whether process `pid` is running and still has the recorded `mark` (its pid was not reused)."""
-    return pid > 0 and mark_of(pid) == mark
+    return pid > 0 and start_mark(pid) == mark
 
 
 def send_signal(pid: int, mark: str, number: signal.Signals) -> bool:

@@ -11,7 +11,7 @@ from dfs_core.errors import InvalidInput
 if TYPE_CHECKING:
     import segno
 
-    from dfs_core.catalog.query import SecretEpochFacts
+    from dfs_core.catalog.query import SecretEpochRecord
     from dfs_core.client import Client
     from dfs_core.crypto.recovery import RecoverySheet
 
@@ -19,47 +19,47 @@ QUIET_ZONE = 4  # modules of empty space around the code, as the standard requir
 BYTES_MAX = 3391  # capacity of the largest alphanumeric QR code at error correction level M
 
 
-async def sheet_of(client: Client) -> RecoverySheet:
+async def read_recovery_sheet(client: Client) -> RecoverySheet:
     """Build the cluster's recovery sheet. `client` must be connected to a full node on this machine.
 
     The secrets are read from the node's files and never sent over the control socket, so only users who can read those
     files get them. Raises StoreError if this user cannot read them, and InvalidInput if the node lacks a secret.
     """
-    from dfs_core.catalog.query import SecretEpochFacts
+    from dfs_core.catalog.query import SecretEpochRecord
 
     status, listed = await client.status(), await client.secret_epochs()
     epochs = [
-        SecretEpochFacts(epoch.number, bytes.fromhex(epoch.hash), b"", epoch.confirmed, 0) for epoch in listed.epochs
+        SecretEpochRecord(epoch.number, bytes.fromhex(epoch.hash), b"", epoch.confirmed, 0) for epoch in listed.epochs
     ]
     return await asyncio.to_thread(_read, status.cluster, Path(status.data_dir), epochs)
 
 
-def _read(cluster: str, data_dir: Path, epochs: list[SecretEpochFacts]) -> RecoverySheet:
+def _read(cluster: str, data_dir: Path, epochs: list[SecretEpochRecord]) -> RecoverySheet:
     from dfs_core.crypto.recovery import RecoverySheet
     from dfs_core.model.ids import ClusterId
     from dfs_core.server.recovery.keyring import Keyring
-    from dfs_core.store.data_dir import FolderInUse
+    from dfs_core.store.data_dir import ReadOnlyDataDir
 
-    keyring = Keyring(FolderInUse(data_dir))
+    keyring = Keyring(ReadOnlyDataDir(data_dir))
     keyring.follow(epochs)
-    if keyring.lacking is not None:
+    if keyring.missing_epoch is not None:
         raise InvalidInput(
-            f"this node lacks the secret of epoch {keyring.lacking.number}; run this on another full node"
+            f"this node lacks the secret of epoch {keyring.missing_epoch.number}; run this on another full node"
         )
     return RecoverySheet(ClusterId.parse(cluster), keyring.secrets)
 
 
-def matrix_of(text: str) -> list[list[bool]]:
+def qr_matrix(text: str) -> list[list[bool]]:
     """Return the QR code for `text` as rows of modules (True is dark), including the quiet zone.
 
     Raises ValueError if `text` has more than BYTES_MAX characters.
     """
     if len(text) > BYTES_MAX:
         raise ValueError(f"a QR code holds at most {BYTES_MAX} characters, not {len(text)}")
-    return [[bool(module) for module in row] for row in code_of(text).matrix_iter(border=QUIET_ZONE)]
+    return [[bool(module) for module in row] for row in qr_code(text).matrix_iter(border=QUIET_ZONE)]
 
 
-def code_of(text: str) -> segno.QRCode:
+def qr_code(text: str) -> segno.QRCode:
     """Return the QR code for `text`, which should be upper case so that the compact alphanumeric mode applies."""
     import segno  # imported late: most commands need no QR code
 

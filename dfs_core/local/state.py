@@ -20,13 +20,13 @@ from pathlib import Path
 
 import msgspec
 
-from dfs_core.disk.fsync import sync_path
+from dfs_core.disk.fsync import fsync_path
 from dfs_core.errors import PORT_IN_USE, ConfigError, DfsError, InvalidInput, NodeFailed, StoreError
 from dfs_core.limits import CAPACITY_BYTES_MAX, CHUNK_BYTES_MAX
 from dfs_core.local import process
 from dfs_core.local.process import OWN_NAMES, wait_until
 from dfs_core.paths import CLUSTER_NAME, DATA_NAME, read_cluster, surviving_nodes
-from dfs_core.store.data_dir import BROUGHT, MARKER_NAME
+from dfs_core.store.data_dir import IGNORED_NAMES, MARKER_NAME
 
 STATE_NAME = CLUSTER_NAME
 
@@ -82,7 +82,7 @@ class ClusterRecord(msgspec.Struct, frozen=True):
         nodes = tuple(node if other.name == node.name else other for other in self.nodes)
         return msgspec.structs.replace(self, nodes=nodes)
 
-    def with_made(self, node: NodeRecord) -> ClusterRecord:
+    def with_created(self, node: NodeRecord) -> ClusterRecord:
         """Return a copy with a newly created node added, and the number in its name marked as used."""
         number = _NUMBERED.fullmatch(node.name)
         return msgspec.structs.replace(self, made=max(self.made, int(number[1]) if number else 0)).with_node(node)
@@ -128,14 +128,14 @@ def _rebuild(root: Path, document: bytes) -> ClusterRecord:
         if ready is not None:
             port = int(ready.listen.rpartition(":")[2])
             known = msgspec.structs.replace(known, port=port, node_id=ready.node_id, control=ready.control)
-            if answers(ready.control):  # otherwise its pid may have been reused
-                mark = process.mark_of(ready.pid) or ""
+            if is_listening(ready.control):  # otherwise its pid may have been reused
+                mark = process.start_mark(ready.pid) or ""
                 known = msgspec.structs.replace(known, pid=ready.pid, mark=mark, ready=True)
-        record = record.with_made(known)
+        record = record.with_created(known)
     return record
 
 
-def answers(control: Path | str) -> bool:
+def is_listening(control: Path | str) -> bool:
     """Return whether a process is listening on this Unix socket."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
         try:
@@ -145,7 +145,7 @@ def answers(control: Path | str) -> bool:
     return True
 
 
-def mend(root: Path) -> str:
+def repair(root: Path) -> str:
     """Rebuild cluster.json from the nodes' directories if it is damaged, keeping the old file under another name.
 
     Returns a message for the user about the repair, or "" if none was needed.
@@ -167,7 +167,7 @@ def save(root: Path, record: ClusterRecord) -> None:
     temporary = root / f".{STATE_NAME}.new"
     temporary.write_bytes(msgspec.json.format(msgspec.json.encode(record)) + b"\n")
     if any(node.folder for node in record.nodes):  # if a power cut damaged the file, `load` would miss these nodes
-        sync_path(temporary)
+        fsync_path(temporary)
     temporary.replace(root / STATE_NAME)
 
 
@@ -248,7 +248,7 @@ def is_free(port: int) -> bool:
     return True
 
 
-def lacked_port(error: NodeFailed, port: int) -> bool:
+def port_was_in_use(error: NodeFailed, port: int) -> bool:
     """Return whether a node failed to start because another program was using its port, even if only briefly."""
     return not is_free(port) or PORT_IN_USE in str(error)
 
@@ -317,7 +317,7 @@ def record_of(wish: NodeWish, root: Path) -> NodeRecord:
     return NodeRecord(wish.name, wish.port, folder="" if wish.folder == str(root / wish.name) else wish.folder)
 
 
-def refuse(found: dict[str, str]) -> None:
+def raise_first_problem(found: dict[str, str]) -> None:
     """Raise InvalidInput with the first of the problems in `found`, if there are any."""
     for problem in found.values():
         raise InvalidInput(problem)
@@ -354,7 +354,7 @@ def _directory_problem(directory: Path, name: str, root: Path, nodes: Collection
     if directory == root or directory in root.parents:
         return "this directory contains the cluster's own files; choose a new or empty one"
     try:
-        foreign = sorted(set(os.listdir(directory)) - OWN_NAMES - BROUGHT)  # noqa: PTH208 - only the names are needed
+        foreign = sorted(set(os.listdir(directory)) - OWN_NAMES - IGNORED_NAMES)  # noqa: PTH208 - only the names are needed
         made = directory != root / name and (directory / DATA_NAME / MARKER_NAME).exists()
     except FileNotFoundError:
         return _creation_problem(directory)

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-CALM_S = 60.0  # how long a problem must be gone before it is reported as resolved
+RESOLVE_AFTER_S = 60.0  # how long a problem must be gone before it is reported as resolved
 _ALMOST_DUE = 0.7  # a change that has waited this fraction of its delay joins a notification that is due
 
 
@@ -26,56 +26,58 @@ class Problem:
     """
 
     text: str
-    patience_s: float
-    over: str
+    delay_s: float
+    resolved_text: str
     level: int = 1
     part_of: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
+class ReportedProblem:
     """A problem that receivers were alerted about: its reported severity, and the text to send when it ends."""
 
     level: int
-    over: str
+    resolved_text: str
 
 
 @dataclass(frozen=True, slots=True)
-class News:
+class Notification:
     """An alert to send. `reported` contains the problems that receivers know about after it, by name."""
 
     lines: tuple[str, ...]
     is_good: bool  # it only reports that problems are resolved
-    told: Mapping[str, Told]
+    reported: Mapping[str, ReportedProblem]
 
 
-class AlertJudge:
+class AlertEvaluator:
     """Track how long each problem has lasted, and decide when an alert is due. Problems have stable names."""
 
     def __init__(self) -> None:
         self._since: dict[tuple[str, int], float] = {}  # when a problem reached a level
         self._gone: dict[str, float] = {}
 
-    def judge(self, now: float, problems: Mapping[str, Problem], told: Mapping[str, Told]) -> News | None:
+    def evaluate(
+        self, now: float, problems: Mapping[str, Problem], reported: Mapping[str, ReportedProblem]
+    ) -> Notification | None:
         """Return the notification that is due at `now`, or None if there is nothing to report yet."""
         reached = {(name, level) for name, each in problems.items() for level in range(1, each.level + 1)}
         self._since = {each: self._since.get(each, now) for each in reached}
-        self._gone = {name: self._gone.get(name, now) for name in told if name not in problems}
+        self._gone = {name: self._gone.get(name, now) for name in reported if name not in problems}
         age_s = {name: now - self._since[name, each.level] for name, each in problems.items()}
         unreported = {
-            name: each for name, each in problems.items() if name not in told or told[name].level < each.level
+            name: each for name, each in problems.items() if name not in reported or reported[name].level < each.level
         }
-        ended = [name for name, since in self._gone.items() if now - since >= _ALMOST_DUE * CALM_S]
-        if all(now - self._gone[name] < CALM_S for name in ended):
+        ended = [name for name, since in self._gone.items() if now - since >= _ALMOST_DUE * RESOLVE_AFTER_S]
+        if all(now - self._gone[name] < RESOLVE_AFTER_S for name in ended):
             ended = []
-        if not ended and all(age_s[name] < each.patience_s for name, each in unreported.items()):
+        if not ended and all(age_s[name] < each.delay_s for name, each in unreported.items()):
             return None
-        new = {name: each for name, each in unreported.items() if age_s[name] >= _ALMOST_DUE * each.patience_s}
+        new = {name: each for name, each in unreported.items() if age_s[name] >= _ALMOST_DUE * each.delay_s}
         mentioned = {name: each for name, each in unreported.items() if each.part_of in new}
         worst_first = sorted(
             (each for name, each in new.items() if name not in mentioned), key=lambda each: -each.level
         )
-        known = {name: each for name, each in told.items() if name not in ended}
-        known |= {name: Told(each.level, each.over) for name, each in {**new, **mentioned}.items()}
-        lines = (*(each.text for each in worst_first), *(told[name].over for name in ended))
-        return News(lines, is_good=not new, told=known)
+        known = {name: each for name, each in reported.items() if name not in ended}
+        known |= {name: ReportedProblem(each.level, each.resolved_text) for name, each in {**new, **mentioned}.items()}
+        lines = (*(each.text for each in worst_first), *(reported[name].resolved_text for name in ended))
+        return Notification(lines, is_good=not new, reported=known)

@@ -23,7 +23,7 @@ _SIGNIFICANT_BITS = 10  # significant bits of a size, so that small changes in f
 _FULL_FRACTION = 0.005  # a node counts as full with less than this fraction of its initial free space
 
 
-class Space(NamedTuple):
+class NodeSpace(NamedTuple):
     """The free space of a node: `own_bytes` until it reaches its capacity, and `disk_bytes` on its disk.
 
     Nodes with the same `disk` share `disk_bytes`. `disk` is empty if no other node uses that disk.
@@ -34,7 +34,7 @@ class Space(NamedTuple):
     disk_bytes: int = 2**62
 
 
-class Fit(NamedTuple):
+class CapacityEstimate(NamedTuple):
     """An estimate of how much more a cluster can store.
 
     `stored_bytes` of chunks fit, each chunk counted once. At that point the nodes in `full` have no free space, and the
@@ -46,18 +46,18 @@ class Fit(NamedTuple):
     left_bytes: int
 
 
-def capacities(layout: Layout) -> dict[NodeId, Space]:
+def capacities(layout: Layout) -> dict[NodeId, NodeSpace]:
     """Return the free space of each node, assuming that all nodes are empty and share no disks."""
-    return {each.node: Space(each.capacity) for each in layout.members}
+    return {each.node: NodeSpace(each.capacity) for each in layout.members}
 
 
-def emptied(spaces: Mapping[NodeId, Space], stored_bytes: Mapping[NodeId, int]) -> dict[NodeId, Space]:
+def as_if_empty(spaces: Mapping[NodeId, NodeSpace], stored_bytes: Mapping[NodeId, int]) -> dict[NodeId, NodeSpace]:
     """Return the free space that each node would have if the chunks in `stored_bytes` were deleted."""
     on_disks: dict[str, int] = {}
     for node, space in spaces.items():
         on_disks[space.disk] = on_disks.get(space.disk, 0) + stored_bytes.get(node, 0)
     return {
-        node: Space(
+        node: NodeSpace(
             space.own_bytes + stored_bytes.get(node, 0),
             space.disk,
             space.disk_bytes + (on_disks[space.disk] if space.disk else 0),
@@ -66,24 +66,26 @@ def emptied(spaces: Mapping[NodeId, Space], stored_bytes: Mapping[NodeId, int]) 
     }
 
 
-def offered_bytes(spaces: Iterable[Space]) -> int:
+def offered_bytes(spaces: Iterable[NodeSpace]) -> int:
     """Return the total free space of these nodes, counting a shared disk only once."""
-    disks: dict[str, list[Space]] = {}
+    disks: dict[str, list[NodeSpace]] = {}
     for number, space in enumerate(spaces):
         disks.setdefault(space.disk or str(number), []).append(space)
     return sum(min(sum(each.own_bytes for each in on), *(each.disk_bytes for each in on)) for on in disks.values())
 
 
-def fit(layout: Layout, spaces: Mapping[NodeId, Space], copies: int = 0, wanted: int = 0) -> Fit:
+def estimate_capacity(
+    layout: Layout, spaces: Mapping[NodeId, NodeSpace], copies: int = 0, wanted: int = 0
+) -> CapacityEstimate:
     """Estimate how much more the cluster can store. Nodes that are not in `spaces` take no chunks.
 
     Each chunk gets `wanted` copies while there is free space (0 means the cluster's setting). The cluster is full when
     a chunk can no longer get `copies` copies (0 means all `wanted` copies).
     """
-    layout = layout.without_guests
+    layout = layout.without_intermittent
     storing = sorted(each.node for each in layout.storing() if each.node in spaces)
     rounded = tuple(
-        (node, Space(_rounded(space.own_bytes), space.disk, _rounded(space.disk_bytes)))
+        (node, NodeSpace(_rounded(space.own_bytes), space.disk, _rounded(space.disk_bytes)))
         for node, space in ((node, spaces[node]) for node in storing)
     )
     return _fit(layout, rounded, copies, wanted)
@@ -95,8 +97,8 @@ def _rounded(size_bytes: int) -> int:
 
 
 @lru_cache(maxsize=64)
-def _fit(layout: Layout, spaces: tuple[tuple[NodeId, Space], ...], copies: int, number: int) -> Fit:
-    wanted = min(layout.wanted_copies(number), len(layout.storing()))
+def _fit(layout: Layout, spaces: tuple[tuple[NodeId, NodeSpace], ...], copies: int, number: int) -> CapacityEstimate:
+    wanted = min(layout.target_copies(number), len(layout.storing()))
     needed = min(copies, wanted) or wanted
     # Free space is limited twice: for each node (by its index in `spaces`), and for each disk (by its name).
     nodes = range(len(spaces))
@@ -124,9 +126,9 @@ def _fit(layout: Layout, spaces: tuple[tuple[NodeId, Space], ...], copies: int, 
             free[each] -= step * share
     full = frozenset(spaces[index][0] for index in nodes if not is_open[index])
     left = offered_bytes(
-        Space(int(free[index]), disks[index], int(free[disks[index]])) for index in nodes if is_open[index]
+        NodeSpace(int(free[index]), disks[index], int(free[disks[index]])) for index in nodes if is_open[index]
     )
-    return Fit(round(stored), full, left)
+    return CapacityEstimate(round(stored), full, left)
 
 
 @lru_cache(maxsize=8)

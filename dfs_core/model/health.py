@@ -29,16 +29,16 @@ from dfs_core.advice import (
     ADD,
     ADD_OR_FEWER,
     ADD_VAULT,
-    ASK_THERE,
     FIND_DISK,
-    MAKE_ROOM,
+    FREE_SPACE,
     REPLACE,
+    SEE_STATUS,
     START,
-    advised,
-    fact_of,
     it,
+    strip_advice,
+    with_advice,
 )
-from dfs_core.model.ids import BUCKET_COUNT, EMPTY, Address, BucketSum, NodeId, half_of
+from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, NodeId, PartitionSum, digest_term
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
 from dfs_core.model.placement import holders, ranked
@@ -52,15 +52,15 @@ class ExpectedCopies:
 
     chunks: Sequence[tuple[bytes, int]] = ()  # address and size, in order
     placed: Sequence[tuple[NodeId, ...]] = ()  # the holders of each chunk
-    sums: Mapping[NodeId, BucketSum] = field(default_factory=dict)
+    sums: Mapping[NodeId, PartitionSum] = field(default_factory=dict)
     copies: Mapping[bytes, int] = field(default_factory=dict)  # target copies of chunks that override the setting
 
-    def sum_of(self, node: NodeId) -> BucketSum:
+    def sum_of(self, node: NodeId) -> PartitionSum:
         """Return the partition sum that `node` should report."""
-        return self.sums.get(node, EMPTY)
+        return self.sums.get(node, EMPTY_SUM)
 
 
-NOTHING_WANTED = ExpectedCopies()
+NO_EXPECTED_COPIES = ExpectedCopies()
 
 
 @dataclass(slots=True)
@@ -77,46 +77,48 @@ class ChunkCounts:
 
     chunks: int = 0
     chunk_bytes: int = 0
-    found: dict[int, int] = field(default_factory=dict)  # number of counted copies → number of chunks
+    by_copies: dict[int, int] = field(default_factory=dict)  # number of counted copies → number of chunks
     # (counted copies, target copies) → number of chunks, for under-replicated chunks only
-    few: dict[tuple[int, int], int] = field(default_factory=dict)
-    under: int = 0  # under-replicated chunks
+    by_shortfall: dict[tuple[int, int], int] = field(default_factory=dict)
+    under_chunks: int = 0  # under-replicated chunks
     under_bytes: int = 0
     absent: int = 0  # chunks without a counted copy, which a node that was not counted may still have
     lost: int = 0  # chunks without a copy although all nodes were counted
     surplus: int = 0
     off_vaults: int = 0  # chunks without a counted copy on any vault; 0 if there are no vaults
-    unknown_chunks: int = 0  # orphans: chunks that a node holds but nothing references
-    unknown_bytes: int = 0
+    orphan_chunks: int = 0  # orphans: chunks that a node holds but nothing references
+    orphan_bytes: int = 0
 
 
 @dataclass(slots=True)
 class Finding(ChunkCounts):
     """The result of auditing one partition."""
 
-    short: dict[bytes, int] = field(default_factory=dict)  # address of an under-replicated chunk → its copies
-    lacks: dict[NodeId, MissingCopies] = field(default_factory=dict)
-    unknown: dict[bytes, int] = field(default_factory=dict)  # address of an orphan → its size
-    unknown_on: dict[NodeId, int] = field(default_factory=dict)
+    under_replicated: dict[bytes, int] = field(
+        default_factory=dict
+    )  # address of an under-replicated chunk → its copies
+    missing_on: dict[NodeId, MissingCopies] = field(default_factory=dict)
+    orphans: dict[bytes, int] = field(default_factory=dict)  # address of an orphan → its size
+    orphans_on: dict[NodeId, int] = field(default_factory=dict)
 
     @property
-    def is_trivial(self) -> bool:
+    def is_empty(self) -> bool:
         """Whether the partition has neither referenced chunks nor orphans."""
-        return not self.chunks and not self.unknown
+        return not self.chunks and not self.orphans
 
 
 @dataclass(slots=True)
 class RepairAdvice:
     """The repair work that an audit found: which chunks each node should fetch, and which it may delete."""
 
-    owed: dict[NodeId, list[tuple[bytes, int]]] = field(default_factory=dict)  # address, `_repair_priority`
+    to_fetch: dict[NodeId, list[tuple[bytes, int]]] = field(default_factory=dict)  # address, `_repair_priority`
     # Address, and the chunk's target number of copies (0 for the setting).
-    released: dict[NodeId, list[tuple[bytes, int]]] = field(default_factory=dict)
+    to_release: dict[NodeId, list[tuple[bytes, int]]] = field(default_factory=dict)
 
     @property
-    def concerned(self) -> frozenset[NodeId]:
+    def nodes(self) -> frozenset[NodeId]:
         """The nodes that have chunks to fetch or delete."""
-        return frozenset({*self.owed, *self.released})
+        return frozenset({*self.to_fetch, *self.to_release})
 
 
 def expected_copies(
@@ -132,16 +134,16 @@ def expected_copies(
     digests: dict[NodeId, int] = {}
     counts: dict[NodeId, int] = {}
     for (address, _), nodes in zip(chunks, placed, strict=True):
-        half = half_of(address)
+        half = digest_term(address)
         for node in nodes:
             digests[node] = digests.get(node, 0) + half
             counts[node] = counts.get(node, 0) + 1
-    sums = {node: BucketSum(digest % _MODULUS, counts[node]) for node, digest in digests.items()}
+    sums = {node: PartitionSum(digest % _MODULUS, counts[node]) for node, digest in digests.items()}
     return ExpectedCopies(chunks, placed, sums, copies)
 
 
-def audit_bucket(
-    wanted: ExpectedCopies,
+def audit_partition(
+    expected: ExpectedCopies,
     layout: Layout,
     counting: Collection[NodeId],
     held: Mapping[NodeId, Mapping[bytes, int]],
@@ -158,41 +160,41 @@ def audit_bucket(
     If all vaults that should hold a chunk are in `without_space`, another vault is advised to fetch it. Copies on an
     intermittent node that is offline are not expected.
     """
-    finding, advice = Finding(chunks=len(wanted.chunks)), RepairAdvice()
+    finding, advice = Finding(chunks=len(expected.chunks)), RepairAdvice()
     differing = sorted(held)
-    away = layout.guests.difference(counting)
-    for (address, size), places in zip(wanted.chunks, wanted.placed, strict=True):
-        number = wanted.copies.get(address, 0)
+    away = layout.intermittent.difference(counting)
+    for (address, size), places in zip(expected.chunks, expected.placed, strict=True):
+        number = expected.copies.get(address, 0)
         placed = [node for node in places if node not in away] if away else places
         finding.chunk_bytes += size
         having = [node for node in placed if node in counting and (address in held[node] if node in held else True)]
         elsewhere = [node for node in differing if address in held[node] and node not in placed]
         copies = len(having) + len(elsewhere)
-        finding.found[copies] = finding.found.get(copies, 0) + 1
+        finding.by_copies[copies] = finding.by_copies.get(copies, 0) + 1
         if layout.vaults and layout.vaults.isdisjoint((*having, *elsewhere)):
             finding.off_vaults += 1
             refused = without_space and layout.vaults.intersection(placed).issubset(without_space)
             if refused and copies and layout.vault_copies:
                 takers = (node for node in ranked(address, layout) if node in layout.vaults)
                 for node in [node for node in takers if node in counting and node not in without_space][:1]:
-                    advice.owed.setdefault(node, []).append((address, copies))
+                    advice.to_fetch.setdefault(node, []).append((address, copies))
         if copies < (number or layout.copies):
             few = copies, number or layout.copies
-            finding.few[few] = finding.few.get(few, 0) + 1
-            finding.under += 1
+            finding.by_shortfall[few] = finding.by_shortfall.get(few, 0) + 1
+            finding.under_chunks += 1
             finding.under_bytes += size
-            finding.short[address] = copies
+            finding.under_replicated[address] = copies
         if copies == 0:
             finding.lost += all_count
             finding.absent += not all_count
         elif len(having) < len(placed):
             lacking = [node for node in placed if node in held and node not in having]
             _note_missing(finding, advice, (address, size), _repair_priority(copies, number, layout), lacking)
-        elif len(placed) >= layout.wanted_copies(number):
+        elif len(placed) >= layout.target_copies(number):
             for node in elsewhere:
-                advice.released.setdefault(node, []).append((address, number))
+                advice.to_release.setdefault(node, []).append((address, number))
         finding.surplus += len(elsewhere)
-    _note_orphans(finding, wanted, held)
+    _note_orphans(finding, expected, held)
     return finding, advice
 
 
@@ -203,10 +205,10 @@ def _repair_priority(copies: int, number: int, layout: Layout) -> int:
     `number` is the chunk's own target, or 0 if it has none. The result is below the setting if the chunk has not
     reached its own target, and at least the setting if it has.
     """
-    usual = layout.wanted_copies()
+    usual = layout.target_copies()
     if not number:
         return copies
-    return min(copies, usual - 1) if copies < layout.wanted_copies(number) else max(copies, usual)
+    return min(copies, usual - 1) if copies < layout.target_copies(number) else max(copies, usual)
 
 
 def _note_missing(
@@ -214,10 +216,10 @@ def _note_missing(
 ) -> None:
     address, size = chunk
     for node in nodes:
-        lack = finding.lacks.setdefault(node, MissingCopies())
+        lack = finding.missing_on.setdefault(node, MissingCopies())
         lack.copies += 1
         lack.chunk_bytes += size
-        advice.owed.setdefault(node, []).append((address, copies))
+        advice.to_fetch.setdefault(node, []).append((address, copies))
 
 
 def _note_orphans(finding: Finding, expected: ExpectedCopies, held: Mapping[NodeId, Mapping[bytes, int]]) -> None:
@@ -225,13 +227,13 @@ def _note_orphans(finding: Finding, expected: ExpectedCopies, held: Mapping[Node
     for node in sorted(held):
         for address, size in held[node].items():
             if address not in referenced:
-                finding.unknown[address] = size
-                finding.unknown_on[node] = finding.unknown_on.get(node, 0) + 1
-    finding.unknown_chunks, finding.unknown_bytes = len(finding.unknown), sum(finding.unknown.values())
+                finding.orphans[address] = size
+                finding.orphans_on[node] = finding.orphans_on.get(node, 0) + 1
+    finding.orphan_chunks, finding.orphan_bytes = len(finding.orphans), sum(finding.orphans.values())
 
 
 def reachable_only_on(
-    wanted: ExpectedCopies,
+    expected: ExpectedCopies,
     counting: Collection[NodeId],
     held: Mapping[NodeId, Mapping[bytes, int]],
     nodes: Collection[NodeId],
@@ -239,7 +241,7 @@ def reachable_only_on(
     """Return the chunks that have no counted copy outside of `nodes`."""
     others = [node for node in sorted(held) if node not in nodes]
     found = []
-    for (address, _), placed in zip(wanted.chunks, wanted.placed, strict=True):
+    for (address, _), placed in zip(expected.chunks, expected.placed, strict=True):
         kept = any(node in counting and node not in nodes and node not in held for node in placed)
         if not kept and not any(address in held[node] for node in others):
             found.append(Address(address))
@@ -257,33 +259,33 @@ class Totals(ChunkCounts):
 
     left: int = 0  # copies still missing
     left_bytes: int = 0
-    uncounted_buckets: int = 0
+    uncounted_partitions: int = 0
     stored: bool = False  # the catalog contains a file; small files have no chunks
-    single: Sequence[str] = ()  # folders that are set to one copy, in printable form
+    single_copy_folders: Sequence[str] = ()  # folders that are set to one copy, in printable form
 
     def add(self, finding: Finding) -> None:
         """Add the audit result of one partition."""
         self.chunks += finding.chunks
         self.chunk_bytes += finding.chunk_bytes
-        for copies, chunks in finding.found.items():
-            self.found[copies] = self.found.get(copies, 0) + chunks
-        for few, chunks in finding.few.items():
-            self.few[few] = self.few.get(few, 0) + chunks
-        self.under += finding.under
+        for copies, chunks in finding.by_copies.items():
+            self.by_copies[copies] = self.by_copies.get(copies, 0) + chunks
+        for few, chunks in finding.by_shortfall.items():
+            self.by_shortfall[few] = self.by_shortfall.get(few, 0) + chunks
+        self.under_chunks += finding.under_chunks
         self.under_bytes += finding.under_bytes
         self.absent += finding.absent
         self.lost += finding.lost
         self.surplus += finding.surplus
         self.off_vaults += finding.off_vaults
-        self.unknown_chunks += finding.unknown_chunks
-        self.unknown_bytes += finding.unknown_bytes
+        self.orphan_chunks += finding.orphan_chunks
+        self.orphan_bytes += finding.orphan_bytes
 
     def histogram(self) -> list[int]:
         """Return the number of chunks with 0, 1, 2, … copies, or an empty list if there are no chunks."""
-        return [self.found.get(copies, 0) for copies in range(max(self.found) + 1)] if self.found else []
+        return [self.by_copies.get(copies, 0) for copies in range(max(self.by_copies) + 1)] if self.by_copies else []
 
 
-def judge_cluster(
+def cluster_health(
     totals: Totals,
     layout: Layout,
     reachable: Collection[NodeId],
@@ -300,17 +302,17 @@ def judge_cluster(
     wanted, placed = layout.copies, len(layout.storing())
     nodes = [each for each in layout.members if each.is_node]
     absent = [each for each in nodes if each.node not in reachable]
-    if expected := [each.node for each in absent if each.node in layout.guests]:
-        steps = (START(it=it(len(expected))),) if totals.under else ()
-        reasons.append(advised(f"offline, as expected: {_names(expected)}", *steps))
+    if expected := [each.node for each in absent if each.node in layout.intermittent]:
+        steps = (START(it=it(len(expected))),) if totals.under_chunks else ()
+        reasons.append(with_advice(f"offline, as expected: {_names(expected)}", *steps))
     out = [each.node for each in nodes if each.state == "out"]
     replaced = [each.node for each in absent if each.node in out]
-    if placed < wanted or totals.under or totals.uncounted_buckets:  # their copies are not all replaced
+    if placed < wanted or totals.under_chunks or totals.uncounted_partitions:  # their copies are not all replaced
         replaced = []
     if away := [each for each in absent if each.node not in (*expected, *replaced)]:
         names = _names([each.node for each in away])
         text = f"{len(away)} of {len(nodes)} nodes cannot be reached: {names}"
-        reasons.append(advised(text, START(it=it(len(away)))))
+        reasons.append(with_advice(text, START(it=it(len(away)))))
         if any(each.stores_chunks for each in away):
             state = DEGRADED
     if replaced:
@@ -320,34 +322,36 @@ def judge_cluster(
         reasons += _lagging_reasons([node for node in behind if layout.has_role(node, "full")], behind)
     silent = [each.node for each in nodes if each.stores_chunks and each.node in reachable]
     silent = [node for node in silent if node not in counting and node not in out]
-    if totals.uncounted_buckets:
+    if totals.uncounted_partitions:
         state = _worse(state, DEGRADED)
-        counted = BUCKET_COUNT - totals.uncounted_buckets
-        reasons.append(f"copies are being counted: {counted:,} of {BUCKET_COUNT:,} partitions are done")
+        counted = PARTITION_COUNT - totals.uncounted_partitions
+        reasons.append(f"copies are being counted: {counted:,} of {PARTITION_COUNT:,} partitions are done")
     elif silent:
         state = _worse(state, DEGRADED)
         reasons.append(f"have not reported their chunks yet: {_names(silent)}")
     if totals.lost:
         state = LOST
         lost = f"{_chunks(totals.lost)} no copy anywhere: lost, unless a removed disk comes back"
-        reasons.append(advised(lost, FIND_DISK()))
+        reasons.append(with_advice(lost, FIND_DISK()))
     if totals.absent:
         state = _worse(state, AT_RISK)
         reasons.append(f"{_chunks(totals.absent)} no reachable copy; an offline node may have one")
-    for copies, of in sorted(few for few in totals.few if few[0]):
+    for copies, of in sorted(few for few in totals.by_shortfall if few[0]):
         state = _worse(state, AT_RISK if copies == 1 else DEGRADED)
-        reasons.append(f"{_chunks(totals.few[copies, of])} {copies} of {of} copies")
-    if totals.single:
-        more = len(totals.single) - _NAMES_MAX
-        folders = ", ".join(totals.single[:_NAMES_MAX]) + (" and others" if more > 0 else "")
+        reasons.append(f"{_chunks(totals.by_shortfall[copies, of])} {copies} of {of} copies")
+    if totals.single_copy_folders:
+        more = len(totals.single_copy_folders) - _NAMES_MAX
+        folders = ", ".join(totals.single_copy_folders[:_NAMES_MAX]) + (" and others" if more > 0 else "")
         reasons.append(f"set to 1 copy, so a disk failure loses files: {folders}")
     if without_space:
-        reasons.append(advised(f"no free space for chunks on {_names(without_space)}", MAKE_ROOM()))
-    if placed < wanted and (totals.under or totals.stored):
+        reasons.append(with_advice(f"no free space for chunks on {_names(without_space)}", FREE_SPACE()))
+    if placed < wanted and (totals.under_chunks or totals.stored):
         state = _worse(state, AT_RISK if placed <= 1 else DEGRADED)
         storing_text = "1 node stores" if placed == 1 else f"{placed} nodes store"
         reasons.append(
-            advised(f"the target is {wanted} copies, but {storing_text} chunks", _too_few_nodes_advice(layout, away))
+            with_advice(
+                f"the target is {wanted} copies, but {storing_text} chunks", _too_few_nodes_advice(layout, away)
+            )
         )
     return state, reasons
 
@@ -361,25 +365,25 @@ def _too_few_nodes_advice(layout: Layout, away: Sequence[Member]) -> str:
     if missed := sum(each.stores_chunks for each in away):
         return REPLACE(it=it(missed))
     placed = len(layout.storing())
-    return ADD_OR_FEWER(copies=placed) if 0 < placed == len(layout.keeping) else ADD()
+    return ADD_OR_FEWER(copies=placed) if 0 < placed == len(layout.possible_holders) else ADD()
 
 
 def _lagging_reasons(full: Collection[NodeId], behind: Collection[NodeId]) -> Iterator[str]:
     if full:
-        yield advised(f"not catching up with the cluster's log: {_names(full)}", ASK_THERE())
+        yield with_advice(f"not catching up with the cluster's log: {_names(full)}", SEE_STATUS())
     if witnesses := [node for node in behind if node not in full]:
         fact = f"the witness {_names(witnesses)} lags behind: if a full node fails, nothing can be stored"
-        yield advised(fact, ASK_THERE())
+        yield with_advice(fact, SEE_STATUS())
 
 
-def as_seen(state: str, reasons: list[str], age_s: float, *, leaderless: str) -> tuple[str, list[str]]:
+def displayed_health(state: str, reasons: list[str], age_s: float, *, leaderless: str) -> tuple[str, list[str]]:
     """Return the health state and reasons that a node displays, given the leader's last report of age `age_s`.
 
     `leaderless` explains why there is no leader, or is empty if there is one. Without a leader nothing is repaired, so
     this reason comes first, and the advice in the report is dropped because it may no longer work.
     """
     if leaderless:
-        known = [f"as last counted, {age_s:.0f} s ago: {fact_of(reason)}" for reason in reasons]
+        known = [f"as last counted, {age_s:.0f} s ago: {strip_advice(reason)}" for reason in reasons]
         return _worse(state or AT_RISK, AT_RISK), [leaderless, *known]
     if not state:
         return DEGRADED, ["copies are being counted: the leader has not reported yet"]
@@ -401,7 +405,7 @@ def _chunks(count: int) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class SealedCatalog:
+class LatestSnapshot:
     """The newest catalog snapshot that vaults have a pointer to, and the changes since it was taken."""
 
     taken_ms: int = 0  # by the leader's clock; 0 if there is no snapshot
@@ -411,7 +415,7 @@ class SealedCatalog:
     past_ms: int = 0  # time of the oldest snapshot that vaults still have; 0 if none is recorded
 
 
-def restorable(vaults: int, full_nodes: int, missing: int, sealed: SealedCatalog) -> tuple[bool, str]:
+def restorable(vaults: int, full_nodes: int, missing: int, sealed: LatestSnapshot) -> tuple[bool, str]:
     """Return whether the vaults alone could restore the cluster, and a text with the reason or the snapshot's time.
 
     A restore needs a catalog snapshot that a vault points to, and a copy of every referenced chunk on a vault.
@@ -420,7 +424,7 @@ def restorable(vaults: int, full_nodes: int, missing: int, sealed: SealedCatalog
     if not vaults:
         nodes = "the only full node is" if full_nodes == 1 else f"all {full_nodes} full nodes are"
         lost = f": if {nodes} lost, so {_are(sealed.files)}" if sealed.files else ""
-        return False, advised(f"no, there is no vault{lost}", ADD_VAULT())
+        return False, with_advice(f"no, there is no vault{lost}", ADD_VAULT())
     if missing < 0:
         return False, "not known yet: copies are being counted"
     if missing:

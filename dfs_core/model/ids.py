@@ -18,7 +18,7 @@ from blake3 import blake3
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import KEY_BYTES_MAX
 
-BUCKET_COUNT = 4096
+PARTITION_COUNT = 4096
 SHORT_HEX = 12
 FOLDER_PART = "‛folder"  # last part of the key that stores a folder's permissions; such a key is not a file
 UPLOADS = "‛uploads/"  # prefix of the parts of multipart uploads, which listings omit by default
@@ -63,7 +63,7 @@ class Address(_Id, frozen=True):
         return cls(blake3(sealed).digest())
 
     @property
-    def bucket(self) -> int:
+    def partition(self) -> int:
         """The partition of this address: its first 12 bits (0 to 4095). Each has a directory and an inventory sum."""
         return int.from_bytes(self.digest[:2], "big") >> 4
 
@@ -105,7 +105,7 @@ def check_key(text: str) -> str:
         raise InvalidInput(f"a key must have 1 to {KEY_BYTES_MAX} bytes, this one has {size}")
     if "\0" in text:
         raise InvalidInput("a key cannot contain a NUL character")
-    if problem := slash_trouble(text):
+    if problem := slash_error(text):
         raise InvalidInput(f"not a key: {text!r}; {problem}")
     return text
 
@@ -115,14 +115,14 @@ def is_hidden(key: str) -> bool:
     return key.startswith(UPLOADS)
 
 
-def spellings(key: str) -> list[str]:
+def normal_forms(key: str) -> list[str]:
     """Return `key` and its Unicode normal forms, without duplicates: NFC (as typed) and NFD (as on macOS)."""
     import unicodedata  # imported late: most commands only validate keys
 
-    return list(dict.fromkeys((key, one_spelling(key), unicodedata.normalize("NFD", key))))
+    return list(dict.fromkeys((key, to_nfc(key), unicodedata.normalize("NFD", key))))
 
 
-def one_spelling(text: str) -> str:
+def to_nfc(text: str) -> str:
     """Return `text` in Unicode NFC. A node finds a key by any of its normal forms, so compare keys in this form."""
     if text.isascii():
         return text
@@ -131,13 +131,13 @@ def one_spelling(text: str) -> str:
     return unicodedata.normalize("NFC", text)
 
 
-def known_spelling(key: str, known: Callable[[str], object]) -> str:
+def known_normal_form(key: str, known: Callable[[str], object]) -> str:
     """Return the first Unicode normal form of `key` for which `known` is true, or `key` itself if there is none."""
-    found = spellings(key)
+    found = normal_forms(key)
     return key if len(found) == 1 else next((one for one in found if known(one)), key)
 
 
-def slash_trouble(text: str) -> str:
+def slash_error(text: str) -> str:
     """Return why the slashes or dots in a key are invalid, with a suggested key, or "" if they are valid."""
     parts = text.split("/")
     if not {"", ".", ".."}.intersection(parts):
@@ -154,7 +154,7 @@ def slash_trouble(text: str) -> str:
 Value = TypeVar("Value")
 
 
-def several(given: Value | Iterable[Value], kind: type[Value]) -> list[Value]:
+def as_list(given: Value | Iterable[Value], kind: type[Value]) -> list[Value]:
     """Convert an argument that is either one value or an iterable of values to a list.
 
     Raises TypeError if a value is not of type `kind`. A string is itself a sequence of strings, so without this
@@ -173,10 +173,10 @@ def several(given: Value | Iterable[Value], kind: type[Value]) -> list[Value]:
 
 DIGEST_BYTES = 16
 _MODULUS = 2 ** (8 * DIGEST_BYTES)
-_BITS = 8 * Address.size - (BUCKET_COUNT - 1).bit_length()  # bits of an address that follow its partition number
+_BITS = 8 * Address.size - (PARTITION_COUNT - 1).bit_length()  # bits of an address that follow its partition number
 
 
-class BucketSum(NamedTuple):
+class PartitionSum(NamedTuple):
     """A 20-byte checksum of a node's chunks in one partition. Nodes with equal sums hold the same chunks.
 
     The digest is the sum, modulo 2^128, of the last 16 bytes of each address, which are uniformly distributed. It does
@@ -187,43 +187,43 @@ class BucketSum(NamedTuple):
     digest: int = 0
     chunks: int = 0
 
-    def plus(self, address: bytes) -> BucketSum:
+    def plus(self, address: bytes) -> PartitionSum:
         """Return the sum with one chunk added."""
-        return BucketSum((self.digest + half_of(address)) % _MODULUS, self.chunks + 1)
+        return PartitionSum((self.digest + digest_term(address)) % _MODULUS, self.chunks + 1)
 
-    def minus(self, address: bytes) -> BucketSum:
+    def minus(self, address: bytes) -> PartitionSum:
         """Return the sum with one of its chunks removed."""
-        return BucketSum((self.digest - half_of(address)) % _MODULUS, self.chunks - 1)
+        return PartitionSum((self.digest - digest_term(address)) % _MODULUS, self.chunks - 1)
 
 
-EMPTY = BucketSum()
+EMPTY_SUM = PartitionSum()
 
 
-def half_of(address: bytes) -> int:
+def digest_term(address: bytes) -> int:
     """Return the number that `address` adds to a partition sum: its last 16 bytes as an integer."""
     return int.from_bytes(address[-DIGEST_BYTES:], "big")
 
 
-def sum_of(addresses: Iterable[bytes]) -> BucketSum:
+def sum_of(addresses: Iterable[bytes]) -> PartitionSum:
     """Return the partition sum of `addresses`, which must be distinct."""
     digest = chunks = 0
     for address in addresses:
-        digest += half_of(address)
+        digest += digest_term(address)
         chunks += 1
-    return BucketSum(digest % _MODULUS, chunks)
+    return PartitionSum(digest % _MODULUS, chunks)
 
 
-def bucket_of(address: bytes) -> int:
+def partition_of(address: bytes) -> int:
     """Return the partition number of `address`: its first 12 bits."""
     return int.from_bytes(address[:2], "big") >> 4
 
 
-def bucket_bounds(bucket: int) -> tuple[bytes, bytes]:
+def partition_bounds(partition: int) -> tuple[bytes, bytes]:
     """Return the lowest and the highest address in a partition."""
-    first = bucket << _BITS
+    first = partition << _BITS
     return first.to_bytes(Address.size, "big"), (first + (1 << _BITS) - 1).to_bytes(Address.size, "big")
 
 
-def before_bucket(bucket: int) -> Address | None:
+def before_partition(partition: int) -> Address | None:
     """Return the address just before a partition, to pass as `after` to a listing. Returns None for partition 0."""
-    return None if bucket == 0 else Address(bucket_bounds(bucket - 1)[1])
+    return None if partition == 0 else Address(partition_bounds(partition - 1)[1])

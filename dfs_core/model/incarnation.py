@@ -20,7 +20,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 
-from dfs_core.advice import FORCE_FIRST, REJOIN, RESTORE, advised
+from dfs_core.advice import FORCE_FIRST, REJOIN, RESTORE, with_advice
 from dfs_core.model.ids import NodeId
 
 REFUSED = "refused: "  # the prefix of every reason; the refused node recognises its own refusal by it
@@ -53,7 +53,7 @@ class Incarnations:
         """Return the last known incarnation of each node, sorted by node."""
         return sorted(self._known.items())
 
-    def to_tell(self, nodes: Iterable[bytes]) -> list[tuple[NodeId, Incarnation]]:
+    def to_share(self, nodes: Iterable[bytes]) -> list[tuple[NodeId, Incarnation]]:
         """Return the incarnations of `nodes` to report to peers: those seen since startup and not refused."""
         wanted = set(nodes)
         return [
@@ -66,7 +66,9 @@ class Incarnations:
         """Return the last known incarnation of `node`, or None if there is none."""
         return self._known.get(node)
 
-    def meet(self, node: NodeId, met: Incarnation, *, by_vault: bool = False, decides: bool = False) -> str:
+    def observe(
+        self, node: NodeId, met: Incarnation, *, by_vault: bool = False, needed_for_majority: bool = False
+    ) -> str:
         """Check an incarnation of `node` and record it. Return the reason if it is refused, otherwise "".
 
         The flags select the advice in the reason. `by_vault` is true if this node is a vault; the advice then also
@@ -74,7 +76,7 @@ class Incarnations:
         `node`, so that `node` cannot simply be removed.
         """
         known = self._known.get(node)
-        reason = "" if known is None else _refusal_reason(node, known, met, by_vault, decides)
+        reason = "" if known is None else _refusal_reason(node, known, met, by_vault, needed_for_majority)
         if reason:
             return reason
         # The log end in a HELLO is compared but not recorded: the newest entries may be uncommitted, and a later leader
@@ -84,7 +86,7 @@ class Incarnations:
         self._from_disk.discard(node)
         return ""
 
-    def progressed(self, node: NodeId, boot: int, term: int, log_end: int) -> None:
+    def record_progress(self, node: NodeId, boot: int, term: int, log_end: int) -> None:
         """Record how far `node` has applied the log. The report is ignored unless `boot` is its known incarnation."""
         known = self._known.get(node)
         if known is not None and known.boot == boot and known.nonce:
@@ -102,7 +104,7 @@ class Incarnations:
         return True
 
 
-def is_for_good(reason: str) -> bool:
+def is_permanent_refusal(reason: str) -> bool:
     """Return whether `reason` refuses a node permanently: it was removed, or its data directory is a copy.
 
     Bans are not permanent, since they expire. A node that a forced recovery left out is recognised by GIVEN_UP instead.
@@ -115,7 +117,7 @@ def will_not_return(error: str) -> bool:
 
     `error` is its connection error, as `dfs-core peers` shows it.
     """
-    return is_for_good(REFUSED + error.partition(REFUSED)[2])
+    return is_permanent_refusal(REFUSED + error.partition(REFUSED)[2])
 
 
 def _refusal_reason(node: NodeId, known: Incarnation, met: Incarnation, by_vault: bool, decides: bool) -> str:
@@ -140,4 +142,4 @@ def _refusal_reason(node: NodeId, known: Incarnation, met: Incarnation, by_vault
     else:
         return ""
     steps = [(FORCE_FIRST if decides else REJOIN)(node=node.short)]
-    return advised(f"{REFUSED}{what}. {_COPY}", *steps, *([RESTORE()] if by_vault else []))
+    return with_advice(f"{REFUSED}{what}. {_COPY}", *steps, *([RESTORE()] if by_vault else []))

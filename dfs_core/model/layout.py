@@ -58,15 +58,15 @@ class Layout:
         return frozenset(each.node for each in self.members if each.witness and each.listed)
 
     @cached_property
-    def guests(self) -> frozenset[NodeId]:
+    def intermittent(self) -> frozenset[NodeId]:
         """The intermittent nodes that store chunks, as additional copies. Empty if no other node stores chunks."""
-        guests = frozenset(each.node for each in self._storing if each.comes_and_goes)
+        guests = frozenset(each.node for each in self._storing if each.is_intermittent)
         return guests if len(guests) < len(self._storing) else frozenset()
 
     @cached_property
-    def without_guests(self) -> Layout:
+    def without_intermittent(self) -> Layout:
         """This layout without its intermittent nodes."""
-        return replace(self, members=tuple(each for each in self.members if each.node not in self.guests))
+        return replace(self, members=tuple(each for each in self.members if each.node not in self.intermittent))
 
     @cached_property
     def vaults(self) -> frozenset[NodeId]:
@@ -89,17 +89,17 @@ class Layout:
         return self._storing
 
     @cached_property
-    def keeping(self) -> frozenset[NodeId]:
+    def possible_holders(self) -> frozenset[NodeId]:
         """The members that may hold chunks, including those that are out or draining."""
         return frozenset(member.node for member in self.members if member.stores_chunks and member.listed)
 
-    def wanted_copies(self, copies: int = 0) -> int:
+    def target_copies(self, copies: int = 0) -> int:
         """Return the target number of copies R, limited to the number of members that can hold chunks.
 
         `copies` is a folder's own number, or 0 for the cluster's setting. Members that are out or draining count, so
         losing a node does not lower R.
         """
-        return min(copies or self.copies, len(self.keeping))
+        return min(copies or self.copies, len(self.possible_holders))
 
     def copies_by_kind(self) -> tuple[int, int]:
         """Return how many copies of each chunk belong on vaults and how many on full nodes, if `vault_copies` is set.
@@ -109,7 +109,7 @@ class Layout:
         """
         vaults = sum(member.role == "vault" for member in self._storing)
         others = len(self._storing) - vaults
-        copies = min(self.wanted_copies(), len(self._storing))
+        copies = min(self.target_copies(), len(self._storing))
         wanted = min(self.vault_copies, max(1, copies - 1))
         on_vaults = min(vaults, max(wanted, copies - others))
         return on_vaults, copies - on_vaults
@@ -117,7 +117,7 @@ class Layout:
     def expected_copies(self, copies: int = 0) -> int:
         """Return the target number of copies, counting intermittent nodes only if no other node can hold chunks."""
         holding = [member for member in self.members if member.stores_chunks and member.listed]
-        return min(copies or self.copies, sum(not member.comes_and_goes for member in holding) or len(holding))
+        return min(copies or self.copies, sum(not member.is_intermittent for member in holding) or len(holding))
 
     def durable_copies(self, copies: int = 0) -> int:
         """Return the write quorum W = ⌊R/2⌋+1: the copies of each chunk that must be on disk before a version commits.
@@ -127,21 +127,21 @@ class Layout:
         return self.expected_copies(copies) // 2 + 1
 
 
-KEEPS_ON_VAULTS = 1  # the log sets how many copies of a chunk belong on vaults
-SERVES_OBJECTS = 2  # versions with attributes or several parts, and access keys; raised on first use
-LIMITS_RIGHTS = 3  # operators and access keys with limited permissions, and who created them
-COMES_AND_GOES = 4  # intermittent nodes and witnesses; raised on first use
-LOCKS_VERSIONS = 5  # object lock, and tombstones for keys that do not exist
-CHOOSES_COPIES = 6  # folders with their own number of copies; raised on first use
-TAKES_SECRETS = 7  # access keys whose secret was imported from another service; raised on first use
-LEVEL = TAKES_SECRETS
+LEVEL_VAULT_COPIES = 1  # the log sets how many copies of a chunk belong on vaults
+LEVEL_S3 = 2  # versions with attributes or several parts, and access keys; raised on first use
+LEVEL_PERMISSIONS = 3  # operators and access keys with limited permissions, and who created them
+LEVEL_INTERMITTENT_NODES = 4  # intermittent nodes and witnesses; raised on first use
+LEVEL_OBJECT_LOCK = 5  # object lock, and tombstones for keys that do not exist
+LEVEL_FOLDER_COPIES = 6  # folders with their own number of copies; raised on first use
+LEVEL_IMPORTED_SECRETS = 7  # access keys whose secret was imported from another service; raised on first use
+FEATURE_LEVEL = LEVEL_IMPORTED_SECRETS
 
 
 def needed_level(layout: Layout) -> int:
     """Return the feature level that the roles of the members require. Stored data may require a higher level."""
     if any(each.role == "operator" and each.listed for each in layout.members):
-        return LIMITS_RIGHTS
-    return KEEPS_ON_VAULTS if any(each.role == "vault" and each.listed for each in layout.members) else 0
+        return LEVEL_PERMISSIONS
+    return LEVEL_VAULT_COPIES if any(each.role == "vault" and each.listed for each in layout.members) else 0
 
 
 def members_below(layout: Layout, level: int, levels: Mapping[NodeId, int]) -> tuple[NodeId, ...]:

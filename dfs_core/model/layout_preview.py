@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from dfs_core.errors import InvalidInput
-from dfs_core.model.capacity import Space, capacities, fit
+from dfs_core.model.capacity import NodeSpace, capacities, estimate_capacity
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member, State
@@ -55,7 +55,7 @@ class Preview:
     shares: tuple[NodeShare, ...]
 
 
-def changed(layout: Layout, edits: Mapping[NodeId, MemberEdit], copies: int | None = None) -> Layout:
+def edited_layout(layout: Layout, edits: Mapping[NodeId, MemberEdit], copies: int | None = None) -> Layout:
     """Return `layout` with these edits applied. Raises InvalidInput if a member is unknown or an edit is invalid."""
     unknown = [node for node in edits if layout.member(node) is None]
     if unknown:
@@ -88,7 +88,7 @@ def preview(
     chunk_bytes: int,
     up: Iterable[NodeId],
     copies: Mapping[bytes, int] | None = None,
-    spaces: Callable[[Layout], Mapping[NodeId, Space]] = capacities,
+    spaces: Callable[[Layout], Mapping[NodeId, NodeSpace]] = capacities,
 ) -> Preview:
     """Estimate the effect of changing the layout from `before` to `after`.
 
@@ -121,8 +121,8 @@ def preview(
     return Preview(
         moved_chunks=round(moved * of_chunks),
         moved_bytes=round(moved_bytes * of_bytes),
-        usable_before=fit(before, spaces(before)).stored_bytes,
-        usable_after=fit(after, spaces(after)).stored_bytes,
+        usable_before=estimate_capacity(before, spaces(before)).stored_bytes,
+        usable_after=estimate_capacity(after, spaces(after)).stored_bytes,
         at_risk_chunks=round(at_risk * of_chunks),
         lost_chunks=round(lost * of_chunks),
         shares=tuple(

@@ -35,7 +35,7 @@ from enum import Enum
 from dfs_core.limits import DOWN_AFTER_S, SUSPECT_AFTER_S
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
-from dfs_core.model.round_trips import patience
+from dfs_core.model.round_trips import timeout_factor
 
 
 class PeerState(Enum):
@@ -51,25 +51,25 @@ class Liveness:
     """The failure detector for one peer. Tracks when the last message arrived, starting at `now`."""
 
     def __init__(self, now: float) -> None:
-        self.was_heard = False
+        self.was_seen = False
         self._since = now  # time of the last message, or when tracking began
         self._lost = False
 
-    def heard(self, now: float) -> None:
+    def record_message(self, now: float) -> None:
         """Record that a message arrived from the peer."""
         self._since = max(self._since, now)
-        self.was_heard, self._lost = True, False
+        self.was_seen, self._lost = True, False
 
-    def lost(self) -> None:
+    def record_link_lost(self) -> None:
         """Record that the link to the peer broke. The peer is suspect until its next message arrives."""
         self._lost = True
 
     def at(self, now: float, slow_s: float = 0.0) -> PeerState:
         """Return the peer's state at `now`. `slow_s` is the time of a slow round trip, and extends the timeouts."""
-        silent_s = (now - self._since) / patience(slow_s)
+        silent_s = (now - self._since) / timeout_factor(slow_s)
         if silent_s >= DOWN_AFTER_S:
             return PeerState.DOWN
-        if not self.was_heard:
+        if not self.was_seen:
             return PeerState.UNKNOWN
         if self._lost or silent_s >= SUSPECT_AFTER_S:
             return PeerState.SUSPECT
@@ -88,12 +88,12 @@ class BrokenLink:
     with the lower id. Otherwise only one direction fails, and `receiver` closes the link after ten seconds.
     """
 
-    deaf: NodeId
-    unheard: NodeId
+    receiver: NodeId
+    sender: NodeId
     mutual: bool
 
     def __str__(self) -> str:
-        deaf, unheard = self.deaf.short, self.unheard.short
+        deaf, unheard = self.receiver.short, self.sender.short
         if self.mutual:
             return f"{deaf} and {unheard} cannot reach each other, though both are up"
         return f"{deaf} receives nothing from {unheard}, though the other direction works"
@@ -142,10 +142,10 @@ def decide_out(
     members: Sequence[Member],
     views: Mapping[NodeId, Silences],
     *,
-    level: frozenset[NodeId],
+    caught_up: frozenset[NodeId],
     held: Sequence[NodeId],
     out_s: float,
-    rested_s: float,
+    since_last_out_s: float,
 ) -> OutDecision:
     """Decide which members to mark out and which to mark in again.
 
@@ -161,21 +161,21 @@ def decide_out(
     timeout_s = {member.node: max(out_s, member.away_ms / 1000) for member in nodes}
     out = [node for node in joined if silences[node] >= timeout_s[node] and node not in mass_failure]
     overdue = [node for node in holding if silences[node] >= HELD_FACTOR * out_s]
-    if overdue and rested_s >= out_s:
+    if overdue and since_last_out_s >= out_s:
         first = max(overdue, key=lambda node: (silences[node], node.digest))
         out.append(first)
         holding.remove(first)
     back = [
         member.node
         for member in nodes
-        if member.state == "out" and silences[member.node] == 0.0 and member.node in views and member.node in level
+        if member.state == "out" and silences[member.node] == 0.0 and member.node in views and member.node in caught_up
     ]
     return OutDecision(tuple(sorted(out)), tuple(sorted(back)), tuple(holding))
 
 
 def _failed_together(nodes: Sequence[Member], silences: Silences) -> frozenset[NodeId]:
     """Return the nodes that failed within a minute of each other, if they are over a third of the storing nodes."""
-    nodes = [member for member in nodes if member.stores_chunks and not member.comes_and_goes]
+    nodes = [member for member in nodes if member.stores_chunks and not member.is_intermittent]
     storing = len(nodes)
     down = sorted(
         ((silences[member.node], member.node) for member in nodes),

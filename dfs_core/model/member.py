@@ -25,8 +25,8 @@ Role = Literal["full", "vault", "operator"]
 State = Literal["joined", "draining", "out", "removed"]
 ROLES: tuple[Role, ...] = get_args(Role)
 STATES: tuple[State, ...] = get_args(State)
-Right = Literal["read", "store", "manage"]  # an operator's permission; each includes those before it
-RIGHTS: tuple[Right, ...] = get_args(Right)
+OperatorPermission = Literal["read", "store", "manage"]  # an operator's permission; each includes those before it
+PERMISSIONS: tuple[OperatorPermission, ...] = get_args(OperatorPermission)
 _HOST_NAME = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9_])?(\.[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9_])?)*\.?")
 
 
@@ -51,7 +51,7 @@ class Member:
     state: State
     addresses: tuple[str, ...]
     joined_at: int
-    can: Right = "manage"
+    can: OperatorPermission = "manage"
     invited_by: NodeId | None = None
     away_ms: int = 0
     witness: bool = False
@@ -73,7 +73,7 @@ class Member:
         return self.role != "operator" and self.capacity > 0
 
     @property
-    def comes_and_goes(self) -> bool:
+    def is_intermittent(self) -> bool:
         """Whether the node is expected to be offline at times. It does not vote, and holds additional copies."""
         return self.away_ms > 0
 
@@ -112,12 +112,12 @@ def check_role(text: str) -> Role:
     raise InvalidInput(f"a role must be one of {', '.join(ROLES)}; not {text!r}")
 
 
-def check_right(text: str) -> Right:
+def check_permission(text: str) -> OperatorPermission:
     """Return `text` if it is a valid operator permission, otherwise raise InvalidInput."""
-    for permission in RIGHTS:
+    for permission in PERMISSIONS:
         if text == permission:
             return permission
-    raise InvalidInput(f"an operator's permission must be one of {', '.join(RIGHTS)}; not {text!r}")
+    raise InvalidInput(f"an operator's permission must be one of {', '.join(PERMISSIONS)}; not {text!r}")
 
 
 def check_state(text: str) -> State:
@@ -165,7 +165,7 @@ def check_listen(text: str) -> tuple[str, int]:
     return split_host_port(text)
 
 
-def only_here(address: str) -> bool:
+def is_local_only(address: str) -> bool:
     """Return whether HOST:PORT is a loopback or unspecified address, which only this machine can use."""
     host = address.rpartition(":")[0].strip("[]")
     try:
@@ -175,12 +175,12 @@ def only_here(address: str) -> bool:
         return host.rstrip(".").lower().rpartition(".")[2] == "localhost"
 
 
-def only_near(address: str) -> bool:
+def is_private_address(address: str) -> bool:
     """Return whether HOST:PORT is not globally routable, such as an address in a local network or a VPN."""
     try:
         return not ipaddress.ip_address(address.rpartition(":")[0].strip("[]").partition("%")[0]).is_global
     except ValueError:
-        return only_here(address)  # a host name, not an IP address
+        return is_local_only(address)  # a host name, not an IP address
 
 
 def _is_host(host: str) -> bool:

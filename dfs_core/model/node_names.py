@@ -16,8 +16,8 @@ from dfs_core.errors import InvalidInput
 from dfs_core.limits import NODE_NAME_BYTES_MAX
 from dfs_core.model.ids import SHORT_HEX, NodeId
 
-PIECE_HEX = 4  # digits of the id that are appended to a shared name
-ID_LEAST = 4  # shortest id prefix; a shorter one could be a former node's name, such as "ada"
+ID_SUFFIX_HEX = 4  # digits of the id that are appended to a shared name
+ID_PREFIX_MIN = 4  # shortest id prefix; a shorter one could be a former node's name, such as "ada"
 _ID_LIKE = re.compile(r"[0-9a-fA-F]{8,}")  # matches the host names of containers, for example
 _SHORT_ID = re.compile(r"(?<![0-9a-zA-Z])[0-9a-f]{12}(?:[0-9a-f]{52})?(?![0-9a-zA-Z])")
 _NO_NAME = frozenset({"localhost"})
@@ -73,14 +73,14 @@ def labels_of(names: Mapping[NodeId, str]) -> dict[NodeId, str]:
         elif not others:
             labels[node] = name
         else:
-            digits = PIECE_HEX
+            digits = ID_SUFFIX_HEX
             while digits < SHORT_HEX and any(str(other)[:digits] == str(node)[:digits] for other in others):
                 digits += 1
             labels[node] = f"{name}-{str(node)[:digits]}"
     return labels
 
 
-def meant(text: str, members: Iterable[tuple[str, str]]) -> list[str]:
+def resolve_node(text: str, members: Iterable[tuple[str, str]]) -> list[str]:
     """Return the ids of the members that `text`, as typed by a user, may refer to.
 
     `members` contains the hex id and the label of every member. `text` may be a label, a name with an id suffix (even
@@ -92,7 +92,7 @@ def meant(text: str, members: Iterable[tuple[str, str]]) -> list[str]:
         return called
     if called := [node for node, label in known if _is_suffixed(label, node, typed)]:
         return called
-    if len(typed) < ID_LEAST or any(_is_suffixed(typed, node, label) for node, label in known):
+    if len(typed) < ID_PREFIX_MIN or any(_is_suffixed(typed, node, label) for node, label in known):
         return []
     return [node for node, _ in known if node.startswith(typed)]
 
@@ -100,10 +100,10 @@ def meant(text: str, members: Iterable[tuple[str, str]]) -> list[str]:
 def _is_suffixed(name: str, node: str, label: str) -> bool:
     """Return whether `label` is `name` followed by the first digits of the id `node`, as used for shared names."""
     before, _, suffix = label.rpartition("-")
-    return before == name and len(suffix) >= PIECE_HEX and node.startswith(suffix)
+    return before == name and len(suffix) >= ID_SUFFIX_HEX and node.startswith(suffix)
 
 
-def why_nobody(text: str, members: Iterable[tuple[str, str]]) -> str:
+def no_match_error(text: str, members: Iterable[tuple[str, str]]) -> str:
     """Return the error message for a `text` that identifies no member: the name is ambiguous or unknown.
 
     `members` contains the hex id and the label of every member.
@@ -111,8 +111,8 @@ def why_nobody(text: str, members: Iterable[tuple[str, str]]) -> str:
     members, typed = list(members), folded(text)
     if same := [label for node, label in members if _is_suffixed(typed, node, folded(label))]:
         return f"several machines are called {text!r}: {', '.join(same)}"
-    if len(typed) < ID_LEAST and any(node.startswith(typed) for node, _ in members):
-        return f"no node is called {text!r}, and an id needs at least {ID_LEAST} digits"
+    if len(typed) < ID_PREFIX_MIN and any(node.startswith(typed) for node, _ in members):
+        return f"no node is called {text!r}, and an id needs at least {ID_PREFIX_MIN} digits"
     return f"no node is called {text!r}, and no id starts with that"
 
 

@@ -82,10 +82,10 @@ def ranked(address: bytes, layout: Layout, copies: int = 0) -> tuple[NodeId, ...
     order. The result depends only on the address, the number of copies, and the ids, roles, zones and capacities of the
     storing members.
     """
-    if not layout.guests:
+    if not layout.intermittent:
         return _ranked(address, layout, copies)
-    always_on = _ranked(address, layout.without_guests, copies)
-    return *always_on, *(node for node in _ranked(address, layout, copies) if node in layout.guests)
+    always_on = _ranked(address, layout.without_intermittent, copies)
+    return *always_on, *(node for node in _ranked(address, layout, copies) if node in layout.intermittent)
 
 
 def _ranked(address: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
@@ -99,7 +99,7 @@ def _prefix_order(address: bytes, layout: Layout) -> tuple[NodeId, ...]:
     capacity.
     """
     plan, usual = _plan(layout), _default_order(address, layout)
-    placed = frozenset(usual[: layout.wanted_copies()])
+    placed = frozenset(usual[: layout.target_copies()])
     drawn = []
     for score, node, zone in _scored(address, plan):
         if node in placed:
@@ -138,17 +138,17 @@ def holders(address: bytes, layout: Layout, copies: int = 0) -> tuple[NodeId, ..
     `copies` is R for this chunk, or 0 for the cluster's setting. Intermittent nodes hold their share in addition.
     """
     usual = _holders(address, layout, copies)
-    if not layout.guests:
+    if not layout.intermittent:
         return usual
-    always_on = _holders(address, layout.without_guests, copies)
-    return *always_on, *(node for node in usual if node in layout.guests)
+    always_on = _holders(address, layout.without_intermittent, copies)
+    return *always_on, *(node for node in usual if node in layout.intermittent)
 
 
 def _holders(address: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
     plan = _plan(layout)
     if plan.first and copies in (0, layout.copies):
         return tuple(_by_kind(_scored(address, plan), plan)[0])
-    return _ranked(address, layout, copies)[: layout.wanted_copies(copies)]
+    return _ranked(address, layout, copies)[: layout.target_copies(copies)]
 
 
 def _scored(address: bytes, plan: _Plan) -> list[_Scored]:
@@ -215,7 +215,7 @@ def _plan(layout: Layout) -> _Plan:
         zone_numbers.setdefault(_zone_of(member), len(zone_numbers))
     vaults = [member for member in members if member.role == "vault"]
     if not layout.vault_copies or not vaults or len(vaults) == len(members):
-        candidates = _candidates(members, zone_numbers, layout.wanted_copies())
+        candidates = _candidates(members, zone_numbers, layout.target_copies())
         return _Plan(candidates, len(zone_numbers), frozenset(), (0, 0), frozenset(), _sizes(members, candidates))
     full = [member for member in members if member.role != "vault"]
     on_vaults, on_full = layout.copies_by_kind()

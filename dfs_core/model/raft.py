@@ -90,7 +90,7 @@ from dataclasses import replace
 from dfs_core.errors import InvalidInput, NotLeader, Refused, RemoteProtocolError
 from dfs_core.model.raft_leader import LeaderState
 from dfs_core.model.raft_log import Membership, RaftLog
-from dfs_core.model.raft_recovery import LogsHeard
+from dfs_core.model.raft_recovery import PeerLogEnds
 from dfs_core.model.raft_types import (
     COMMAND,
     CONFIGURATION,
@@ -123,7 +123,7 @@ from dfs_core.model.raft_types import (
 
 _NOTHING = Ready(0)
 _ROUND_TRIPS = 3  # slow round trips that fit into the shortest election timeout
-SLOWER_MAX = 4  # limit for stretching election timeouts: a dead leader must be replaced before uploads time out
+TIMEOUT_FACTOR_MAX = 4  # limit for stretching election timeouts: a dead leader must be replaced before uploads time out
 
 
 class Raft:
@@ -162,8 +162,8 @@ class Raft:
         self._settings, self._delay_s, self._chain = settings, delay_s, chain
         self._commit_index = self._delivered_index = log.applied
         members = self._membership.current.members
-        self._log_ends = LogsHeard(node, log.voters_before, members, now, settings.election_timeout_s_max)
-        self._log_ends.hear_voters(*self._committed_voters())
+        self._log_ends = PeerLogEnds(node, log.voters_before, members, now, settings.election_timeout_s_max)
+        self._log_ends.record_voters(*self._committed_voters())
         self._role = Role.FOLLOWER
         self._leader: bytes | None = None
         self._lead: LeaderState | None = None
@@ -238,7 +238,7 @@ class Raft:
         return self._log.last_term >= self._hard_state.whole_from
 
     @property
-    def told_term(self) -> int:
+    def reported_term(self) -> int:
         """The term to report to a leader that confirms reads (`read_index_if`).
 
         It is 0 if this node lost log entries, since it may then have forgotten a vote in a later term.
@@ -362,7 +362,7 @@ class Raft:
         A new leader confirms reads only after it has committed the first entry of its term. Raises NotLeader if this
         node is not the leader.
         """
-        self._leading().reads.ask(context)
+        self._leading().reads.add(context)
 
     def read_index_if(self, agree: AbstractSet[bytes], term: int) -> int | None:
         """Return the read index without a heartbeat round, if the voters in `agree` form a majority with this node.
@@ -530,7 +530,7 @@ class Raft:
             voters = self._membership.current.voters
             delays = sorted(self._delay_s(voter) if voter != self.node else 0.0 for voter in voters)
             slow_s = delays[len(delays) // 2] if delays else 0.0
-        return min(max(1.0, _ROUND_TRIPS * slow_s / self._settings.election_timeout_s_min), SLOWER_MAX)
+        return min(max(1.0, _ROUND_TRIPS * slow_s / self._settings.election_timeout_s_min), TIMEOUT_FACTOR_MAX)
 
     def _campaign(self, role: Role, now: float, *, transfer: bool = False) -> None:
         """Send RequestVote to all voters: a pre-vote if `role` is PRE_CANDIDATE, a real vote if it is CANDIDATE."""
@@ -600,7 +600,7 @@ class Raft:
         if term >= self._hard_state.whole_from:
             self._follow(term + 1, None, now)
             self._hard_state = replace(self._hard_state, whole_from=self.term)
-            self._log_ends.forget()
+            self._log_ends.clear()
 
     def _query_log_ends(self, now: float) -> None:
         """Send RequestVote to learn where the other logs end, after this node lost entries.
@@ -608,7 +608,7 @@ class Raft:
         The request also moves the receivers to this node's term. Votes in the responses are not counted.
         """
         request = RequestVote(self.term, self._log.last_index, self._log.last_term)
-        self._messages_after += [Envelope(voter, request) for voter in self._log_ends.to_ask(now)]
+        self._messages_after += [Envelope(voter, request) for voter in self._log_ends.to_query(now)]
         if fullest := self._log_ends.fullest():
             # This node votes only for the most complete log, whose owner may no longer be a voter: make it campaign.
             self._messages_after.append(Envelope(fullest, TimeoutNow(self.term)))
@@ -619,7 +619,7 @@ class Raft:
         From that term on, the voter accepts no more entries from leaders that this node acknowledged before the loss.
         """
         if not self.is_whole and term >= self._hard_state.whole_from and last_index >= 0:
-            self._log_ends.hear(voter, (last_term, last_index))
+            self._log_ends.record_end(voter, (last_term, last_index))
 
     def _may_lead(self, log_end: tuple[int, int]) -> bool:
         """Return whether this node may help to elect a candidate whose log ends at `log_end` (term, index)."""
@@ -629,13 +629,13 @@ class Raft:
         """Return whether a leader was active within the shortest election timeout."""
         since = now - self._settings.election_timeout_s_min * self._timeout_factor()
         if self._lead is not None:
-            return self._lead.heard_majority_since(since)
+            return self._lead.majority_responded_since(since)
         return self._leader is not None and self._leader_seen_at > since
 
     def _vote_answer(self, sender: bytes, answer: VoteAnswer, now: float) -> None:
         if not answer.pre_vote:
             self._record_log_end(sender, answer.term, answer.last_term, answer.last_index)
-            self._log_ends.hear_voters(answer.configuration_index, answer.voters)
+            self._log_ends.record_voters(answer.configuration_index, answer.voters)
         if answer.granted:
             asked = self.term + 1 if answer.pre_vote else self.term
             asking = Role.PRE_CANDIDATE if answer.pre_vote else Role.CANDIDATE
@@ -719,7 +719,7 @@ class Raft:
         return self._log.term(message.previous_index) == message.previous_term
 
     def _refusal(self, message: AppendEntries) -> AppendAnswer:
-        hint = self._log.newest_fit(message.previous_index - 1, message.previous_term)
+        hint = self._log.last_possible_match(message.previous_index - 1, message.previous_term)
         return AppendAnswer(
             self.term,
             False,
@@ -740,8 +740,8 @@ class Raft:
             if entry.index <= self._commit_index:
                 raise RemoteProtocolError(f"entry {entry.index} is committed here, but the leader sent a different one")
             if entry.index <= self._log.last_index:
-                self._log.cut_from(entry.index)
-                self._membership.cut_from(entry.index)
+                self._log.truncate_from(entry.index)
+                self._membership.truncate_from(entry.index)
             self._log.append(entries[position:])
             self._membership.append(entries[position:])
             return
@@ -769,7 +769,7 @@ class Raft:
         return self._commit_index >= lead.first_index and self._commit_index >= self._membership.voters_index
 
     def _heartbeat(self, lead: LeaderState, now: float) -> None:
-        if not lead.heard_majority_since(now - self._settings.election_timeout_s_max * self._timeout_factor()):
+        if not lead.majority_responded_since(now - self._settings.election_timeout_s_max * self._timeout_factor()):
             self._follow(self.term, None, now)
             return
         lead.heartbeat_at = now + self._settings.heartbeat_s
@@ -793,7 +793,7 @@ class Raft:
             return
         if answer.accepted and answer.index > self._log.last_index:
             raise RemoteProtocolError(f"{sender.hex()} accepted entry {answer.index}, which is past the end of the log")
-        self._lead.answered(sender, answer, now)
+        self._lead.record_response(sender, answer, now)
         if answer.accepted:
             if sender == self._lead.transfer_to:
                 self._continue_transfer(self._lead)

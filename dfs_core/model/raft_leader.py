@@ -22,7 +22,7 @@ from dfs_core.model.raft_types import (
     ReadIndex,
 )
 
-GRANTED = 4  # the longest wait for forwarded entries, as a multiple of `wait_beats`
+WAIT_FACTOR_MAX = 4  # the longest wait for forwarded entries, as a multiple of `wait_beats`
 ROUNDS_MAX = 2  # concurrent read rounds; with only one, two clients that alternate would wait for each other
 
 
@@ -79,7 +79,7 @@ class LeaderState:
         """Return the newest read round that a majority of the voters, this node included, has acknowledged."""
         return self._membership.reached_by_majority(lambda voter: self._of_voter(voter, self.reads.round, _round))
 
-    def heard_majority_since(self, since: float) -> bool:
+    def majority_responded_since(self, since: float) -> bool:
         """Return whether a majority of the voters, this node included, has responded at time `since` or later."""
         return self._membership.is_majority(
             lambda voter: self._of_voter(voter, 1, lambda follower: int(follower.heard_at >= since)) == 1
@@ -90,7 +90,7 @@ class LeaderState:
 
     # -- responses
 
-    def answered(self, sender: bytes, answer: AppendAnswer, now: float) -> None:
+    def record_response(self, sender: bytes, answer: AppendAnswer, now: float) -> None:
         """Process a follower's response from this term. Nodes outside the configuration are ignored."""
         follower = self._followers.get(sender)
         if follower is None:
@@ -100,7 +100,7 @@ class LeaderState:
         if answer.accepted:
             follower.accepted(answer.index)
         else:
-            follower.refused(answer.index, self._log.newest_fit(answer.hint_index, answer.hint_term))
+            follower.refused(answer.index, self._log.last_possible_match(answer.hint_index, answer.hint_term))
 
     def is_complete(self, node: bytes) -> bool:
         """Return whether follower `node` has the whole log on disk."""
@@ -147,7 +147,7 @@ class LeaderState:
             entries = each.message.entries if isinstance(each.message, AppendEntries) else []
             if entries and self._followers[each.to].may_wait:
                 alike.setdefault((entries[0].index, entries[-1].index), []).append(each)
-                large = large or sum(entry.size_bytes for entry in entries) >= self._settings.passed_bytes_min
+                large = large or sum(entry.size_bytes for entry in entries) >= self._settings.forwarded_bytes_min
         for same in alike.values() if large else ():
             if chain := self._chain([each.to for each in same]):
                 if under_way and set(chain) == set(self._last_chain):
@@ -288,10 +288,10 @@ class Progress:
             if forwarder is None or forwarder.match_index > self.match_index:
                 self.waiting -= 1
             elif forwarder.waiting:
-                self.waiting = min(self.waiting + 1, GRANTED * self._wait_beats)
+                self.waiting = min(self.waiting + 1, WAIT_FACTOR_MAX * self._wait_beats)
             else:  # the forwarder stopped waiting and gets its entries directly from the leader
                 self.waiting = 0
-            self._direct_beats = 0 if self.waiting else self._settings.alone_beats
+            self._direct_beats = 0 if self.waiting else self._settings.direct_beats
 
     def sent(self, entries: Sequence[LogEntry], commit_index: int) -> None:
         """Record that a message with these entries and this commit index was sent to the follower."""
@@ -346,7 +346,7 @@ class ReadRounds:
         self._waiting: list[int] = []
         self._begun: deque[tuple[int, int, list[int]]] = deque()  # (round, index, contexts), by round
 
-    def ask(self, context: int) -> None:
+    def add(self, context: int) -> None:
         """Add a read to the next round."""
         self._waiting.append(context)
 

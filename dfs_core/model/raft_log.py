@@ -49,7 +49,7 @@ class RaftLog:
             return None
         return self._run_terms[bisect_right(self._run_indexes, index) - 1]
 
-    def newest_fit(self, index: int, term: int) -> int:
+    def last_possible_match(self, index: int, term: int) -> int:
         """Return the highest index up to `index` whose term is at most `term`. It may be `first_index - 1`.
 
         Later entries cannot match another log that has `term` at `index`.
@@ -70,7 +70,7 @@ class RaftLog:
             self._recent_bytes += entry.size_bytes
             self.last_index = entry.index
 
-    def cut_from(self, index: int) -> None:
+    def truncate_from(self, index: int) -> None:
         """Remove the entry at `index` and all later entries. On disk they are replaced by the next write."""
         while self._run_indexes and self._run_indexes[-1] >= index:
             self._run_indexes.pop()
@@ -225,7 +225,7 @@ class Membership:
             if entry.kind == CONFIGURATION:
                 self._history.append((entry.index, Configuration.decode(entry.data)))
 
-    def cut_from(self, index: int) -> None:
+    def truncate_from(self, index: int) -> None:
         """Roll back the configurations at `index` and later, whose entries were removed from the log."""
         while self._history[-1][0] >= index:
             if len(self._history) == 1:

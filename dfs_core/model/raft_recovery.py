@@ -10,7 +10,7 @@ from collections.abc import Collection
 _OTHERS_WAIT = 6  # how long non-voters are queried, in longest election timeouts
 
 
-class LogsHeard:
+class PeerLogEnds:
     """The log ends of the other members, collected by a node that may have lost log entries.
 
     Every committed entry that this node lost is on another voter. So this node must know all voters, and may only help
@@ -40,18 +40,18 @@ class LogsHeard:
         self._seen.add(sender)
         return is_first
 
-    def hear(self, voter: bytes, end: tuple[int, int]) -> None:
+    def record_end(self, voter: bytes, end: tuple[int, int]) -> None:
         """Record the log end of `voter`, which must no longer accept entries from leaders of before the loss."""
         self._ends[voter] = end
 
-    def hear_voters(self, index: int, voters: Collection[bytes]) -> None:
+    def record_voters(self, index: int, voters: Collection[bytes]) -> None:
         """Record the voters that a member reports: from the committed configuration at `index` and newer ones."""
         if voters and index >= self._voters_index:
             known = self._voters if index == self._voters_index else frozenset()
             self._voters, self._voters_index = known.union(voters) - {self._node}, index
             self.awaited |= self._voters
 
-    def forget(self) -> None:
+    def clear(self) -> None:
         """Discard all recorded log ends, so that every voter must report again."""
         self._ends.clear()
 
@@ -59,7 +59,7 @@ class LogsHeard:
         """Return the nodes that have not reported their log end yet."""
         return sorted(self.awaited - self._ends.keys())
 
-    def to_ask(self, now: float) -> list[bytes]:
+    def to_query(self, now: float) -> list[bytes]:
         """Return the nodes to query for their log end. Non-voters are dropped once their waiting time has passed."""
         if now >= self._others_until and (self._voters or not self._is_certain):
             self.awaited = self._voters

@@ -206,9 +206,9 @@ class RaftSettings:
     election_delay_s: float = 0.0  # extra delay for a witness, so that full nodes campaign first
     heartbeat_s: float = 0.15
     entries_bytes_max: int = 128 * KIB  # entries in one AppendEntries; a larger entry is sent alone
-    passed_bytes_min: int = 16 * KIB  # smaller entries are not forwarded between high-latency members
+    forwarded_bytes_min: int = 16 * KIB  # smaller entries are not forwarded between high-latency members
     wait_beats: int = 10  # heartbeats to wait for forwarded entries before the leader sends them directly
-    alone_beats: int = 400  # heartbeats for which the leader then sends everything directly
+    direct_beats: int = 400  # heartbeats for which the leader then sends everything directly
     window_messages: int = 16  # unacknowledged AppendEntries with entries, per follower
     recent_bytes_max: int = 4 * MIB  # durable entries kept in memory; older ones are fetched
     apply_bytes_max: int = 4 * MIB  # entries to apply in one Ready; a larger entry is returned alone

@@ -18,7 +18,7 @@ def committed_here(raft: Raft) -> int:
     return min(raft.commit_index, raft.durable_index)
 
 
-def shared_place(raft: Raft, full: AbstractSet[bytes], witness: bytes) -> SnapshotPlace | None:
+def shared_position(raft: Raft, full: AbstractSet[bytes], witness: bytes) -> SnapshotPlace | None:
     """Return the newest committed entry that every voter in `full` has on disk, or None. Call it on the leader.
 
     A voting witness that needs entries which this log has compacted may restart at this log's first entry, even if
@@ -47,7 +47,7 @@ class WitnessCompaction:
     def __init__(self) -> None:
         self._reached: dict[bytes, int] = {}
 
-    def hear(self, leader: bytes, committed: int) -> None:
+    def record(self, leader: bytes, committed: int) -> None:
         """Record that `leader` has every committed entry up to index `committed` on disk."""
         self._reached[leader] = max(committed, self._reached.get(leader, 0))
 

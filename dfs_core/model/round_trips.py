@@ -33,7 +33,7 @@ class RoundTrips:
         """The shortest recent round trip, which reflects distance rather than load. 0.0 if none was measured."""
         return min(self._last, default=0.0)
 
-    def took(self, seconds: float) -> None:
+    def record(self, seconds: float) -> None:
         """Record a ping whose round trip took `seconds`."""
         if self.last_s is None:
             self.usual_s = seconds
@@ -43,10 +43,10 @@ class RoundTrips:
         self.usual_s += (seconds - self.usual_s) / 8
 
 
-PATIENCE_MAX = 3.0
+TIMEOUT_FACTOR_MAX = 3.0
 _ROUND_TRIPS = 3  # slow round trips that fit into SUSPECT_AFTER_S
 
 
-def patience(slow_s: float) -> float:
+def timeout_factor(slow_s: float) -> float:
     """Return the factor by which to extend the timeouts for a peer whose slow round trips take `slow_s`."""
-    return min(max(1.0, _ROUND_TRIPS * slow_s / SUSPECT_AFTER_S), PATIENCE_MAX)
+    return min(max(1.0, _ROUND_TRIPS * slow_s / SUSPECT_AFTER_S), TIMEOUT_FACTOR_MAX)

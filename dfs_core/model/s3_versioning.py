@@ -16,7 +16,7 @@ Spans = tuple[tuple[int, int], ...]  # ranges of version numbers during which ve
 _ALWAYS = 2**63
 
 
-def has_rules(attributes: Iterable[str]) -> bool:
+def has_configuration(attributes: Iterable[str]) -> bool:
     """Return whether the attribute names of a bucket's entry include any configuration, such as versioning."""
     return any(name in (STATUS, SPANS) or name.startswith(DOCUMENT) for name in attributes)
 

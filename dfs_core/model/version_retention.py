@@ -23,7 +23,7 @@ from typing import NamedTuple
 THINNED_ABOVE = 100  # versions of one key
 
 
-class Aged(NamedTuple):
+class VersionAge(NamedTuple):
     """One version of a key: its number, the log time of its entry, and whether it is a tombstone."""
 
     number: int
@@ -44,7 +44,7 @@ class Policy(NamedTuple):
         return cls(settings["history_versions"], settings["history_ms"], settings["removed_ms"])
 
 
-def expired(rows: Sequence[Aged], policy: Policy, now_ms: int) -> list[int]:
+def expired(rows: Sequence[VersionAge], policy: Policy, now_ms: int) -> list[int]:
     """Return the numbers of the versions that the policy does not keep at log time `now_ms`, in ascending order.
 
     `rows` are all versions of one key, in ascending order. Applying the policy again to the remaining versions expires
@@ -60,7 +60,7 @@ def expired(rows: Sequence[Aged], policy: Policy, now_ms: int) -> list[int]:
     return [row.number for row in rows if row.number not in kept]
 
 
-def deletable(rows: Sequence[Aged], policy: Policy, now_ms: int) -> list[int]:
+def deletable(rows: Sequence[VersionAge], policy: Policy, now_ms: int) -> list[int]:
     """Return the `expired` versions of a key, except the version that was current `policy.age_ms` ago (rule 5)."""
     numbers = expired(rows, policy, now_ms)
     old = sum(now_ms - row.log_ms >= policy.age_ms for row in rows)
@@ -69,7 +69,7 @@ def deletable(rows: Sequence[Aged], policy: Policy, now_ms: int) -> list[int]:
     return numbers
 
 
-def _deleted_by_tombstone(rows: Sequence[Aged], policy: Policy, now_ms: int) -> int:
+def _deleted_by_tombstone(rows: Sequence[VersionAge], policy: Policy, now_ms: int) -> int:
     """Return how many of the oldest rows an expired tombstone deletes, including the tombstone itself."""
     for index in range(len(rows) - 1, -1, -1):
         if rows[index].removed and now_ms - rows[index].log_ms >= policy.removed_ms:
@@ -77,14 +77,14 @@ def _deleted_by_tombstone(rows: Sequence[Aged], policy: Policy, now_ms: int) -> 
     return 0
 
 
-def _always_kept(rows: Sequence[Aged], policy: Policy) -> set[int]:
+def _always_kept(rows: Sequence[VersionAge], policy: Policy) -> set[int]:
     """Return the versions that are kept whatever their age: the newest with content, and the newest tombstone."""
     contents = [row.number for row in rows if not row.removed]
     tombstones = [row.number for row in rows if row.removed]
     return {*contents[-policy.versions :], *tombstones[-1:]}
 
 
-def _thinned(rows: Sequence[Aged], fixed: set[int]) -> list[Aged]:
+def _thinned(rows: Sequence[VersionAge], fixed: set[int]) -> list[VersionAge]:
     """Thin `rows` to at most THINNED_ABOVE by dropping those closest in time to their neighbours, except `fixed`."""
     surplus = len(rows) - THINNED_ABOVE
     if surplus <= 0:

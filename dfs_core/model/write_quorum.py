@@ -25,7 +25,7 @@ class WriteQuorum:
         self._failures: dict[NodeId, Exception] = {}
 
     @property
-    def is_enough(self) -> bool:
+    def is_reached(self) -> bool:
         """Whether enough nodes have this chunk on disk for the version to be committed."""
         return len(self._holding) >= self.needed
 
@@ -61,7 +61,7 @@ class WriteQuorum:
         self._forget(node)
         self._failures[node] = error
 
-    def again(self, nodes: Sequence[NodeId]) -> None:
+    def retry(self, nodes: Sequence[NodeId]) -> None:
         """Make these nodes available to `take` again, after all untried nodes."""
         for node in nodes:
             if node not in self._holding and node not in self._in_progress and node not in self._untried:

@@ -51,10 +51,10 @@ class Subscription:
 class EventBus:
     """Delivers this node's events to all subscribers. Publishing never blocks."""
 
-    def __init__(self, clock: Clock, named: Callable[[str], str] = str) -> None:
+    def __init__(self, clock: Clock, name_nodes: Callable[[str], str] = str) -> None:
         """Create the event bus. `name_nodes` replaces the node ids in a text with the nodes' names."""
-        self._clock, self.named = clock, named
-        self.past: deque[EventRecorded] = deque(maxlen=EVENTS_KEPT_MAX)  # the latest events from `record`
+        self._clock, self.name_nodes = clock, name_nodes
+        self.recent: deque[EventRecorded] = deque(maxlen=EVENTS_KEPT_MAX)  # the latest events from `record`
         self._subscriptions: set[Subscription] = set()
 
     @property
@@ -69,10 +69,10 @@ class EventBus:
 
     def record(self, level: str, text: str) -> None:
         """Write `text` to the node's log and publish it as an event. `level` is "info", "warning" or "error"."""
-        text = self.named(text)
+        text = self.name_nodes(text)
         _log.log(_LEVELS[level], "%s", text)
         event = EventRecorded(int(self._clock.wall() * 1000), level, text)
-        self.past.append(event)
+        self.recent.append(event)
         self.publish(event)
 
     def subscribe(self) -> Subscription:

@@ -28,7 +28,7 @@ class _SavedState(msgspec.Struct):
     pointers: list[bytes] = []
 
 
-class PointerBook:
+class PointerRegistry:
     """The recovery data that a node keeps in case all full nodes are lost: snapshot pointers and the recovery
     authority.
 
@@ -49,8 +49,8 @@ class PointerBook:
         cluster: ClusterId,
         members: MemberList,
         *,
-        authority_changed: Callable[[bytes], None],
-        kept: Callable[[int, int], None],
+        on_authority_changed: Callable[[bytes], None],
+        on_saved: Callable[[int, int], None],
     ) -> None:
         """Load the saved pointers and recovery authority from `state`.
 
@@ -58,7 +58,7 @@ class PointerBook:
         the number of the newest snapshot and the authority's epoch, once both are on disk.
         """
         self._state, self._cluster, self._members = state, cluster, members
-        self._on_authority_changed, self._on_saved = authority_changed, kept
+        self._on_authority_changed, self._on_saved = on_authority_changed, on_saved
         document = state.get(RECOVERY_NAME)
         found = msgspec.msgpack.decode(document, type=_SavedState) if document is not None else _SavedState()
         self.epoch, self.authority = found.epoch, found.authority
@@ -66,7 +66,7 @@ class PointerBook:
         self._saved = self.epoch, self.pointers
         self._dirty = asyncio.Event()
         if self.authority:
-            authority_changed(self.authority)
+            on_authority_changed(self.authority)
         members.listen(lambda _: self._report_saved())
 
     @property
@@ -155,11 +155,11 @@ class PointerBook:
             await self._dirty.wait()
             self._dirty.clear()
             try:
-                await self.keep()
+                await self.save()
             except DfsError as error:  # for example a full disk; peers resend whatever was not saved
                 _log.warning("could not save the pointers to catalog snapshots: %s", error)
 
-    async def keep(self) -> None:
+    async def save(self) -> None:
         """Durably save the pointers and the authority. Raises StoreFull if the disk is full, or another StoreError."""
         epoch, authority, pointers = self.epoch, self.authority, self.pointers
         saved = _SavedState(epoch, authority, [pointer.encode() for pointer in pointers])

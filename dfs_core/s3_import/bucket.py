@@ -11,21 +11,21 @@ from dfs_core.gateway.buckets import Buckets
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.listing import Listings
 from dfs_core.gateway.objects import Objects as Kept
-from dfs_core.s3_import.bucket_config import VERSIONING, Settings
-from dfs_core.s3_import.objects import Done, Objects
-from dfs_core.s3_import.source import ForeignBucket
-from dfs_core.s3_import.verify import Comparison
-from dfs_core.s3_import.versions import Versions
+from dfs_core.s3_import.bucket_config import VERSIONING, BucketConfigImporter
+from dfs_core.s3_import.objects import ImportStats, ObjectImporter
+from dfs_core.s3_import.source import SourceBucket
+from dfs_core.s3_import.verify import ImportVerifier
+from dfs_core.s3_import.versions import VersionImporter
 from dfs_core.util.format import counted, format_size
 
-Importer = TypeVar("Importer", bound=Objects)
+Importer = TypeVar("Importer", bound=ObjectImporter)
 
 
 class BucketImport:
     def __init__(
         self,
         client: Client,
-        source: ForeignBucket,
+        source: SourceBucket,
         folder: str,
         report: Callable[[str], None],
         progress: Callable[[str], None] = lambda _: None,
@@ -44,42 +44,47 @@ class BucketImport:
         self._replace, self._delete, self._versions = replace, delete, versions
         self._buckets = Buckets(client)
         # Settings apply to a whole bucket, so import them only from a whole bucket into a top-level folder.
-        self._settings = Settings(client, source, folder) if not source.prefix and "/" not in folder else None
+        self._settings = (
+            BucketConfigImporter(client, source, folder) if not source.prefix and "/" not in folder else None
+        )
 
-    async def run(self) -> tuple[Done, str]:
+    async def run(self) -> tuple[ImportStats, str]:
         """Run the import, and return its statistics and a one-line summary."""
         self._versions = self._versions and await self._source.has_versions()
-        objects = self._new_importer(Versions if self._versions else Objects)
+        objects = self._new_importer(VersionImporter if self._versions else ObjectImporter)
         await self._survey(objects)
         async with AsyncExitStack() as stack:
             if (settings := self._settings) is not None:
-                for note in await settings.bring(replace=self._replace):
+                for note in await settings.apply(replace=self._replace):
                     self._report_note(note)
                 if self._versions:
-                    await stack.enter_async_context(settings.keeping_versions())
-                objects.locked = settings.locks()
+                    await stack.enter_async_context(settings.versioning_enabled())
+                objects.locked = settings.has_object_lock()
             await self._find_bucket(objects)
             await objects.copy()
-        await objects.look_for_gone()
-        self._report_differences(objects.done)
-        return objects.done, f"{self._folder}: {_summary(objects.done)}"
+        await objects.find_deleted()
+        self._report_differences(objects.stats)
+        return objects.stats, f"{self._folder}: {_summary(objects.stats)}"
 
-    async def compare(self) -> tuple[Done, str]:
+    async def compare(self) -> tuple[ImportStats, str]:
         """Report how the source differs from its imported copy, changing nothing. Return statistics and a summary."""
-        objects = self._new_importer(Comparison)
+        objects = self._new_importer(ImportVerifier)
         objects.every_version = self._versions and await self._source.has_versions()
         if (settings := self._settings) is not None:
             await settings.survey()
             for note in await settings.compare():
                 self._report_note(note)
-                objects.done.different += 1
-            objects.locked = settings.locks()
+                objects.stats.different += 1
+            objects.locked = settings.has_object_lock()
         await self._find_bucket(objects)
         await objects.copy()
-        await objects.look_for_gone()
-        done = objects.done
+        await objects.find_deleted()
+        done = objects.stats
         failed = f", {done.failed} could not be compared" if done.failed else ""
-        return done, f"{self._folder}: {counted(done.known, 'object')} equal, {done.different} different{failed}"
+        return (
+            done,
+            f"{self._folder}: {counted(done.already_imported, 'object')} equal, {done.different} different{failed}",
+        )
 
     def _new_importer(self, kind: type[Importer]) -> Importer:
         locks = Kept(self._client, self._buckets, Listings(self._client, self._buckets)).locks
@@ -94,25 +99,25 @@ class BucketImport:
             delete=self._delete,
         )
 
-    async def _find_bucket(self, objects: Objects) -> None:
+    async def _find_bucket(self, objects: ObjectImporter) -> None:
         with suppress(S3Error):  # the folder is not a bucket: it is nested, or the S3 gateway does not expose it
             objects.bucket = await self._buckets.get(self._folder)
 
     def _report_note(self, note: str) -> None:
         self._report(f"{self._folder}: {note}")
 
-    async def _survey(self, objects: Objects) -> None:
+    async def _survey(self, objects: ObjectImporter) -> None:
         """Report the settings, objects and versions that will not be imported."""
         if self._settings is not None:
             await self._settings.survey()
             for note in self._settings.notes:
                 self._report_note(f"cannot be imported: {note}")
         await objects.survey()
-        for why, count in objects.done.refused.items():
+        for why, count in objects.stats.refused.items():
             self._report_note(
-                f"{counted(count, 'object')} cannot be imported, such as {objects.done.examples[why]}: {why}"
+                f"{counted(count, 'object')} cannot be imported, such as {objects.stats.examples[why]}: {why}"
             )
-        if not self._versions and self._settings is not None and self._settings.found[VERSIONING].document:
+        if not self._versions and self._settings is not None and self._settings.source_settings[VERSIONING].document:
             older = 0
             async for versions in self._source.versions():
                 older += len(versions) - (not versions[-1].removed)
@@ -121,41 +126,41 @@ class BucketImport:
                     f"{counted(older, 'older version')} and delete markers are skipped: --versions copies them"
                 )
 
-    def _report_differences(self, stats: Done) -> None:
+    def _report_differences(self, stats: ImportStats) -> None:
         """Report how the imported objects differ from those at the source."""
-        if stats.untold:
+        if stats.tags_denied:
             self._report_note(
-                f"the source denied access to the tags of {counted(stats.untold, 'object')}: repeat the command once"
-                " the access key has the permission s3:GetObjectTagging"
+                f"the source denied access to the tags of {counted(stats.tags_denied, 'object')}: repeat the command"
+                " once the access key has the permission s3:GetObjectTagging"
             )
-        if stats.other_tag:
+        if stats.etag_changed:
             self._report_note(
-                f"{counted(stats.other_tag, 'object')} got a new ETag: the source's is not the content's MD5"
+                f"{counted(stats.etag_changed, 'object')} got a new ETag: the source's is not the content's MD5"
             )
-        if stats.gone:
+        if stats.deleted_at_source:
             what = "version" if self._versions else "object"
             self._report_note(
-                f"{counted(stats.gone, what)} deleted at the source are still here: --delete removes them"
+                f"{counted(stats.deleted_at_source, what)} deleted at the source are still here: --delete removes them"
             )
         if not stats.copied:
             return
         if self._versions:
             self._report_note("versions have new ids, but their old ids still work; delete markers have today's date")
-        if self._settings is not None and self._settings.found["lifecycle"].document:
+        if self._settings is not None and self._settings.source_settings["lifecycle"].document:
             self._report_note("lifecycle rules count the age of these objects from today")
-        ownership = self._settings.found["ownershipControls"].document if self._settings else ""
+        ownership = self._settings.source_settings["ownershipControls"].document if self._settings else ""
         if ownership and "BucketOwnerEnforced" not in ownership:
             self._report_note("ACLs of individual objects are not copied")
 
 
-def _summary(stats: Done) -> str:
-    parts = [f"{stats.copied} copied ({format_size(stats.bytes)})", f"{stats.known} already imported"]
-    if stats.described:
-        parts.append(f"{stats.described} of them got new tags, metadata or locks")
+def _summary(stats: ImportStats) -> str:
+    parts = [f"{stats.copied} copied ({format_size(stats.bytes)})", f"{stats.already_imported} already imported"]
+    if stats.metadata_updated:
+        parts.append(f"{stats.metadata_updated} of them got new tags, metadata or locks")
     if stats.removed:
         parts.append(f"{stats.removed} removed")
-    if stats.kept:
-        parts.append(f"{stats.kept} skipped because of local changes: --replace overwrites them")
+    if stats.kept_local:
+        parts.append(f"{stats.kept_local} skipped because of local changes: --replace overwrites them")
     if stats.failed:
         parts.append(f"{stats.failed} failed: repeat the command")
     return ", ".join(parts)

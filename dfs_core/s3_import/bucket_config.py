@@ -19,15 +19,15 @@ from blake3 import blake3
 from dfs_core.client import Client, DfsError, VersionChanged
 from dfs_core.gateway.acls import EVERYONE, acl_of
 from dfs_core.gateway.body import Body
-from dfs_core.gateway.dispatch import Service
+from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.key_mapping import FOLDER_PART
 from dfs_core.gateway.lifecycle_config import check_lifecycle
 from dfs_core.gateway.operations import BUCKET
-from dfs_core.gateway.request import Granted, S3Request, S3Response
-from dfs_core.gateway.s3_xml import Element, read, rewritten, written
+from dfs_core.gateway.request import GrantedAccess, S3Request, S3Response
+from dfs_core.gateway.s3_xml import Element, element_to_xml, read, to_xml
 from dfs_core.model.s3_versioning import CREATED
-from dfs_core.s3_import.source import Answer, ForeignBucket
+from dfs_core.s3_import.source import Response, SourceBucket
 from dfs_core.util.format import counted, format_size
 
 VERSIONING, OBJECT_LOCK = "versioning", "object-lock"
@@ -87,32 +87,32 @@ class _Content:
         return data
 
 
-class Settings:
-    def __init__(self, client: Client, source: ForeignBucket, bucket: str) -> None:
+class BucketConfigImporter:
+    def __init__(self, client: Client, source: SourceBucket, bucket: str) -> None:
         """Prepare to import the settings of `source` into the local bucket named `bucket`."""
-        self._client, self._service, self._source, self._bucket = client, Service(client), source, bucket
-        self.found: dict[str, ConvertedSetting] = {}  # by subresource
+        self._client, self._service, self._source, self._bucket = client, S3Dispatcher(client), source, bucket
+        self.source_settings: dict[str, ConvertedSetting] = {}  # by subresource
         self.notes: list[str] = []  # messages about settings that cannot be imported
 
     async def survey(self) -> None:
         """Read all settings of the source bucket into `source_settings`, and list the unsupported ones in `notes`."""
         for what, root in _ROOTS.items():
             response = await self._source.setting(what)
-            self.found[what] = setting = await self._read(what, root, response)
+            self.source_settings[what] = setting = await self._read(what, root, response)
             self.notes += setting.notes
         for what, (root, name, instead) in _UNSUPPORTED.items():
             document = _document((await self._source.setting(what)).body, root)
-            if document is not None and document.inner:
-                self.notes.append(f"{counted(len(document.inner), 'setting')} for {name}: {instead}")
+            if document is not None and document.children:
+                self.notes.append(f"{counted(len(document.children), 'setting')} for {name}: {instead}")
         is_minio = (await self._source.setting("location")).headers.get("server", "").lower() == "minio"
         if is_minio and (quota := await self._source.quota_bytes()):
             self.notes.append(f"a quota of {format_size(quota)}: dfs has no bucket quotas")
 
-    def locks(self) -> bool:
+    def has_object_lock(self) -> bool:
         """Return whether the source bucket has object lock enabled."""
-        return bool(self.found[OBJECT_LOCK].document)
+        return bool(self.source_settings[OBJECT_LOCK].document)
 
-    async def _read(self, what: str, root: str, response: Answer) -> ConvertedSetting:
+    async def _read(self, what: str, root: str, response: Response) -> ConvertedSetting:
         if response.status == 403:
             return ConvertedSetting(notes=(f"{_LABELS[what]}: the source's access key may not read this setting",))
         if what == "policy":
@@ -120,8 +120,8 @@ class Settings:
                 self._rename_bucket_in(_canonical_policy(response.body)) if response.status == 200 else ""
             )
         document = _document(response.body, root) if response.status == 200 else None
-        if document is None or not document.inner:
-            if what == "cors" and await self._source.service.takes_all_pages(self._source.name):
+        if document is None or not document.children:
+            if what == "cors" and await self._source.service.allows_any_origin(self._source.name):
                 return ConvertedSetting(_CORS_ANY_ORIGIN)
             return ConvertedSetting()
         if what == "acl":
@@ -139,7 +139,7 @@ class Settings:
 
     # -- the local bucket
 
-    async def bring(self, *, replace: bool) -> list[str]:
+    async def apply(self, *, replace: bool) -> list[str]:
         """Create the local bucket if necessary, and apply the source's settings to it.
 
         Returns messages for the user, such as for settings that failed or were kept because they were changed locally.
@@ -148,8 +148,8 @@ class Settings:
             await self._create_bucket()
         known = await self._import_record()
         noted, messages = dict(known), list[str]()
-        for what, setting in self.found.items():
-            source_hash, before, here = _hash(setting.document), known.get(what), await self.here(what)
+        for what, setting in self.source_settings.items():
+            source_hash, before, here = _hash(setting.document), known.get(what), await self.local_setting(what)
             if before[0] == source_hash if before else not setting.document:
                 continue  # unchanged at the source
             if here != setting.document:
@@ -163,7 +163,7 @@ class Settings:
                     continue
                 if setting.document == _CORS_ANY_ORIGIN:
                     messages.append("CORS allows all origins, as at the source; 'mc cors' can restrict this")
-            noted[what] = (source_hash, _hash(await self.here(what)))
+            noted[what] = (source_hash, _hash(await self.local_setting(what)))
         if noted != known:
             text = " ".join(":".join((what, *hashes)) for what, hashes in noted.items())
             await self._service.buckets.change(self._bucket, documents={_IMPORT_RECORD: text})
@@ -185,17 +185,17 @@ class Settings:
         if await self._request("HEAD") is None:
             return ["the bucket does not exist in this cluster"]
         known, different = await self._import_record(), list(self.notes)
-        for what, setting in self.found.items():
-            here = await self.here(what)
+        for what, setting in self.source_settings.items():
+            here = await self.local_setting(what)
             imported = known.get(what) == (_hash(setting.document), _hash(here))  # imported, perhaps in another form
             if here != setting.document and not imported and not setting.notes:
                 different.append(f"{_LABELS[what]}: differs from the source")
         return different
 
     @asynccontextmanager
-    async def keeping_versions(self) -> AsyncIterator[None]:
+    async def versioning_enabled(self) -> AsyncIterator[None]:
         """Enable versioning within the block if it is suspended, so that each imported version gets its own id."""
-        suspended = await self.here(VERSIONING) == "Suspended"
+        suspended = await self.local_setting(VERSIONING) == "Suspended"
         if suspended:
             await self._set(VERSIONING, "Enabled")
         try:
@@ -204,24 +204,24 @@ class Settings:
             if suspended:
                 await self._set(VERSIONING, "Suspended")
 
-    async def here(self, what: str) -> str:
+    async def local_setting(self, what: str) -> str:
         """Return the local bucket's current value of the setting `what` as text, or "" if it is not set."""
         if what in ("policy", "acl"):
             response = await self._request("GET", what)
             text = response.body.decode() if response else ""
             return _public_acl(_document(text.encode(), "AccessControlPolicy")) if what == "acl" else text
-        bucket = await self._service.buckets.get(self._bucket, anew=True)
+        bucket = await self._service.buckets.get(self._bucket, refresh=True)
         return bucket.status if what == VERSIONING else bucket.documents.get(what, "")
 
     async def _import_record(self) -> dict[str, tuple[str, str]]:
-        text = (await self._service.buckets.get(self._bucket, anew=True)).documents.get(_IMPORT_RECORD, "")
+        text = (await self._service.buckets.get(self._bucket, refresh=True)).documents.get(_IMPORT_RECORD, "")
         parts = [one.split(":") for one in text.split()]
         return {what: (source_hash, here) for what, source_hash, here in parts}
 
     async def _set(self, what: str, document: str) -> str:
         """Apply one setting to the local bucket. Return an error message, or "" on success."""
         if what == VERSIONING:
-            body = written("VersioningConfiguration", {"Status": document or "Suspended"}).decode()
+            body = to_xml("VersioningConfiguration", {"Status": document or "Suspended"}).decode()
             return await self._try("PUT", what, body)
         if what == "acl":
             return await self._try("PUT", what, headers={"x-amz-acl": document or "private"})
@@ -250,7 +250,7 @@ class Settings:
         sent = Body(_Content(data), {"content-length": str(len(data))})
         query = {what: ""} if what else {}
         operation: Callable[[S3Request], Awaitable[S3Response]] = self._service.operations[BUCKET, method, what]
-        return await operation(S3Request(method, self._bucket, "", query, headers, Granted(), sent))
+        return await operation(S3Request(method, self._bucket, "", query, headers, GrantedAccess(), sent))
 
 
 def _hash(text: str) -> str:
@@ -288,13 +288,13 @@ def _document(body: bytes, root: str) -> Element | None:
 
 
 def _unchanged(document: Element) -> ConvertedSetting:
-    return ConvertedSetting(rewritten(document))
+    return ConvertedSetting(element_to_xml(document))
 
 
 def _versioning(document: Element) -> ConvertedSetting:
     notes = tuple(
         f"versioning: {each.name} (in dfs, versioning applies to the whole bucket)"
-        for each in document.inner
+        for each in document.children
         if each.name not in ("Status", "MfaDelete") and each.text != "false"
     )
     return ConvertedSetting(document.get("Status"), notes)
@@ -304,24 +304,24 @@ def _lifecycle(document: Element) -> ConvertedSetting:
     """Convert a lifecycle configuration, keeping the rules that the gateway supports and noting the others."""
     kept, notes = Element(document.name), []
     for rule in document.all("Rule"):
-        alone, parts = Element(document.name), rule.inner
-        alone.inner = [rule]
+        alone, parts = Element(document.name), rule.children
+        alone.children = [rule]
         try:
             check_lifecycle(alone)
-            rule.inner = parts  # drop the id that the check adds to a rule without one
-            kept.inner.append(rule)
+            rule.children = parts  # drop the id that the check adds to a rule without one
+            kept.children.append(rule)
         except S3Error as error:
             notes.append(f"lifecycle rule {rule.get('ID')!r}: {error}")
-    return ConvertedSetting(rewritten(kept) if kept.inner else "", tuple(notes))
+    return ConvertedSetting(element_to_xml(kept) if kept.children else "", tuple(notes))
 
 
 def _ownership(document: Element) -> ConvertedSetting:
     named = any(rule.get("ObjectOwnership") for rule in document.all("Rule"))
-    return ConvertedSetting(rewritten(document) if named else "")
+    return ConvertedSetting(element_to_xml(document) if named else "")
 
 
 def _encryption(document: Element) -> ConvertedSetting:
-    text = rewritten(document)
+    text = element_to_xml(document)
     if "aws:kms" in text:
         return ConvertedSetting(
             notes=("encryption with KMS keys: dfs encrypts everything with the cluster's own keys",)

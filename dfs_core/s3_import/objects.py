@@ -17,11 +17,11 @@ from dfs_core.client import Client, DfsError, FileStored, FileVersion, KeyEntry,
 from dfs_core.gateway import checksums
 from dfs_core.gateway.buckets import Bucket
 from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.key_mapping import IMPORTED, VERSION_THERE, store_key
-from dfs_core.gateway.metadata import ARCHIVES, MODIFIED, mtime_of, told
-from dfs_core.gateway.object_lock import Locks, RequestedLock, told_lock, wanted_lock
+from dfs_core.gateway.key_mapping import IMPORTED, SOURCE_VERSION_ID, dfs_key
+from dfs_core.gateway.metadata import ARCHIVES, MODIFIED, imported_attributes, mtime_of
+from dfs_core.gateway.object_lock import ObjectLocks, RequestedLock, imported_lock, requested_lock
 from dfs_core.gateway.tags import TAGGING, tags_of
-from dfs_core.s3_import.source import Content, ForeignBucket, Gone, SourceObject
+from dfs_core.s3_import.source import Content, Gone, SourceBucket, SourceObject
 
 CONCURRENCY = 16
 _SHORT_BYTES = 64 * 1024
@@ -33,20 +33,20 @@ Report = Callable[[str], None]
 
 
 @dataclass
-class Done:
+class ImportStats:
     """The statistics of one import or verification run."""
 
     copied: int = 0
     bytes: int = 0
-    known: int = 0  # already imported; in a verification, equal to the source
-    described: int = 0  # already imported, but their tags, metadata or locks were updated
-    kept: int = 0  # skipped because they were changed locally
+    already_imported: int = 0  # already imported; in a verification, equal to the source
+    metadata_updated: int = 0  # already imported, but their tags, metadata or locks were updated
+    kept_local: int = 0  # skipped because they were changed locally
     different: int = 0  # differ from the source (verification only)
     failed: int = 0
     removed: int = 0
-    gone: int = 0  # deleted at the source, but still present locally
-    untold: int = 0  # the source denied access to their tags
-    other_tag: int = 0  # their ETag at the source is not the MD5 of the content
+    deleted_at_source: int = 0  # deleted at the source, but still present locally
+    tags_denied: int = 0  # the source denied access to their tags
+    etag_changed: int = 0  # their ETag at the source is not the MD5 of the content
     refused: Counter[str] = field(default_factory=Counter)  # objects that cannot be imported, counted by reason
     examples: dict[str, str] = field(default_factory=dict)
 
@@ -55,15 +55,15 @@ class Done:
         self.examples.setdefault(why, key)
 
 
-class Objects:
+class ObjectImporter:
     def __init__(
         self,
         client: Client,
-        locks: Locks,
-        source: ForeignBucket,
+        locks: ObjectLocks,
+        source: SourceBucket,
         folder: str,
         report: Report,
-        progress: Callable[[Done], None],
+        progress: Callable[[ImportStats], None],
         *,
         replace: bool = False,
         delete: bool = False,
@@ -79,7 +79,7 @@ class Objects:
         self.bucket: Bucket | None = None  # the local bucket, if `folder` is one
         self._slots = asyncio.Semaphore(CONCURRENCY)
         self._seen: set[int] = set()  # hashes of the keys listed at the source
-        self.done = Done()
+        self.stats = ImportStats()
 
     # -- listing the source
 
@@ -87,10 +87,10 @@ class Objects:
         """List the source, and count the objects that cannot be imported in `stats.refused`."""
         async for page in self._source.objects():
             for found in page:
-                if why := self.why_not(found):
-                    self.done.refuse(found.key, why)
+                if why := self.refusal_reason(found):
+                    self.stats.refuse(found.key, why)
 
-    def why_not(self, found: SourceObject) -> str:
+    def refusal_reason(self, found: SourceObject) -> str:
         """Return the reason why an object cannot be imported, or "" if it can."""
         if found.storage_class in ARCHIVES:
             return "archived at the source; restore them first"
@@ -102,22 +102,22 @@ class Objects:
 
     def key_of(self, key: str) -> str:
         """Return the local key for a source object's key. Raises S3Error if that name cannot be stored."""
-        return store_key(self._folder, key)
+        return dfs_key(self._folder, key)
 
     async def copy(self) -> None:
         """Copy all objects that have not been imported yet or have changed at the source."""
         async for page in self._source.objects():
             self._seen.update(hash(found.key) for found in page)
             # Skip the empty key: it would overwrite the folder entry that holds the bucket's settings.
-            await self.together(
-                self._import_or_report(found) for found in page if found.key and not self.why_not(found)
+            await self.run_concurrently(
+                self._import_or_report(found) for found in page if found.key and not self.refusal_reason(found)
             )
 
-    async def together(self, tasks: Iterable[Coroutine[None, None, None]]) -> None:
+    async def run_concurrently(self, tasks: Iterable[Coroutine[None, None, None]]) -> None:
         async def one(task: Coroutine[None, None, None]) -> None:
             async with self._slots:
                 await task
-            self._progress(self.done)
+            self._progress(self.stats)
 
         await asyncio.gather(*map(one, tasks))
 
@@ -132,18 +132,18 @@ class Objects:
             self.fail(found, error)
 
     def fail(self, found: SourceObject, error: BaseException) -> None:
-        self.done.failed += 1
+        self.stats.failed += 1
         self._report(f"{found.key}: {(str(error).splitlines() or [type(error).__name__])[0][:300]}")
 
     def _skip_local_change(self, found: SourceObject, what: str) -> None:
-        self.done.kept += 1
+        self.stats.kept_local += 1
         self._report(f"{found.key}: was {what} locally, so it is skipped")
 
     async def _import_object(self, found: SourceObject) -> None:
         local = await self.newest(self.key_of(found.key))
         if local is not None and is_same(local, found) and not _may_have_changed(local, found):
-            self.done.known += 1
-            await self.describe(local, found)
+            self.stats.already_imported += 1
+            await self.update_tags_and_lock(local, found)
             return
         if local is not None and not self._replace and not is_import(local, found.key):
             self._skip_local_change(found, "deleted" if local.removed else "changed")
@@ -151,7 +151,7 @@ class Objects:
         current = local.version if local is not None and not local.removed else 0
         if local is not None and is_import(local, found.key) and _has_content_of(local, found):
             await self._reimport_metadata(local, found)
-            self.done.known += 1
+            self.stats.already_imported += 1
         else:
             await self.store(found, current)
 
@@ -179,7 +179,7 @@ class Objects:
             tags = await self._tags(found, content.headers)
             attributes = {
                 **self._marker_attributes(found),
-                **told(content.headers),
+                **imported_attributes(content.headers),
                 **({TAGGING: tags} if tags else {}),
             }
             blocks = self._verified_blocks(content, attributes)
@@ -203,14 +203,14 @@ class Objects:
                 )
         finally:
             content.close()
-        await self._locks.store(stored, self._lock(content.headers))
-        self.done.copied += 1
-        self.done.bytes += size
+        await self._locks.apply(stored, self._lock(content.headers))
+        self.stats.copied += 1
+        self.stats.bytes += size
         return stored
 
     def _marker_attributes(self, found: SourceObject) -> dict[str, str]:
-        version = {VERSION_THERE: found.version_id} if found.version_id else {}
-        return {IMPORTED: _marker(found), _FROM: self._source.place, MODIFIED: str(found.modified_ms), **version}
+        version = {SOURCE_VERSION_ID: found.version_id} if found.version_id else {}
+        return {IMPORTED: _marker(found), _FROM: self._source.url, MODIFIED: str(found.modified_ms), **version}
 
     def _lock(self, headers: Mapping[str, str]) -> RequestedLock:
         """Return the lock for a new version.
@@ -218,12 +218,12 @@ class Objects:
         This is the source object's lock if the source bucket has object lock, and otherwise the local bucket's default.
         """
         if self.locked or self.bucket is None:
-            return told_lock(headers)
-        return wanted_lock({}, self.bucket)
+            return imported_lock(headers)
+        return requested_lock({}, self.bucket)
 
     async def _tags(self, found: SourceObject, headers: Mapping[str, str]) -> str | None:
         text = await self._source.tags(found, headers)
-        self.done.untold += text is None
+        self.stats.tags_denied += text is None
         return text
 
     async def _verified_blocks(self, content: Content, attributes: dict[str, str]) -> AsyncIterator[bytes]:
@@ -256,11 +256,11 @@ class Objects:
         if "-" in tag or md5.hexdigest() == tag:  # keep multipart and true MD5 ETags; others may be of encrypted data
             attributes["etag"] = tag
         else:
-            self.done.other_tag += 1
+            self.stats.etag_changed += 1
 
     # -- updating the metadata of imported objects
 
-    async def describe(self, local: KeyEntry, found: SourceObject) -> None:
+    async def update_tags_and_lock(self, local: KeyEntry, found: SourceObject) -> None:
         """Update the tags and lock of an imported object. At the source, they can change without a new ETag or
         mtime.
         """
@@ -270,17 +270,17 @@ class Objects:
         headers = await self._headers(found)
         tags = await self._tags(found, headers)
         changed = tags is not None and tags_of({TAGGING: tags}) != tags_of(local.attributes)
-        lock = told_lock(headers)
+        lock = imported_lock(headers)
         if changed:
             attributes = {name: text for name, text in {**local.attributes, TAGGING: tags or ""}.items() if text}
             await self._replace_metadata(local, attributes, lock)
         elif self.locked and await self._update_lock(local, lock):
-            self.done.described += 1
+            self.stats.metadata_updated += 1
 
     async def _headers(self, found: SourceObject) -> Mapping[str, str]:
         response = await self._source.head(found)
         if response.status != 200:
-            raise (Gone if response.status == 404 else DfsError)(response.why)
+            raise (Gone if response.status == 404 else DfsError)(response.error_message)
         return response.headers
 
     async def _reimport_metadata(self, local: KeyEntry, found: SourceObject) -> None:
@@ -290,7 +290,12 @@ class Objects:
         if tags is None:
             tags = local.attributes.get(TAGGING, "")
         kept = {name: text for name, text in local.attributes.items() if name in _CONTENT_ATTRIBUTES}
-        attributes = {**kept, **self._marker_attributes(found), **told(headers), **({TAGGING: tags} if tags else {})}
+        attributes = {
+            **kept,
+            **self._marker_attributes(found),
+            **imported_attributes(headers),
+            **({TAGGING: tags} if tags else {}),
+        }
         await self._replace_metadata(local, attributes, self._lock(headers))
 
     async def _replace_metadata(self, local: KeyEntry, attributes: Mapping[str, str], lock: RequestedLock) -> None:
@@ -302,8 +307,8 @@ class Objects:
             attributes=attributes,
             expects=local.version,
         )
-        await self._locks.store(stored, lock)
-        self.done.described += 1
+        await self._locks.apply(stored, lock)
+        self.stats.metadata_updated += 1
 
     async def _update_lock(self, local: KeyEntry, lock: RequestedLock) -> bool:
         """Set the local version's lock to `lock`, and return whether that changed it.
@@ -322,7 +327,7 @@ class Objects:
 
     # -- objects deleted at the source
 
-    async def look_for_gone(self) -> None:
+    async def find_deleted(self) -> None:
         """Find imported objects that no longer exist at the source. Remove them if `delete` is set, or else count
         them.
         """
@@ -334,7 +339,9 @@ class Objects:
                 for entry in page.entries
                 if is_import(entry, key := _source_key(entry)) and hash(key) not in self._seen
             ]
-            await self.together(self._handle_deleted(entry) for entry in candidates if self._is_original_import(entry))
+            await self.run_concurrently(
+                self._handle_deleted(entry) for entry in candidates if self._is_original_import(entry)
+            )
             after = page.after
             if not after:
                 return
@@ -345,7 +352,7 @@ class Objects:
         The markers alone do not prove that, since a local copy of an imported object has the same ones.
         """
         try:
-            return entry.attributes.get(_FROM) == self._source.place and self.key_of(_source_key(entry)) == entry.key
+            return entry.attributes.get(_FROM) == self._source.url and self.key_of(_source_key(entry)) == entry.key
         except S3Error:
             return False
 
@@ -355,12 +362,12 @@ class Objects:
             if await self._source.exists(found.key):  # created since the listing, or the listing missed it
                 return
             if not self._delete:
-                self.done.gone += 1
+                self.stats.deleted_at_source += 1
                 return
             newest = await self.newest(entry.key)
             if newest is not None and newest.version == entry.version:
                 await self._client.remove(entry.key)
-                self.done.removed += 1
+                self.stats.removed += 1
         except (DfsError, OSError) as error:
             self.fail(found, error)
 
@@ -399,4 +406,4 @@ def _may_have_changed(local: KeyEntry, found: SourceObject) -> bool:
 
 def _has_content_of(local: KeyEntry, found: SourceObject) -> bool:
     tag = local.attributes.get(IMPORTED, "").partition(" ")[0]
-    return found.names_content and local.size == found.size and tag == found.etag
+    return found.has_md5_etag and local.size == found.size and tag == found.etag

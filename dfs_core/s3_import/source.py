@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 AMAZON = "https://s3.amazonaws.com"
 BLOCK_BYTES = 1024 * 1024
-AGAIN_S = (0.1, 0.5, 2.0)  # delays before each retry of a request
+RETRY_DELAYS_S = (0.1, 0.5, 2.0)  # delays before each retry of a request
 CONNECT_TIMEOUT_S, READ_TIMEOUT_S = 5, 30
 _RESPONSE_BYTES_MAX = 64 * 1024  # ten tags take less than 10 KiB
 _LISTING_BYTES_MAX = 16 * 1024 * 1024  # enough for a thousand keys of 1,024 bytes, each byte encoded as %XX
@@ -63,12 +63,12 @@ class SourceObject(NamedTuple):
     is_latest: bool = False
 
     @property
-    def names_content(self) -> bool:
+    def has_md5_etag(self) -> bool:
         """True if the ETag looks like an MD5, so that it identifies the content. Some services use arbitrary ETags."""
         return _MD5.fullmatch(self.etag) is not None
 
 
-class Answer(NamedTuple):
+class Response(NamedTuple):
     """An HTTP response of the source service, read into memory. The names in `headers` are lower case."""
 
     status: int
@@ -76,7 +76,7 @@ class Answer(NamedTuple):
     body: bytes = b""
 
     @property
-    def why(self) -> str:
+    def error_message(self) -> str:
         """The error message in the response body, or the HTTP status if there is none."""
         match = re.search("<Message>(.*?)</Message>", self.body.decode(errors="replace"))
         return match[1][:300] if match else f"HTTP status {self.status}"
@@ -96,7 +96,7 @@ class Content(NamedTuple):
     close: Callable[[], None]
 
 
-class ForeignService:
+class SourceService:
     def __init__(self, http: ClientSession, endpoint: str, credentials: Credentials, region: str = "") -> None:
         """Create a client for the service at `endpoint`, which is empty for Amazon S3.
 
@@ -120,7 +120,7 @@ class ForeignService:
                 self._region = response.headers.get("x-amz-bucket-region", "") or self._region
         except (ClientError, TimeoutError):
             return  # the listing will report the error
-        refused = await self.ask("GET", f"/{bucket}", [("location", "")])
+        refused = await self.request("GET", f"/{bucket}", [("location", "")])
         if refused.status in (301, 400, 403) and (named := re.search(rb"<Region>([\w-]{1,64})</Region>", refused.body)):
             self._region = named[1].decode()
 
@@ -130,9 +130,9 @@ class ForeignService:
 
     async def buckets(self) -> dict[str, int]:
         """Return the buckets that the access key may list, with their creation times in Unix milliseconds."""
-        response = await self.ask("GET", "/", [], _LISTING_BYTES_MAX)
+        response = await self.request("GET", "/", [], _LISTING_BYTES_MAX)
         if response.status != 200:
-            raise DfsError(f"the buckets cannot be listed: {response.why}")
+            raise DfsError(f"the buckets cannot be listed: {response.error_message}")
         listed = _document(response.body, "ListAllMyBucketsResult")
         found = [bucket for each in listed.all("Buckets") for bucket in each.all("Bucket")]
         return {bucket.get("Name"): _milliseconds(bucket.get("CreationDate")) for bucket in found}
@@ -144,7 +144,7 @@ class ForeignService:
         except DfsError:
             return 0
 
-    async def takes_all_pages(self, bucket: str) -> bool:
+    async def allows_any_origin(self, bucket: str) -> bool:
         """Return whether the bucket allows CORS requests from any origin, as services other than Amazon do by
         default.
         """
@@ -158,16 +158,16 @@ class ForeignService:
         except (ClientError, TimeoutError):
             return False
 
-    async def ask(
+    async def request(
         self, method: Literal["GET", "HEAD"], path: str, query: Query = (), size_max: int = _RESPONSE_BYTES_MAX
-    ) -> Answer:
+    ) -> Response:
         """Send a request and read its response into memory, stopping once the body exceeds `size_max` bytes.
 
         Raises DfsError if there is no response or it is interrupted.
         """
         from aiohttp import ClientError
 
-        async with await self.begin(method, path, query) as response:
+        async with await self.start_request(method, path, query) as response:
             body = bytearray()
             try:
                 async for part in response.content.iter_any():
@@ -176,9 +176,9 @@ class ForeignService:
                         break
             except (ClientError, TimeoutError) as error:
                 raise DfsError(f"the source's response was interrupted: {type(error).__name__}") from None
-            return Answer(response.status, _lower(response.headers), bytes(body))
+            return Response(response.status, _lower(response.headers), bytes(body))
 
-    async def begin(
+    async def start_request(
         self, method: Literal["GET", "HEAD"], path: str, query: Query = (), headers: Mapping[str, str] | None = None
     ) -> ClientResponse:
         """Send a request and return the response with its body unread. Network errors and busy responses are retried.
@@ -188,7 +188,7 @@ class ForeignService:
         from aiohttp import ClientError, ClientTimeout
 
         timeout = ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_S, sock_read=READ_TIMEOUT_S)
-        for pause_s in (*AGAIN_S, None):
+        for pause_s in (*RETRY_DELAYS_S, None):
             try:
                 response = await self._send(method, path, query, headers or {}, timeout)
             except (ClientError, TimeoutError) as error:
@@ -215,7 +215,7 @@ class ForeignService:
             self._credentials.key,
             self._credentials.secret,
             now_s=time.time(),
-            where=self._region,
+            region=self._region,
         )
         text = canonical_query(pairs)
         return await self._http.request(
@@ -228,12 +228,12 @@ class ForeignService:
         )
 
 
-class ForeignBucket:
+class SourceBucket:
     """A bucket at the source, or the part of it under `prefix`. All keys are relative to the prefix."""
 
-    def __init__(self, service: ForeignService, name: str, prefix: str = "") -> None:
+    def __init__(self, service: SourceService, name: str, prefix: str = "") -> None:
         self.service, self.name, self.prefix = service, name, prefix
-        self.place = f"{service.endpoint}/{name}/{prefix}"
+        self.url = f"{service.endpoint}/{name}/{prefix}"
 
     # -- listings
 
@@ -256,7 +256,7 @@ class ForeignBucket:
         while True:
             more = [("key-marker", markers[0]), ("version-id-marker", markers[1])] if markers[0] else []
             page = await self._page([*query, *more], "ListVersionsResult")
-            for each in page.inner:
+            for each in page.children:
                 if each.name in ("Version", "DeleteMarker"):
                     found = self._parse_object(each, page)
                     waiting.setdefault(found.key, []).append(found)
@@ -270,9 +270,9 @@ class ForeignBucket:
             markers = following
 
     async def _page(self, query: Query, name: str) -> Element:
-        response = await self.service.ask("GET", f"/{self.name}", query, _LISTING_BYTES_MAX)
+        response = await self.service.request("GET", f"/{self.name}", query, _LISTING_BYTES_MAX)
         if response.status != 200:
-            raise DfsError(f"the objects cannot be listed: {response.why}")
+            raise DfsError(f"the objects cannot be listed: {response.error_message}")
         return _document(response.body, name)
 
     def _parse_object(self, element: Element, page: Element) -> SourceObject:
@@ -292,16 +292,16 @@ class ForeignBucket:
 
     # -- objects
 
-    async def head(self, found: SourceObject) -> Answer:
+    async def head(self, found: SourceObject) -> Response:
         """Send a HEAD request for the object and return the response."""
         async with await self._begin("HEAD", found) as response:
-            return Answer(response.status, _lower(response.headers))
+            return Response(response.status, _lower(response.headers))
 
     async def exists(self, key: str) -> bool:
         """Return whether the object exists. Raises DfsError if the response is neither 200 nor 404."""
         response = await self.head(SourceObject(key, 0, "", 0))
         if response.status not in (200, 404):
-            raise DfsError(response.why)
+            raise DfsError(response.error_message)
         return response.status == 200
 
     async def content(self, found: SourceObject) -> Content:
@@ -343,7 +343,7 @@ class ForeignBucket:
         self, method: Literal["GET", "HEAD"], found: SourceObject, headers: Mapping[str, str] | None = None
     ) -> ClientResponse:
         wanted = {"x-amz-checksum-mode": "ENABLED"} if headers is None else headers
-        return await self.service.begin(method, self._path(found), _version(found), wanted)
+        return await self.service.start_request(method, self._path(found), _version(found), wanted)
 
     def _path(self, found: SourceObject) -> str:
         return f"/{self.name}/{self.prefix}{found.key}"
@@ -363,7 +363,7 @@ class ForeignBucket:
             return ""
         version = headers.get("x-amz-version-id", "")
         query = [("tagging", ""), *([("versionId", version)] if version else [])]
-        response = await self.service.ask("GET", self._path(found), query)
+        response = await self.service.request("GET", self._path(found), query)
         if response.status < 300 and (tags := _tags_in(response.body)) is not None:
             return tags
         if response.status == 403:
@@ -377,7 +377,7 @@ class ForeignBucket:
                 return ""
             if response.status >= 300:
                 return None
-        raise DfsError(f"its tags cannot be read: {response.why}")
+        raise DfsError(f"its tags cannot be read: {response.error_message}")
 
     # -- settings
 
@@ -386,13 +386,13 @@ class ForeignBucket:
         response = await self.setting("versioning")
         return response.status == 200 and b"<Status>" in response.body
 
-    async def setting(self, what: str) -> Answer:
+    async def setting(self, what: str) -> Response:
         """Request the bucket subresource `what`, such as "cors", and return the response."""
-        return await self.service.ask("GET", f"/{self.name}", [(what, "")])
+        return await self.service.request("GET", f"/{self.name}", [(what, "")])
 
     async def quota_bytes(self) -> int:
         """Return the bucket's MinIO quota in bytes, or 0 if there is none or the access key may not read it."""
-        response = await self.service.ask("GET", "/minio/admin/v3/get-bucket-quota", [("bucket", self.name)])
+        response = await self.service.request("GET", "/minio/admin/v3/get-bucket-quota", [("bucket", self.name)])
         try:
             quota = json.loads(response.body) if response.status == 200 else {}
             return int(quota.get("quota", 0)) or int(quota.get("size", 0))
@@ -457,7 +457,7 @@ async def _expect_status(response: ClientResponse, status: int) -> None:
     """Raise DfsError unless the response has the status `status`. For a 404, the error is Gone."""
     if response.status != status:
         async with response:
-            why = Answer(response.status, {}, await response.content.read(_RESPONSE_BYTES_MAX)).why
+            why = Response(response.status, {}, await response.content.read(_RESPONSE_BYTES_MAX)).error_message
         raise (Gone if response.status == 404 else DfsError)(why)
 
 

@@ -9,13 +9,13 @@ from blake3 import blake3
 from dfs_core.client import KeyEntry
 from dfs_core.gateway import checksums
 from dfs_core.gateway.key_mapping import FOLDER_PART, object_key
-from dfs_core.gateway.metadata import MODIFIED, told
-from dfs_core.gateway.object_lock import told_lock
+from dfs_core.gateway.metadata import MODIFIED, imported_attributes
+from dfs_core.gateway.object_lock import imported_lock
 from dfs_core.gateway.tags import TAGGING, tags_of
 from dfs_core.model.s3_versioning import visible
-from dfs_core.s3_import.objects import Objects
+from dfs_core.s3_import.objects import ObjectImporter
 from dfs_core.s3_import.source import SourceObject
-from dfs_core.s3_import.versions import Versions
+from dfs_core.s3_import.versions import VersionImporter
 
 _NOT_COMPARED = {
     "etag",
@@ -25,14 +25,14 @@ _NOT_COMPARED = {
 }  # derived from the content, or compared separately
 
 
-class Comparison(Versions):
+class ImportVerifier(VersionImporter):
     """An importer that walks the source like an import, but only reports differences and changes nothing."""
 
     every_version = False
 
     async def copy(self) -> None:
         """Compare all objects at the source with their local copies. This override copies nothing."""
-        await (super().copy() if self.every_version else Objects.copy(self))
+        await (super().copy() if self.every_version else ObjectImporter.copy(self))
 
     async def _import_object(self, found: SourceObject) -> None:
         local = await self.newest(self.key_of(found.key))
@@ -41,7 +41,7 @@ class Comparison(Versions):
         await self._compare_all([local] if local else [], [found])
 
     async def _import_versions(self, source_versions: Sequence[SourceObject]) -> None:
-        local = await self.all_of(self.key_of(source_versions[0].key))
+        local = await self.local_versions(self.key_of(source_versions[0].key))
         spans = self.bucket.spans if self.bucket else ()
         shown: Collection[int] = visible(spans, [(entry.version, entry.removed) for entry in reversed(local)])
         await self._compare_all([entry for entry in local if entry.version in shown], source_versions)
@@ -60,10 +60,10 @@ class Comparison(Versions):
         if different:
             self._report_difference(key, f"differs from the source in {', '.join(dict.fromkeys(different))}")
         else:
-            self.done.known += 1
+            self.stats.already_imported += 1
 
     def _report_difference(self, key: str, what: str) -> None:
-        self.done.different += 1
+        self.stats.different += 1
         self._report(f"{key}: {what}")
 
     async def _compare(self, local: KeyEntry, found: SourceObject) -> list[str]:
@@ -75,12 +75,12 @@ class Comparison(Versions):
         headers = await self._headers(found)
         tags = await self._tags(found, headers)
         named = {name: text for name, text in local.attributes.items() if not name.startswith("dfs-")}
-        lock = told_lock(headers)
+        lock = imported_lock(headers)
         until_ms = int(lock.until.timestamp() * 1000) if lock.until else 0
         locked = await self._client.find_lock(local.version) if self.locked else None
         wrong = {
             "content": not await self._has_content(local, found, headers.get("etag", "").strip('"')),
-            "metadata": told(headers) != {name: named[name] for name in named.keys() - _NOT_COMPARED},
+            "metadata": imported_attributes(headers) != {name: named[name] for name in named.keys() - _NOT_COMPARED},
             "tags": tags is not None and tags_of({TAGGING: tags}) != tags_of(local.attributes),
             "mtime": int(local.attributes.get(MODIFIED, local.mtime_ns // 1_000_000)) // 1000
             != found.modified_ms // 1000,
@@ -93,14 +93,14 @@ class Comparison(Versions):
         """Return whether both have the same content. Unless matching MD5 ETags prove it, download and hash the
         object.
         """
-        if "-" not in tag and found.names_content and local.attributes.get("etag") == tag:
+        if "-" not in tag and found.has_md5_etag and local.attributes.get("etag") == tag:
             return True
         content, hasher = await self._source.content(found), blake3()
         async for block in content.blocks:
             hasher.update(block)
         return hasher.hexdigest() == local.hash
 
-    async def look_for_gone(self) -> None:
+    async def find_deleted(self) -> None:
         """Report the local objects that do not exist at the source."""
         after = ""
         while True:

@@ -32,13 +32,13 @@ from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.member import check_zone
 from dfs_core.model.node_names import check_name
 from dfs_core.model.raft_types import COMMAND, Configuration, HardState, LogEntry
-from dfs_core.paths import given_path
+from dfs_core.paths import expand_path
 from dfs_core.server.config import CONFIG_NAME, IDENTITY_NAME, SECRETS_NAME, NodeConfig, merged_config
 from dfs_core.server.members.heartbeat import save_members
-from dfs_core.store.data_dir import DataFolder, Marker
+from dfs_core.store.data_dir import DataDir, Marker
 from dfs_core.store.open import claimed_objects
 
-ROUNDED_TO = GIB  # the default capacity is rounded to this, so that nodes on one disk offer the same
+CAPACITY_STEP = GIB  # the default capacity is rounded to this, so that nodes on one disk offer the same
 
 
 def capacity_to_offer(data_dir: Path, capacity: int | None, *, chunks: str = "") -> int:
@@ -49,7 +49,7 @@ def capacity_to_offer(data_dir: Path, capacity: int | None, *, chunks: str = "")
     """
     if chunks and capacity is None:
         raise InvalidInput("--chunks also needs --capacity, such as 500G, because object storage has no fixed size")
-    free = disk_of_new(data_dir).free
+    free = disk_usage_for(data_dir).free
     needed = RESERVE_BYTES_MIN + RESERVE_FILE_BYTES
     if free < needed:
         raise StoreFull(
@@ -60,7 +60,7 @@ def capacity_to_offer(data_dir: Path, capacity: int | None, *, chunks: str = "")
 
 
 def _rounded(free: int) -> int:
-    return max(ROUNDED_TO, free * 9 // 10 // ROUNDED_TO * ROUNDED_TO)
+    return max(CAPACITY_STEP, free * 9 // 10 // CAPACITY_STEP * CAPACITY_STEP)
 
 
 class DiskUsage(NamedTuple):
@@ -71,7 +71,7 @@ class DiskUsage(NamedTuple):
     free: int
 
 
-def disk_of_new(data_dir: Path) -> DiskUsage:
+def disk_usage_for(data_dir: Path) -> DiskUsage:
     """Return the usage of the disk that holds `data_dir`, which need not exist yet.
 
     Raises StoreError if the disk cannot be inspected.
@@ -85,11 +85,11 @@ def disk_of_new(data_dir: Path) -> DiskUsage:
         raise StoreError(f"{path}: {error.strerror}") from error
 
 
-FOUND_AT = 1  # log index of the first entry
+FIRST_ENTRY_INDEX = 1  # log index of the first entry
 
 
 @dataclass(frozen=True, slots=True)
-class Founded:
+class InitResult:
     """The result of `init`: the ids of the new node and cluster, and the text of the recovery sheet."""
 
     node_id: str
@@ -111,7 +111,7 @@ def init(
     settings: Mapping[str, int] | None = None,
     name: str | None = None,
     token: Callable[[int], bytes] = random_bytes.token_bytes,
-) -> Founded:
+) -> InitResult:
     """Create a new cluster, and the data directory of its only node. The directory is durable on return.
 
     `capacity` is in bytes and defaults to 90% of the free disk space. `chunks` is a URL in object storage at which to
@@ -122,7 +122,7 @@ def init(
     Raises StoreError if the directory is in use (existing files are never overwritten), InvalidInput if a setting is
     unknown or has an invalid value, and StoreFull if the disk has too little free space.
     """
-    data_dir = given_path(data_dir)
+    data_dir = expand_path(data_dir)
     check_zone(zone)
     node_settings = {"listen": listen} if listen else {}
     if name:
@@ -135,7 +135,7 @@ def init(
     identity = Identity.from_seed(token(SEED_BYTES))
     secrets = ClusterSecrets.generate(token)
     cluster = ClusterId(token(ClusterId.size))
-    with DataFolder.create(data_dir) as directory, claimed_for(directory, config.chunks, identity.node_id):
+    with DataDir.create(data_dir) as directory, claim_object_storage(directory, config.chunks, identity.node_id):
         directory.write_secret("identity", IDENTITY_NAME, identity.to_pem())
         directory.write_secret("secrets", SECRETS_NAME, secrets.encode())
         if node_settings:
@@ -154,13 +154,13 @@ def init(
         commands += [SetSetting(token(16), name, value) for name, value in cluster_settings.items()]
         _write_first_entry(directory.path / "log.sqlite", identity.node_id, commands)
         # Lets the node place chunks before it has applied the log.
-        save_members(directory.path, MembersKnown(FOUND_AT, copies, [_joined(founder)]))
+        save_members(directory.path, MembersKnown(FIRST_ENTRY_INDEX, copies, [_joined(founder)]))
         directory.commit(Marker(cluster, identity.node_id, founder.role, founder.capacity))
     sheet = RecoverySheet(cluster, secrets).text()
-    return Founded(str(identity.node_id), str(cluster), str(data_dir), sheet, capacity)
+    return InitResult(str(identity.node_id), str(cluster), str(data_dir), sheet, capacity)
 
 
-def identity_in(directory: DataFolder, token: Callable[[int], bytes] = random_bytes.token_bytes) -> Identity:
+def load_or_create_identity(directory: DataDir, token: Callable[[int], bytes] = random_bytes.token_bytes) -> Identity:
     """Return the identity (private key) for a new data directory.
 
     If an interrupted command has already saved one there, it is reused. Otherwise a new one is generated and saved.
@@ -173,7 +173,7 @@ def identity_in(directory: DataFolder, token: Callable[[int], bytes] = random_by
 
 
 @contextmanager
-def claimed_for(directory: DataFolder, chunks: str, node: NodeId) -> Iterator[None]:
+def claim_object_storage(directory: DataDir, chunks: str, node: NodeId) -> Iterator[None]:
     """Claim the object storage URL `chunks` for `node`, and release the claim if the `with` block fails.
 
     If the URL cannot be claimed, the creation of the new data directory is undone. Does nothing if `chunks` is empty.
@@ -182,7 +182,7 @@ def claimed_for(directory: DataFolder, chunks: str, node: NodeId) -> Iterator[No
     try:
         claim.__enter__()
     except BaseException:
-        directory.take_back()
+        directory.abort_create()
         raise
     with ExitStack() as stack:
         stack.push(claim)
@@ -194,7 +194,7 @@ def recovery_sheet_of(data_dir: Path) -> str:
 
     Raises StoreError if the node is running or the directory has no cluster secrets.
     """
-    with DataFolder.open(data_dir) as directory:
+    with DataDir.open(data_dir) as directory:
         secrets = ClusterSecrets.decode(directory.read_secret("secrets", SECRETS_NAME))
         return RecoverySheet(directory.marker.cluster, secrets).text()
 
@@ -202,12 +202,12 @@ def recovery_sheet_of(data_dir: Path) -> str:
 def _write_first_entry(path: Path, founder: NodeId, commands: Sequence[AnyCommand]) -> None:
     with closing(LogStore(path)) as log:
         log.found(Configuration.of([founder.digest]))
-        entry = LogEntry(FOUND_AT, 1, COMMAND, encode_batch(0, [encode_command(each) for each in commands]))
+        entry = LogEntry(FIRST_ENTRY_INDEX, 1, COMMAND, encode_batch(0, [encode_command(each) for each in commands]))
         log.save(HardState(1, founder.digest), [entry])
 
 
 def _joined(founder: MemberRecord) -> MemberRecord:
-    return msgspec.structs.replace(founder, joined_at=FOUND_AT)
+    return msgspec.structs.replace(founder, joined_at=FIRST_ENTRY_INDEX)
 
 
 def _first_epoch(secrets: ClusterSecrets, id_: bytes) -> SecretEpoch:

@@ -30,18 +30,18 @@ from dfs_core.errors import (
 )
 from dfs_core.limits import AWAY_S_MAX
 from dfs_core.model.ids import ClusterId, NodeId
-from dfs_core.model.layout import LEVEL
+from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.member import check_listen, check_zone, split_host_port
 from dfs_core.model.node_names import check_name, own_name
-from dfs_core.paths import given_path
+from dfs_core.paths import expand_path
 from dfs_core.replication.log.members import member_of
-from dfs_core.server.cluster_init import capacity_to_offer, claimed_for, identity_in
+from dfs_core.server.cluster_init import capacity_to_offer, claim_object_storage, load_or_create_identity
 from dfs_core.server.config import CONFIG_NAME, SECRETS_NAME, NodeConfig, merged_config
 from dfs_core.server.members.addresses import check_listening, own_addresses, uses_mdns
 from dfs_core.server.members.heartbeat import save_members
-from dfs_core.store.data_dir import HOLDING, PLAIN, DataFolder, Marker
+from dfs_core.store.data_dir import FORMAT_DELETION_HOLD, FORMAT_PLAIN, DataDir, Marker
 from dfs_core.transport.discovery import find_node, interfaces_of
-from dfs_core.transport.hello import Hello, HelloFacts
+from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import connect_tls
 from dfs_core.transport.tls import joiner_context
 
@@ -52,7 +52,7 @@ FIND_TIMEOUT_S = 5.0  # to find the inviter on the local network, if the invitat
 
 
 @dataclass(frozen=True, slots=True)
-class Joined:
+class JoinResult:
     """The result of `join`: the id, cluster and role of the new member."""
 
     node_id: str
@@ -82,7 +82,7 @@ def join(
     chunks: str | None = None,
     name: str | None = None,
     away_s: float = 0.0,
-) -> Joined:
+) -> JoinResult:
     """Join a cluster with the invitation `line`, and create the new member's data directory at `data_dir`.
 
     `capacity` is in bytes and defaults to 90% of the free disk space. `chunks` is a URL in object storage at which to
@@ -98,7 +98,7 @@ def join(
     StoreError or StoreFull if this machine cannot run the node as configured (port, directory, disk space); the
     invitation then stays valid.
     """
-    data_dir = given_path(data_dir)
+    data_dir = expand_path(data_dir)
     invitation = Invitation.parse(line)
     check_zone(zone)
     if not 0 <= away_s <= AWAY_S_MAX:
@@ -109,7 +109,7 @@ def join(
     config = NodeConfig.load(data_dir, {**settings, "chunks": chunks})
     if config.chunks:
         settings["chunks"] = config.chunks
-    with DataFolder.create(data_dir) as directory:
+    with DataDir.create(data_dir) as directory:
         try:
             if invitation.role != "operator":  # an operator stores nothing and does not listen
                 check_listening(config.listen)
@@ -117,17 +117,17 @@ def join(
             elif chunks:
                 raise InvalidInput("an operator stores nothing: leave out --chunks")
         except BaseException:
-            directory.take_back()
+            directory.abort_create()
             raise
-        identity = identity_in(directory)
+        identity = load_or_create_identity(directory)
         request = _request(invitation, identity, config, zone, capacity or 0, int(away_s * 1000))
-        with claimed_for(directory, "" if invitation.role == "operator" else config.chunks, identity.node_id):
+        with claim_object_storage(directory, "" if invitation.role == "operator" else config.chunks, identity.node_id):
             attempt = _JoinAttempt()
             try:
                 reached, admitted = asyncio.run(_redeem(invitation, request, config, attempt))
             except BaseException:
                 if not attempt.may_be_admitted:  # otherwise the cluster may already know this key as a member
-                    directory.take_back()
+                    directory.abort_create()
                 raise
             bootstrap = tuple(dict.fromkeys((*config.bootstrap, reached, *invitation.addresses)))
             return set_up_member(
@@ -156,21 +156,21 @@ def _request(
         zone=zone,
         capacity=capacity,
         addresses=list(own_addresses(config.listen, port, config.advertise)) if port else [],
-        level=LEVEL,
+        level=FEATURE_LEVEL,
         name=NameRecord.signed(identity, own_name(config.name, socket.gethostname()), 0).encoded,
         away_ms=away_ms,
     )
 
 
 def set_up_member(
-    directory: DataFolder,
+    directory: DataDir,
     identity: Identity,
     invitation: Invitation,
     admitted: Admitted,
     settings: Mapping[str, object],
     *,
     capacity: int,
-) -> Joined:
+) -> JoinResult:
     """Write the data directory of a member that the cluster has admitted. The directory is durable on return.
 
     Raises RemoteProtocolError if the response `admitted` does not match the invitation.
@@ -187,10 +187,10 @@ def set_up_member(
     else:
         save_members(directory.path, members)
         directory.replace_document(CONFIG_NAME, merged_config(directory.path, settings).encode())
-    format_version = HOLDING if admitted.role == "vault" else PLAIN
+    format_version = FORMAT_DELETION_HOLD if admitted.role == "vault" else FORMAT_PLAIN
     directory.commit(Marker(cluster, identity.node_id, admitted.role, capacity, format_version))
     away_ms = next(each.away_ms for each in admitted.members if each.node == identity.node_id.digest)
-    return Joined(str(identity.node_id), str(cluster), admitted.role, str(directory.path), away_ms / 1000)
+    return JoinResult(str(identity.node_id), str(cluster), admitted.role, str(directory.path), away_ms / 1000)
 
 
 def _checked(admitted: Admitted, node: NodeId, invitation: Invitation) -> tuple[ClusterId, MembersKnown]:
@@ -249,7 +249,7 @@ async def _redeem_at(address: str, invitation: Invitation, request: Redeem, atte
     repeated request gets the same response.
     """
     host, port = split_host_port(address)
-    hello = Hello.of(HelloFacts(), purpose="join")
+    hello = Hello.of(HelloFields(), purpose="join")
     link = await connect_tls(host, port, context=joiner_context(), expected=invitation.inviter, hello=hello)
     before, attempt.may_be_admitted = attempt.may_be_admitted, True
     try:

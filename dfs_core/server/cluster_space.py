@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.encoding.space_messages import Room
-from dfs_core.model.capacity import Space, emptied, fit, offered_bytes
+from dfs_core.model.capacity import NodeSpace, as_if_empty, estimate_capacity, offered_bytes
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
@@ -14,7 +14,7 @@ from dfs_core.model.member import Member
 Reports = Mapping[NodeId, NodeReport]
 
 
-def free_spaces(layout: Layout, reports: Reports, current: Layout | None = None) -> dict[NodeId, Space]:
+def free_spaces(layout: Layout, reports: Reports, current: Layout | None = None) -> dict[NodeId, NodeSpace]:
     """Return the free space of each node that stores chunks. A node that has not reported yet is assumed to be empty.
 
     If `layout` is a proposed layout, which may change the capacities of nodes, pass the current one as `current`.
@@ -27,12 +27,12 @@ def free_spaces(layout: Layout, reports: Reports, current: Layout | None = None)
     }
 
 
-def whole_spaces(layout: Layout, reports: Reports, current: Layout) -> dict[NodeId, Space]:
+def spaces_if_empty(layout: Layout, reports: Reports, current: Layout) -> dict[NodeId, NodeSpace]:
     """Return the space that each node would have if it stored no chunks. The arguments are as for `free_spaces`."""
-    return emptied(free_spaces(layout, reports, current), {node: report.bytes for node, report in reports.items()})
+    return as_if_empty(free_spaces(layout, reports, current), {node: report.bytes for node, report in reports.items()})
 
 
-def room_in(layout: Layout, reports: Reports) -> Room:
+def cluster_capacity(layout: Layout, reports: Reports) -> Room:
     """Estimate how much more data the cluster can store.
 
     This can take up to a second after a large layout has changed, so call it in a thread.
@@ -44,8 +44,8 @@ def room_in(layout: Layout, reports: Reports) -> Room:
     storing = {each.node for each in layout.storing() if each.node in spaces}
     if not storing:
         return Room()
-    estimate = fit(layout, spaces, copies=min(layout.wanted_copies(), len(storing - layout.guests)))
-    offered = [space for node, space in whole_spaces(layout, reports, layout).items() if node in storing]
+    estimate = estimate_capacity(layout, spaces, copies=min(layout.target_copies(), len(storing - layout.intermittent)))
+    offered = [space for node, space in spaces_if_empty(layout, reports, layout).items() if node in storing]
     is_uneven = estimate.left_bytes > 0
     return Room(
         free_bytes=estimate.stored_bytes + sum(report.left_over for report in reports.values()),
@@ -55,11 +55,11 @@ def room_in(layout: Layout, reports: Reports) -> Room:
     )
 
 
-def _space(member: Member, current: Member, report: NodeReport | None) -> Space:
+def _space(member: Member, current: Member, report: NodeReport | None) -> NodeSpace:
     if report is None:
-        return Space(member.capacity)
+        return NodeSpace(member.capacity)
     # A report may predate a layout change. A vault limits its own capacity, whatever the layout says.
     previous_capacity = current.capacity if member.role == "vault" else report.capacity
     more_bytes = max(0, member.capacity - previous_capacity)
     own_bytes = max(0, min(member.capacity - report.bytes, report.free + more_bytes))
-    return Space(own_bytes, report.disk, report.disk_free) if report.disk else Space(own_bytes)
+    return NodeSpace(own_bytes, report.disk, report.disk_free) if report.disk else NodeSpace(own_bytes)

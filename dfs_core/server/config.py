@@ -15,15 +15,15 @@ from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any, Literal, get_args
 
-from dfs_core.disk.errors import content_of
+from dfs_core.disk.errors import read_or_empty
 from dfs_core.disk.safe_open import read_small
 from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.limits import ZONE_BYTES_MAX
-from dfs_core.model.ids import several
+from dfs_core.model.ids import as_list
 from dfs_core.model.member import check_listen, check_zone, split_host_port
 from dfs_core.model.quantities import parse_duration, parse_size
-from dfs_core.paths import given_path
-from dfs_core.store.object_url import ObjectPlace
+from dfs_core.paths import expand_path
+from dfs_core.store.object_url import ObjectUrl
 
 Mdns = Literal["auto", "on", "off"]
 
@@ -33,8 +33,8 @@ Durability = Literal["durable", "relaxed"]
 CONFIG_NAME = "node.toml"
 # A backup of the settings used at the last start, in case node.toml is lost. Disk damage may affect neighbouring files,
 # so the backup is in another directory. Releases up to 0.7.0 kept it next to node.toml.
-CONFIG_COPY = f"identity/{CONFIG_NAME}"
-OLDER_COPY_NAME = "node.toml.copy"
+CONFIG_BACKUP = f"identity/{CONFIG_NAME}"
+LEGACY_BACKUP_NAME = "node.toml.copy"
 
 PORT_DEFAULT = 7420
 
@@ -86,9 +86,9 @@ class NodeConfig:
     s3_events: str = setting("", "URL of a webhook that the S3 gateway notifies of each change (gateways.md)")
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "data_dir", given_path(self.data_dir))
+        object.__setattr__(self, "data_dir", expand_path(self.data_dir))
         for name in ("advertise", "bootstrap"):
-            object.__setattr__(self, name, tuple(several(getattr(self, name), str)))
+            object.__setattr__(self, name, tuple(as_list(getattr(self, name), str)))
         check_listen(self.listen)
         if self.metrics:
             check_listen(self.metrics if ":" in self.metrics else f"localhost:{self.metrics}")
@@ -99,7 +99,7 @@ class NodeConfig:
         for address in (*self.advertise, *self.bootstrap):
             split_host_port(address)
         if self.chunks:
-            ObjectPlace.parse(self.chunks)
+            ObjectUrl.parse(self.chunks)
         _ = self.hold_s, self.capacity_bytes
         if self.durability not in get_args(Durability):
             raise InvalidInput(f"durability must be 'durable' or 'relaxed', not {self.durability!r}")
@@ -135,7 +135,7 @@ class NodeConfig:
         """
         known = {item.name for item in fields(cls)} - {"data_dir"}
         values: dict[str, tuple[object, str]] = {}
-        data_dir = given_path(data_dir)
+        data_dir = expand_path(data_dir)
         path = data_dir / CONFIG_NAME
         for name, value in _read(path).items():
             values[name] = (value, str(path))
@@ -181,17 +181,17 @@ def _toml(value: object) -> str:
     return str(value)
 
 
-def lost_config(data_dir: Path) -> bytes | None:
+def backup_if_config_lost(data_dir: Path) -> bytes | None:
     """Return the backup of node.toml if the file itself is missing, damaged, blank or truncated, and otherwise None.
 
     The backup was made at the last start. Raises ConfigError if this user may not read node.toml.
     """
-    content, backup = configs_in(data_dir)
+    content, backup = read_config_and_backup(data_dir)
     truncated = content != backup and backup.startswith(content) and not content.endswith(b"\n")
     return backup if backup and (truncated or not content.strip(b"\0 \t\r\n")) else None
 
 
-def configs_in(data_dir: Path) -> tuple[bytes, bytes]:
+def read_config_and_backup(data_dir: Path) -> tuple[bytes, bytes]:
     """Return the contents of node.toml and of its backup. A missing or damaged file is returned as empty.
 
     Raises ConfigError if node.toml cannot be read for another reason, such as missing permissions.
@@ -200,12 +200,12 @@ def configs_in(data_dir: Path) -> tuple[bytes, bytes]:
     content = backup = b""
     try:
         with suppress(FileNotFoundError, NotADirectoryError):
-            content = _strip_trailing_zeros(content_of(path))
+            content = _strip_trailing_zeros(read_or_empty(path))
     except OSError as error:
         raise ConfigError(f"{path}: {error.strerror or error}") from error
-    for name in (CONFIG_COPY, OLDER_COPY_NAME):
+    for name in (CONFIG_BACKUP, LEGACY_BACKUP_NAME):
         with suppress(OSError):
-            backup = backup or _strip_trailing_zeros(content_of(data_dir / name))
+            backup = backup or _strip_trailing_zeros(read_or_empty(data_dir / name))
     return content, backup
 
 
@@ -216,7 +216,7 @@ def _strip_trailing_zeros(text: bytes) -> bytes:
 
 def _read(path: Path) -> dict[str, object]:
     try:
-        data = lost_config(path.parent) or _strip_trailing_zeros(read_small(path))
+        data = backup_if_config_lost(path.parent) or _strip_trailing_zeros(read_small(path))
         return tomllib.loads(data.decode("utf-8-sig"))  # skips the byte order mark of some editors
     except (FileNotFoundError, NotADirectoryError):
         return {}

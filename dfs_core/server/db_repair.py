@@ -25,13 +25,13 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from dfs_core.advice import BEGIN_ANEW, FORCE_AGAIN, advised
+from dfs_core.advice import FORCE_AGAIN, REJOIN_AS_NEW_NODE, with_advice
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.log_salvage import readable_entries
-from dfs_core.catalog.snapshot import SnapshotFacts
+from dfs_core.catalog.snapshot import SnapshotInfo
 from dfs_core.clock import Clock
-from dfs_core.db.connection import met_damaged
+from dfs_core.db.connection import damaged_files
 from dfs_core.errors import DfsError, FileDamaged, StoreError
 from dfs_core.model.ids import NodeId
 from dfs_core.model.raft_types import (
@@ -52,13 +52,13 @@ from dfs_core.store.deletion_hold_index import HELD_NAME
 _log = logging.getLogger(__name__)
 
 LOG_NAME, CATALOG_NAME, STATE_NAME = "log.sqlite", "catalog.sqlite", "state.sqlite"
-NEXT_NAME = "log.next.sqlite"  # left by an unfinished `recovery force-quorum`
+NEXT_LOG_NAME = "log.next.sqlite"  # left by an unfinished `recovery force-quorum`
 _REBUILDABLE = (STATE_NAME, LOG_NAME, CATALOG_NAME, OBJECTS_NAME, HELD_NAME)
 POLL_INTERVAL_S, RETRY_S = 0.5, 1.0
 REPAIRS_MAX, REPAIRS_WINDOW_S = 5, 3600.0
 
 
-class CatalogWanted(Exception):
+class CatalogMissing(Exception):
     """Raised when this node cannot rebuild its catalog and must fetch it from another full node.
 
     The fetched catalog must include the log entry `index`, whose term is `entry_term`.
@@ -70,23 +70,23 @@ class CatalogWanted(Exception):
         self.index, self.term, self.entry_term = index, term, entry_term
 
 
-class StartAgain(Exception):
+class RestartRequired(Exception):
     """Raised when the missing catalog has been fetched, so that the node restarts normally."""
 
 
-def cause_of(error: BaseException) -> FileDamaged | StartAgain | None:
+def restart_cause(error: BaseException) -> FileDamaged | RestartRequired | None:
     """Return the error that requires a restart of the node: `error` itself, or one inside it if it is a group.
 
     Returns None if there is no such error.
     """
-    if isinstance(error, FileDamaged | StartAgain):
+    if isinstance(error, FileDamaged | RestartRequired):
         return error
     if isinstance(error, BaseExceptionGroup):
-        return next(filter(None, map(cause_of, error.exceptions)), None)
+        return next(filter(None, map(restart_cause, error.exceptions)), None)
     return None
 
 
-class Repairs:
+class DatabaseRepairs:
     """Prepares database repairs and limits their rate, so that a node with a failing disk does not restart
     endlessly.
     """
@@ -95,14 +95,14 @@ class Repairs:
         self._data_dir, self._now = data_dir, now
         self._repaired_at: list[float] = []
 
-    def prepare(self, cause: FileDamaged | StartAgain) -> None:
+    def prepare(self, cause: FileDamaged | RestartRequired) -> None:
         """Quarantine the damaged database, so that the next start rebuilds it.
 
         The node must be stopped. Does blocking I/O, and nothing at all if `cause` is RestartRequired. Raises `cause` if
         the damaged file is not one that a start can rebuild, and StoreError if there were too many repairs within an
         hour.
         """
-        if isinstance(cause, StartAgain):
+        if isinstance(cause, RestartRequired):
             return
         path = Path(cause.path)
         now = self._now()
@@ -111,16 +111,16 @@ class Repairs:
             raise cause
         if len(self._repaired_at) >= REPAIRS_MAX:
             problem = f"{cause}. This is repair {REPAIRS_MAX + 1} within an hour, so the disk is failing. Replace it"
-            raise StoreError(advised(problem, BEGIN_ANEW())) from cause
+            raise StoreError(with_advice(problem, REJOIN_AS_NEW_NODE())) from cause
         self._repaired_at.append(now)
         _log.warning("%s. The node moves the file to quarantine/ and restarts with a new one", cause)
-        set_aside(path)
+        quarantine_database(path)
         # This snapshot was verified earlier, so the damage may be in the catalog that it was to replace.
         if path.name == INCOMING_NAME:
-            set_aside(self._data_dir / CATALOG_NAME)
+            quarantine_database(self._data_dir / CATALOG_NAME)
 
 
-def set_aside(path: Path) -> None:
+def quarantine_database(path: Path) -> None:
     """Move a database and its companion files, such as its WAL, to quarantine/."""
     quarantine = path.parent / "quarantine"
     quarantine.mkdir(mode=0o700, exist_ok=True)
@@ -128,16 +128,16 @@ def set_aside(path: Path) -> None:
     # The database goes first, because SQLite deletes a WAL that has none.
     for file in sorted(path.parent.glob(f"{path.name}*")):
         file.replace(quarantine / f"{file.name}.{now:x}")
-    met_damaged.pop(str(path), None)
+    damaged_files.pop(str(path), None)
 
 
-async def watch(data_dir: Path, clock: Clock) -> None:
+async def watch_for_damage(data_dir: Path, clock: Clock) -> None:
     """Wait until any part of this node finds one of the node's databases damaged, then raise that FileDamaged."""
     paths = [str(data_dir / name) for name in _REBUILDABLE]
     while True:
         for path in paths:
-            if path in met_damaged:
-                raise met_damaged[path]
+            if path in damaged_files:
+                raise damaged_files[path]
         await clock.sleep(POLL_INTERVAL_S)
 
 
@@ -149,8 +149,8 @@ def open_log_and_catalog(
     `full_nodes` are all nodes that may be voters. Raises CatalogMissing if the catalog must be fetched from another
     node, FileDamaged if a file is damaged, and StoreError if the disk fails or a forced recovery was interrupted.
     """
-    if (data_dir / NEXT_NAME).exists():  # the catalog may already belong to the new log
-        raise StoreError(advised("a forced recovery was interrupted here", FORCE_AGAIN()))
+    if (data_dir / NEXT_LOG_NAME).exists():  # the catalog may already belong to the new log
+        raise StoreError(with_advice("a forced recovery was interrupted here", FORCE_AGAIN()))
     applier = Applier(data_dir / CATALOG_NAME)
     log: LogStore | None = None
     try:
@@ -158,7 +158,7 @@ def open_log_and_catalog(
             install_incoming(data_dir, applier)
             if not applier.applied_index:
                 starts.begin()
-                raise CatalogWanted(1, 0)
+                raise CatalogMissing(1, 0)
             _begin_log(data_dir / LOG_NAME, applier, full_nodes)
         log = LogStore(data_dir / LOG_NAME)
         if not is_new:
@@ -166,7 +166,7 @@ def open_log_and_catalog(
         starts.begin(log)
         finish_incoming(data_dir, log, applier)
         if applier.applied_index < log.first_index - 1:
-            raise CatalogWanted(log.first_index - 1, log.term, log.before_term)
+            raise CatalogMissing(log.first_index - 1, log.term, log.before_term)
     except BaseException:
         applier.close()
         if log is not None:
@@ -222,8 +222,8 @@ class CatalogRenewal:
         self,
         context: NodeContext,
         data_dir: Path,
-        wanted: CatalogWanted,
-        rescue: Callable[[Path], Awaitable[SnapshotFacts]],
+        wanted: CatalogMissing,
+        rescue: Callable[[Path], Awaitable[SnapshotInfo]],
     ) -> None:
         """`rescue(path)` rebuilds the newest catalog snapshot from the cluster's chunks and writes it to `path`.
 
@@ -266,7 +266,7 @@ class CatalogRenewal:
             self._failure = f"{source}: {error}"
             _log.warning("could not fetch the catalog from %s: %s", source, error)
         else:
-            raise StartAgain(f"the catalog was fetched from {source}")
+            raise RestartRequired(f"the catalog was fetched from {source}")
 
     async def _from_chunks(self) -> None:
         path = self._data_dir / "tmp/rescued.sqlite"

@@ -13,15 +13,15 @@ from pathlib import Path
 
 from dfs_core.catalog.schema import check_rows, open_catalog
 from dfs_core.db import page_checksums
-from dfs_core.db.connection import damaged, renew_sums, translated
-from dfs_core.disk.errors import our_errors
+from dfs_core.db.connection import record_damage, rewrite_checksums, translate_errors
+from dfs_core.disk.errors import translate_os_errors
 from dfs_core.errors import StoreError
 from dfs_core.replication.log.start_counter import END_NAME
 from dfs_core.server.config import OBJECTS_NAME
 from dfs_core.store.node_state import was_used_by_older_release
 
 
-def adopt_databases(data_dir: Path) -> None:
+def upgrade_databases(data_dir: Path) -> None:
     """Rewrite the checksums of the databases in `data_dir` if an older release has used them since the last start.
 
     No process may be using the directory. An interruption is harmless, because every start repeats the work until one
@@ -38,9 +38,9 @@ def adopt_databases(data_dir: Path) -> None:
     for path in files:
         if not path.exists():
             continue
-        with translated(path), our_errors(path):
-            has_checksums = not page_checksums.MISSING and page_checksums.has_sums(path)
-            rewritten = has_checksums and renew_sums(path)
+        with translate_errors(path), translate_os_errors(path):
+            has_checksums = not page_checksums.MISSING and page_checksums.has_checksums(path)
+            rewritten = has_checksums and rewrite_checksums(path)
             if has_checksums and not rewritten:
                 page_checksums.unchecked.add(path.absolute())
             _drop_seals(path)
@@ -62,6 +62,6 @@ def _check_catalog(path: Path) -> None:
     try:
         check_rows(connection, path.name)
     except StoreError as error:
-        raise damaged(path, str(error)) from error
+        raise record_damage(path, str(error)) from error
     finally:
         connection.close()

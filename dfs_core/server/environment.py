@@ -16,7 +16,7 @@ from dfs_core.clock import Clock, SystemClock
 from dfs_core.crypto.identity import Identity
 from dfs_core.limits import LOG_KEPT_BYTES
 from dfs_core.model.raft_types import RaftSettings
-from dfs_core.replication.chunks.budget import Windows
+from dfs_core.replication.chunks.budget import WindowSizes
 from dfs_core.store.base import ChunkStore
 from dfs_core.store.durable_io import DiskReserve
 from dfs_core.store.open import open_store
@@ -34,7 +34,7 @@ class Environment:
     raft: RaftSettings = field(default_factory=RaftSettings)
     log_kept_bytes: int = LOG_KEPT_BYTES  # how many bytes of applied entries stay in the log
     spared_s: float = 3 * 86_400.0  # how long to keep the extra copies that were made while a node was out
-    windows: Windows = field(default_factory=Windows)  # limits on the bytes of chunks in memory
+    windows: WindowSizes = field(default_factory=WindowSizes)  # limits on the bytes of chunks in memory
     network: Callable[[Identity], Network] | None = None  # None means TCP with TLS
     open_store: Callable[..., Awaitable[ChunkStore]] = open_store
     # disk space in the data directory that is reserved for the log

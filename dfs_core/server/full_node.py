@@ -18,7 +18,7 @@ from dfs_core.catalog.settings import SETTINGS
 from dfs_core.encoding.control_messages import Drilled
 from dfs_core.encoding.peer_messages import CatalogDigest
 from dfs_core.limits import CHUNK_BYTES_DEFAULT
-from dfs_core.model.health import SealedCatalog
+from dfs_core.model.health import LatestSnapshot
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.version_operations import FileCopier, FileRepairer, KeyRemover
@@ -26,21 +26,21 @@ from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.admission import Admission
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.context import FullContext
-from dfs_core.replication.log.feature_level import Levels
-from dfs_core.replication.log.leader_transfer import LeaderChoice
-from dfs_core.replication.log.voters import VoterUpkeep
-from dfs_core.replication.snapshot_pointers import PointerBook
-from dfs_core.replication.workers.feature_level import LevelUpkeep
-from dfs_core.replication.workers.gc import Expiry
+from dfs_core.replication.log.feature_level import FeatureLevels
+from dfs_core.replication.log.leader_transfer import LeaderTransfer
+from dfs_core.replication.log.voters import VoterManager
+from dfs_core.replication.snapshot_pointers import PointerRegistry
+from dfs_core.replication.workers.feature_level import FeatureLevelWorker
+from dfs_core.replication.workers.gc import ExpiryWorker
 from dfs_core.replication.workers.mark_out import MarkOutWorker
-from dfs_core.server.api.bucket_guard import BucketRules
+from dfs_core.server.api.bucket_guard import BucketGuard
 from dfs_core.server.api.copies import FolderCopiesApi
 from dfs_core.server.api.files import FilesApi, Transfers
-from dfs_core.server.api.keys import KeyFacts, KeysApi, Lookup
+from dfs_core.server.api.keys import KeyDescriber, KeysApi, Lookup
 from dfs_core.server.api.object_lock import ObjectLockApi
 from dfs_core.server.api.reservations import SpaceReservations
-from dfs_core.server.api.s3 import AccessApi, ObjectsApi
-from dfs_core.server.api.settings import AgreedSettings, SettingsApi
+from dfs_core.server.api.s3 import AccessApi, S3Api
+from dfs_core.server.api.settings import SettingsApi, SharedSettings
 from dfs_core.server.environment import Environment
 from dfs_core.server.local_state import LocalState
 from dfs_core.server.log_replica import LogReplica
@@ -54,10 +54,10 @@ from dfs_core.server.maintenance.reclaim import ReclaimApi
 from dfs_core.server.maintenance.repair import VersionRepairApi
 from dfs_core.server.members.apply_listener import ApplyListener
 from dfs_core.server.members.layout import LayoutApi
-from dfs_core.server.members.membership import ClusterApi, Removal, addresses_now
-from dfs_core.server.members.return_grace import Returns
+from dfs_core.server.members.membership import ClusterApi, RemovalCheck, current_addresses
+from dfs_core.server.members.return_grace import ReturnGrace
 from dfs_core.server.recovery.restore_drill import DrillWorker
-from dfs_core.server.recovery.service import RecoveryParts
+from dfs_core.server.recovery.service import RecoveryService
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -69,17 +69,17 @@ class FullParts:
     reader: FileReader
     copier: FileCopier
     lookup: Lookup
-    levels: Levels
-    bucket_rules: BucketRules
+    levels: FeatureLevels
+    bucket_guard: BucketGuard
     aborted_uploads: AbortedUploads
     reservations: SpaceReservations
     apply_listener: ApplyListener
     admission: Admission
-    removal: Removal
-    returns: Returns
+    removal: RemovalCheck
+    returns: ReturnGrace
     audit: AuditService
     gc: GcService
-    recovery: RecoveryParts
+    recovery: RecoveryService
     catalog_check: CatalogComparison
     drill: DrillWorker | None  # None in a simulation
     alerts: Alerts | None  # None in a simulation
@@ -111,15 +111,19 @@ class FullParts:
             self.consensus.run(),
             self.catalog_check.run(),
             self.apply_listener.run(),
-            VoterUpkeep(self.context, self.apply_listener.reload).run(),
-            LeaderChoice(self.context).run(),
+            VoterManager(self.context, self.apply_listener.reload).run(),
+            LeaderTransfer(self.context).run(),
             *([self.alerts.run()] if self.alerts else []),
             *self.recovery.tasks(),
             *self.replica.snapshot_tasks(),
         ]
 
     def alarms(self) -> list[str]:
-        return [*self.catalog_check.alarms(), *self.replica.fetcher.alarm(), *filter(None, [self.recovery.held])]
+        return [
+            *self.catalog_check.alarms(),
+            *self.replica.fetcher.alarm(),
+            *filter(None, [self.recovery.gc_pause_reason]),
+        ]
 
     def catalog_digests(self) -> list[CatalogDigest]:
         return own_digests(self.applier)
@@ -132,7 +136,7 @@ class FullParts:
 class _Settings:
     """The cluster settings that a full node reads often, cached. They have their defaults until the first `update`."""
 
-    def __init__(self, agreed: AgreedSettings) -> None:
+    def __init__(self, agreed: SharedSettings) -> None:
         self._agreed = agreed
         self.chunk_bytes, self.out_s = CHUNK_BYTES_DEFAULT, SETTINGS["out_ms"].default / 1000
 
@@ -146,7 +150,7 @@ def build_full_parts(
     *,
     local: LocalState,
     chunk_service: ChunkService,
-    pointers: PointerBook,
+    pointers: PointerRegistry,
     transfers: Transfers,
     send_report: Callable[[NodeId], Awaitable[None]],
     environment: Environment,
@@ -156,8 +160,12 @@ def build_full_parts(
     `send_report(node)` sends that node a fresh report of this one. Raises StoreError if the secrets in the data
     directory belong to another cluster.
     """
-    context, keyring, info, chunks = replica.context, replica.keyring, local.facts, chunk_service.chunks
-    settings, levels, health = _Settings(chunk_service.agreed), Levels(context), chunk_service.board.seen
+    context, keyring, info, chunks = replica.context, replica.keyring, local.info, chunk_service.chunks
+    settings, levels, health = (
+        _Settings(chunk_service.agreed),
+        FeatureLevels(context),
+        chunk_service.health_board.current,
+    )
     is_real = environment.network is None  # a simulated node has no TLS, sends no alerts and restores nothing
 
     aborted_uploads = AbortedUploads(context, chunks, send_report)
@@ -168,7 +176,7 @@ def build_full_parts(
         durable_copies=partial(_write_quorum, context),
         chunk_bytes=lambda: settings.chunk_bytes,
         windows=environment.windows,
-        throw_away=aborted_uploads.discard,
+        discard_chunks=aborted_uploads.discard,
     )
     reader = FileReader(
         cluster=context.cluster,
@@ -179,17 +187,17 @@ def build_full_parts(
         fetch_many=chunks.fetch_many,
     )
     lookup = Lookup(context.consensus, reader)
-    reservations = SpaceReservations(context, info.all_reports, writer.is_stored, aborted_uploads.make_room)
-    describer = KeyFacts(
+    reservations = SpaceReservations(context, info.all_reports, writer.is_stored, aborted_uploads.free_up_space)
+    describer = KeyDescriber(
         catalog=context.catalog, chunks=chunks, members=context.members, full_nodes_up=partial(_full_nodes_up, context)
     )
     apply_listener = ApplyListener(context, describer, settings.update)
-    recovery = RecoveryParts(
+    recovery = RecoveryService(
         context,
-        folder=local.data_dir.path,
+        data_dir=local.data_dir.path,
         identity=local.identity,
         keyring=keyring,
-        book=pointers,
+        pointers=pointers,
         writer=writer,
         facts=info,
         introduces=is_real,
@@ -201,41 +209,56 @@ def build_full_parts(
     if is_real:
         drill = DrillWorker(
             context,
-            folder=local.data_dir.path,
+            data_dir=local.data_dir.path,
             keyring=keyring,
             addresses=context.peers.addresses,
             state=local.state,
-            told=lambda: health().report.vaults,
+            vault_cover=lambda: health().report.vaults,
         )
         alerts = Alerts(context, facts=info, state=local.state, health=health, out_s=lambda: settings.out_s)
-    returns, level_worker = Returns(context, local.state, kept_s=environment.spared_s), LevelUpkeep(context, levels)
+    returns, level_worker = (
+        ReturnGrace(context, local.state, kept_s=environment.spared_s),
+        FeatureLevelWorker(context, levels),
+    )
     audit = AuditService(
         context,
-        healing=chunk_service,
+        chunk_service=chunk_service,
         applier=replica.applier,
         sealed=partial(_snapshot_on_vaults, context, recovery, level_worker),
         drilled=lambda: drill.last if drill else Drilled(),
-        spares=lambda: returns.spares(chunk_service.reports_here),
+        spares=lambda: returns.spares(chunk_service.reachable_reports),
     )
     gc = GcService(
-        context, fence=chunks.fence, state=local.state, unknown=audit.audit.unknown, forbidden=lambda: recovery.held
+        context,
+        fence=chunks.fence,
+        state=local.state,
+        list_orphans=audit.audit.orphans,
+        forbidden=lambda: recovery.gc_pause_reason,
     )
-    expiry = Expiry(context, reader, lambda: recovery.held)
-    for worker in (audit.audit, expiry, MarkOutWorker(context), level_worker, gc.worker, recovery.upkeep, drill):
+    expiry = ExpiryWorker(context, reader, lambda: recovery.gc_pause_reason)
+    for worker in (
+        audit.audit,
+        expiry,
+        MarkOutWorker(context),
+        level_worker,
+        gc.worker,
+        recovery.snapshot_worker,
+        drill,
+    ):
         if worker is not None:
-            chunk_service.crew.add(worker)
-    chunk_service.on_hurry(audit.audit.look_again)
+            chunk_service.worker_pool.add(worker)
+    chunk_service.on_hurry(audit.audit.recheck_all)
 
     admission = Admission(
         context,
         identity=local.identity,
         secrets=lambda: keyring.secrets,
         issued=local.invitations,
-        addresses=partial(addresses_now, info),
+        addresses=partial(current_addresses, info),
         reload=apply_listener.reload,
         levels=levels,
     )
-    removal = Removal(context, info.names, audit.only_on)
+    removal = RemovalCheck(context, info.names, audit.only_on)
     copier = FileCopier(reader=reader, writer=writer)
     object_lock = ObjectLockApi(context, reader=reader, writer=writer, levels=levels)
     handlers = [
@@ -244,37 +267,37 @@ def build_full_parts(
             writer=writer,
             reader=reader,
             lookup=lookup,
-            facts=describer,
+            describer=describer,
             transfers=transfers,
-            moved=info.moved,
+            count_bytes=info.count_bytes,
             levels=levels,
-            promises=reservations,
-            locking=object_lock,
+            reservations=reservations,
+            object_lock=object_lock,
         ),
         KeysApi(
             context,
             lookup=lookup,
             copier=copier,
             remover=KeyRemover(context, writer),
-            facts=describer,
+            describer=describer,
             lock_new=object_lock.lock_new,
         ),
-        ObjectsApi(
+        S3Api(
             context,
             lookup=lookup,
             copier=copier,
             writer=writer,
             transfers=transfers,
             levels=levels,
-            locking=object_lock,
+            object_lock=object_lock,
         ),
         AccessApi(context, writer=writer, secrets=lambda: keyring.secrets, levels=levels),
         VersionRepairApi(
             context,
             lookup=lookup,
-            facts=describer,
+            describer=describer,
             verifier=chunk_service.verifier,
-            mender=FileRepairer(context, reader, writer),
+            repairer=FileRepairer(context, reader, writer),
         ),
         SettingsApi(context, writer, apply_listener.reload),
         ClusterApi(context, admission=admission, removal=removal, levels=levels),
@@ -283,10 +306,10 @@ def build_full_parts(
             context,
             reader=reader,
             levels=levels,
-            discarding=aborted_uploads,
-            returns=returns,
+            aborted_uploads=aborted_uploads,
+            return_grace=returns,
             surplus=lambda: health().report.surplus_copies,
-            forbidden=lambda: recovery.held,
+            forbidden=lambda: recovery.gc_pause_reason,
             in_background=writer.finish_in_background,
         ),
         FolderCopiesApi(context, levels),
@@ -300,7 +323,7 @@ def build_full_parts(
         copier=copier,
         lookup=lookup,
         levels=levels,
-        bucket_rules=BucketRules(context.consensus, context.catalog, lookup),
+        bucket_guard=BucketGuard(context.consensus, context.catalog, lookup),
         aborted_uploads=aborted_uploads,
         reservations=reservations,
         apply_listener=apply_listener,
@@ -335,7 +358,11 @@ def _full_nodes_up(context: FullContext) -> int:
     return 1 + sum(member.holds_secrets and member.node in alive for member in context.members.layout.members)
 
 
-def _snapshot_on_vaults(context: FullContext, recovery: RecoveryParts, level_worker: LevelUpkeep) -> SealedCatalog:
+def _snapshot_on_vaults(
+    context: FullContext, recovery: RecoveryService, level_worker: FeatureLevelWorker
+) -> LatestSnapshot:
     """Describe the catalog snapshot that the vaults hold, for the health report."""
     oldest_ms = [report.past_ms for report in context.reports.values() if report.past_ms]
-    return replace(recovery.upkeep.sealed, held_up=level_worker.figures.detail, past_ms=min(oldest_ms, default=0))
+    return replace(
+        recovery.snapshot_worker.latest, held_up=level_worker.stats.detail, past_ms=min(oldest_ms, default=0)
+    )

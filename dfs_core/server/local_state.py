@@ -12,32 +12,32 @@ import os
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 
-from dfs_core.advice import BEGIN_ANEW, advised
+from dfs_core.advice import REJOIN_AS_NEW_NODE, with_advice
 from dfs_core.crypto.identity import Identity
 from dfs_core.errors import ConfigError, InvalidInput, StoreError
 from dfs_core.replication.chunks.inventory import InventoriedStore, Inventory
 from dfs_core.replication.log.admission import TimedInvitations
 from dfs_core.replication.log.members import MemberList
 from dfs_core.replication.log.start_counter import StartCounter
-from dfs_core.server.api.node_names import NameBook, kept_names, name_at_start
-from dfs_core.server.api.status import NodeFacts
+from dfs_core.server.api.node_names import NameRegistry, name_at_start, saved_name_records
+from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.config import (
-    CONFIG_COPY,
+    CONFIG_BACKUP,
     CONFIG_NAME,
     IDENTITY_NAME,
+    LEGACY_BACKUP_NAME,
     OBJECTS_NAME,
-    OLDER_COPY_NAME,
     NodeConfig,
-    configs_in,
-    lost_config,
+    backup_if_config_lost,
+    read_config_and_backup,
 )
-from dfs_core.server.db_upgrade import adopt_databases
+from dfs_core.server.db_upgrade import upgrade_databases
 from dfs_core.server.environment import Environment
 from dfs_core.server.maintenance.vault_hold import with_hold
-from dfs_core.server.members.heartbeat import remembered_members
+from dfs_core.server.members.heartbeat import load_members
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.store.base import ChunkStore
-from dfs_core.store.data_dir import DataFolder
+from dfs_core.store.data_dir import DataDir
 from dfs_core.store.node_state import NodeState
 from dfs_core.store.open import open_objects
 
@@ -48,7 +48,7 @@ _log = logging.getLogger(__name__)
 class LocalState:
     """The open data directory of a node, and what was read from it."""
 
-    data_dir: DataFolder
+    data_dir: DataDir
     identity: Identity
     keyring: Keyring | None  # None on a vault, which has no secrets
     state: NodeState
@@ -59,7 +59,7 @@ class LocalState:
     inventory: Inventory
     chunk_store: InventoriedStore
     members: MemberList
-    facts: NodeFacts
+    info: NodeInfo
 
 
 async def open_local_state(config: NodeConfig, environment: Environment, stack: AsyncExitStack) -> LocalState:
@@ -67,11 +67,11 @@ async def open_local_state(config: NodeConfig, environment: Environment, stack: 
 
     Raises StoreError or ConfigError, with advice in the text, if the directory cannot be used.
     """
-    data_dir = await asyncio.to_thread(DataFolder.open, config.data_dir)
+    data_dir = await asyncio.to_thread(DataDir.open, config.data_dir)
     stack.callback(data_dir.close)
     identity, role = await asyncio.to_thread(_read_identity, data_dir), data_dir.marker.role
     await asyncio.to_thread(_back_up_config, data_dir)
-    await asyncio.to_thread(adopt_databases, data_dir.path)
+    await asyncio.to_thread(upgrade_databases, data_dir.path)
     keyring = await asyncio.to_thread(Keyring, data_dir) if role == "full" else None
 
     state = await asyncio.to_thread(NodeState, data_dir.path / "state.sqlite")
@@ -85,8 +85,8 @@ async def open_local_state(config: NodeConfig, environment: Environment, stack: 
     chunk_store = InventoriedStore(backend, inventory)
     stack.push_async_callback(chunk_store.close)
 
-    members = MemberList(await asyncio.to_thread(remembered_members, state))
-    names = NameBook(members, await asyncio.to_thread(kept_names, state))
+    members = MemberList(await asyncio.to_thread(load_members, state))
+    names = NameRegistry(members, await asyncio.to_thread(saved_name_records, state))
     names.sign_own(identity, await asyncio.to_thread(name_at_start, state, config.name, environment.host_name()), boot)
     return LocalState(
         data_dir=data_dir,
@@ -100,7 +100,7 @@ async def open_local_state(config: NodeConfig, environment: Environment, stack: 
         inventory=inventory,
         chunk_store=chunk_store,
         members=members,
-        facts=NodeFacts(
+        info=NodeInfo(
             node=identity.node_id,
             cluster=data_dir.marker.cluster,
             role=role,
@@ -115,7 +115,7 @@ async def open_local_state(config: NodeConfig, environment: Environment, stack: 
     )
 
 
-def _read_identity(data_dir: DataFolder) -> Identity:
+def _read_identity(data_dir: DataDir) -> Identity:
     """Read the node's private key, and check that it belongs to this directory. Does blocking I/O."""
     if data_dir.marker.role == "operator":
         raise ConfigError(
@@ -126,7 +126,7 @@ def _read_identity(data_dir: DataFolder) -> Identity:
         identity = Identity.from_pem(pem)
     except InvalidInput as error:
         problem = f"{data_dir.path}/identity/{IDENTITY_NAME}: {error}. Restore this file from a backup, if you have one"
-        raise StoreError(advised(problem, BEGIN_ANEW())) from None
+        raise StoreError(with_advice(problem, REJOIN_AS_NEW_NODE())) from None
     if identity.node_id != data_dir.marker.node:
         raise StoreError(
             f"{data_dir.path}: the key in identity/{IDENTITY_NAME} belongs to a different node than this data"
@@ -135,7 +135,7 @@ def _read_identity(data_dir: DataFolder) -> Identity:
     return identity
 
 
-async def _open_backend(data_dir: DataFolder, config: NodeConfig, environment: Environment) -> ChunkStore:
+async def _open_backend(data_dir: DataDir, config: NodeConfig, environment: Environment) -> ChunkStore:
     """Open the chunk store, and wrap it in the deletion hold if this node has one."""
     chunks = await _open_chunks(data_dir, config, environment)
     try:
@@ -145,7 +145,7 @@ async def _open_backend(data_dir: DataFolder, config: NodeConfig, environment: E
         raise
 
 
-async def _open_chunks(data_dir: DataFolder, config: NodeConfig, environment: Environment) -> ChunkStore:
+async def _open_chunks(data_dir: DataDir, config: NodeConfig, environment: Environment) -> ChunkStore:
     """Open the chunk store, on the local disk or in object storage.
 
     Raises ConfigError if the chunks are in object storage and the setting `chunks` is missing.
@@ -167,10 +167,10 @@ async def _open_chunks(data_dir: DataFolder, config: NodeConfig, environment: En
     return await environment.open_store(data_dir.path, capacity_bytes=marker.capacity, durability=config.durability)
 
 
-def _back_up_config(data_dir: DataFolder) -> None:
+def _back_up_config(data_dir: DataDir) -> None:
     """Restore node.toml from its backup copy if it was lost, and update the copy if it differs."""
-    path, copy = data_dir.path / CONFIG_NAME, data_dir.path / CONFIG_COPY
-    lost, (content, copied) = lost_config(data_dir.path), configs_in(data_dir.path)
+    path, copy = data_dir.path / CONFIG_NAME, data_dir.path / CONFIG_BACKUP
+    lost, (content, copied) = backup_if_config_lost(data_dir.path), read_config_and_backup(data_dir.path)
     if lost is not None:
         _log.warning("%s was missing or damaged; restoring the settings of the last start", path)
     settings = lost or content
@@ -178,7 +178,7 @@ def _back_up_config(data_dir: DataFolder) -> None:
         if settings and (content != settings or path.stat().st_size != len(settings)):
             data_dir.replace_document(CONFIG_NAME, settings)
         if settings and (copied != settings or not copy.exists() or copy.stat().st_size != len(settings)):
-            data_dir.keep_copy(CONFIG_NAME, settings)
-        (data_dir.path / OLDER_COPY_NAME).unlink(missing_ok=True)
+            data_dir.write_backup_copy(CONFIG_NAME, settings)
+        (data_dir.path / LEGACY_BACKUP_NAME).unlink(missing_ok=True)
     except (OSError, StoreError) as error:  # a full disk: the next start tries again
         _log.warning("could not update node.toml or its backup: %s", error)

@@ -63,7 +63,7 @@ class LogReplica:
         full_nodes = [member.node for member in context.members.layout.members if member.holds_secrets]
         log, applier = open_log_and_catalog(data_dir, full_nodes, start_counter)
         fetcher = SnapshotFetcher(
-            folder=data_dir,
+            data_dir=data_dir,
             log=log,
             applier=applier,
             peers=context.peers,
@@ -81,11 +81,11 @@ class LogReplica:
             settings=environment.raft,
             applied=self._applied,
             snapshots=fetcher,
-            refused=disk_full,
+            on_disk_full=disk_full,
             seals=EntrySealer(
                 cluster=context.cluster,
                 secrets=lambda: keyring.secrets,
-                ahead=keyring.ahead,
+                newer_secrets=keyring.ahead,
                 is_vault=lambda node: context.members.layout.has_role(NodeId(node), "vault"),
             ),
         )
@@ -102,7 +102,7 @@ class LogReplica:
 
     def snapshot_tasks(self) -> list[Coroutine[Any, Any, None]]:
         """Return the tasks that fetch snapshots and compact the log. They run as long as the node does."""
-        return [self.fetcher.run(self.consensus.take_snapshot), self._compactor.run()]
+        return [self.fetcher.run(self.consensus.offer_snapshot), self._compactor.run()]
 
     @answers(FetchSnapshot)
     async def _fetch_snapshot(self, exchange: Exchange, request: FetchSnapshot) -> None:

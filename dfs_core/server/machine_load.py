@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from dfs_core.clock import Clock
 from dfs_core.encoding.control_messages import Load
-from dfs_core.server.api.status import NodeFacts
+from dfs_core.server.api.status import NodeInfo
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -31,7 +31,7 @@ _COUNTED_TWICE = ("guest", "guest_nice")  # already included in `user` and `nice
 class LoadMeter:
     """Periodically measures the load of the machine, of the disk that holds the data directory, and of this process."""
 
-    def __init__(self, data_dir: Path, info: NodeFacts, clock: Clock) -> None:
+    def __init__(self, data_dir: Path, info: NodeInfo, clock: Clock) -> None:
         self._data_dir, self._info, self._clock = data_dir, info, clock
         self._counts: dict[str, float] = {}  # the counters at the previous measurement
 
@@ -63,7 +63,7 @@ class LoadMeter:
         disk, network = self._disk(deltas), self._network(deltas)
 
         def rate(before: int, count: str) -> int:
-            return steady(before, round(deltas.get(count, 0.0) / seconds), BYTES_STEP)
+            return with_hysteresis(before, round(deltas.get(count, 0.0) / seconds), BYTES_STEP)
 
         return Load(
             processor=_percent(reported.processor, deltas["busy"] / cores),
@@ -74,7 +74,9 @@ class LoadMeter:
             received_bytes_s=rate(reported.received_bytes_s, f"{network} received"),
             sent_bytes_s=rate(reported.sent_bytes_s, f"{network} sent"),
             own_processor=_percent(reported.own_processor, deltas["own"] / cores),
-            own_memory_bytes=steady(reported.own_memory_bytes, psutil.Process().memory_info().rss, MEMORY_STEP),
+            own_memory_bytes=with_hysteresis(
+                reported.own_memory_bytes, psutil.Process().memory_info().rss, MEMORY_STEP
+            ),
         )
 
     def _disk(self, deltas: Mapping[str, float]) -> str:
@@ -121,10 +123,10 @@ def _busiest(kind: str, deltas: Mapping[str, float]) -> str:
 
 
 def _percent(reported: int, share: float) -> int:
-    return steady(reported, round(100 * min(share, 1.0)), PERCENT_STEP)
+    return with_hysteresis(reported, round(100 * min(share, 1.0)), PERCENT_STEP)
 
 
-def steady(reported: int, measured: int, step: int) -> int:
+def with_hysteresis(reported: int, measured: int, step: int) -> int:
     """Return the value to report: `reported` again, unless `measured` differs from it by more than `step` and 20%.
 
     Measurements below half a step are reported as 0.

@@ -19,14 +19,14 @@ from dfs_core.errors import IntegrityError, NotAllowed
 from dfs_core.model.ids import ClusterId, NodeId, VersionId, check_key
 from dfs_core.model.member import check_listen
 from dfs_core.replication.events import EventBus
-from dfs_core.replication.files.writer import BytesSource, StoreRequest
+from dfs_core.replication.files.writer import BytesSource, UploadRequest
 from dfs_core.replication.log.context import NodeContext
 from dfs_core.replication.log.witness import Witness
-from dfs_core.replication.snapshot_pointers import PointerBook
+from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.server.config import (
     NodeConfig,
 )
-from dfs_core.server.db_repair import watch
+from dfs_core.server.db_repair import watch_for_damage
 from dfs_core.server.environment import Environment
 from dfs_core.server.full_node import FullParts
 from dfs_core.server.local_state import open_local_state
@@ -76,7 +76,7 @@ class Node:
 
     async def _go_online(self, parts: NodeParts, host: str, port: int) -> None:
         """Connect to the members, and listen for peers and for local clients."""
-        mesh, info = parts.context.peers, parts.local.facts
+        mesh, info = parts.context.peers, parts.local.info
         parts.context.members.listen(parts.peer_events.members_changed)
         mesh.add_bootstrap(self._config.bootstrap)
         bound = await mesh.listen(host, port)
@@ -88,7 +88,7 @@ class Node:
             path = await asyncio.to_thread(control_socket_path, parts.local.data_dir.path)
             info.control = str(path)
             handler = self._environment.local_requests(parts.dispatcher.handle)
-            control = ControlListener(handler, lent=parts.transfers.lent)
+            control = ControlListener(handler, passed_files=parts.transfers.passed_files)
             await control.listen(path)
             self._stack.push_async_callback(control.close)
         info.state, info.ready_at = "ready", self._clock.now()
@@ -101,26 +101,28 @@ class Node:
         """Run the node's tasks until cancelled. Raises the error of the first part that fails."""
         parts = self._parts
         local, chunk_service, data_dir = parts.local, parts.chunk_service, parts.local.data_dir.path
-        if chunk_service.room is not None:
-            await chunk_service.room.look()
+        if chunk_service.disk_space is not None:
+            await chunk_service.disk_space.try_check()
         async with asyncio.TaskGroup() as group:
             group.create_task(parts.heartbeat.run(), name="heartbeat")
             group.create_task(parts.announcer.run(), name="addresses")
             if self._mapping is not None:
                 group.create_task(self._mapping.run(), name="router")
-            group.create_task(chunk_service.crew.run(), name="workers")
-            group.create_task(chunk_service.board.run(), name="health")
-            group.create_task(local.inventory.run(local.backend, self._clock, chunk_service.examine), name="inventory")
+            group.create_task(chunk_service.worker_pool.run(), name="workers")
+            group.create_task(chunk_service.health_board.run(), name="health")
+            group.create_task(
+                local.inventory.run(local.backend, self._clock, chunk_service.verify_copy), name="inventory"
+            )
             group.create_task(chunk_service.fence.run(), name="fence")
             group.create_task(local.invitations.run(), name="uptime")
-            if chunk_service.room is not None:  # a simulated disk has no reserve
-                group.create_task(chunk_service.room.run(), name="disk space")
+            if chunk_service.disk_space is not None:  # a simulated disk has no reserve
+                group.create_task(chunk_service.disk_space.run(), name="disk space")
             group.create_task(parts.pointers.run(), name="pointers")
             group.create_task(parts.rollback_check.run(parts.context.peers, self._clock), name="rollback check")
             if self._environment.network is None:  # a simulated node has no machine
-                group.create_task(LoadMeter(data_dir, local.facts, self._clock).run(), name="load")
+                group.create_task(LoadMeter(data_dir, local.info, self._clock).run(), name="load")
                 if uses_mdns(self._config):
-                    group.create_task(LanDiscovery(parts.context, local.facts.listen).run(), name="lan")
+                    group.create_task(LanDiscovery(parts.context, local.info.listen).run(), name="lan")
             if parts.hold is not None:
                 group.create_task(parts.hold.run(), name="hold")
             if parts.witness_role is not None:
@@ -129,12 +131,12 @@ class Node:
                 group.create_task(task)
             if parts.renewal is not None:
                 group.create_task(parts.renewal.run(), name="catalog")
-            group.create_task(watch(data_dir, self._clock), name="damage")
+            group.create_task(watch_for_damage(data_dir, self._clock), name="damage")
 
     async def stop(self) -> None:
         """Close everything that `start` opened, in reverse order. A second call does nothing."""
         if self._started is not None:
-            self._started.local.facts.state = "stopping"
+            self._started.local.info.state = "stopping"
         await self._stack.aclose()
 
     def abandon(self) -> None:
@@ -169,7 +171,7 @@ class Node:
         Raises the same errors as `FileWriter.store`.
         """
         writer, token, wall_ns = self.full.writer, self._environment.token, int(self._clock.wall() * 1e9)
-        request = StoreRequest(check_key(key), VersionId(token(VersionId.size)), len(data), wall_ns, MODE_DEFAULT)
+        request = UploadRequest(check_key(key), VersionId(token(VersionId.size)), len(data), wall_ns, MODE_DEFAULT)
         return await writer.store(request, BytesSource(data), lambda *_: None)
 
     async def retrieve(self, key: str, *, version: int = 0) -> bytes:
@@ -206,12 +208,12 @@ class Node:
 
     def in_text(self, text: str) -> str:
         """Replace the short ids of nodes in `text` by their names."""
-        return self._parts.local.facts.names.in_text(text)
+        return self._parts.local.info.names.in_text(text)
 
     @property
     def ready_line(self) -> dict[str, object]:
         """The JSON object that `dfs-core node` prints when the node is ready."""
-        info = self._parts.local.facts
+        info = self._parts.local.info
         return {
             "event": "ready",
             "node_id": str(info.node),
@@ -223,7 +225,7 @@ class Node:
     @property
     def health(self) -> HealthFound:
         """The health of the cluster, as the leader last reported it."""
-        return self._parts.chunk_service.board.seen()
+        return self._parts.chunk_service.health_board.current()
 
     @property
     def has_catalog(self) -> bool:
@@ -269,7 +271,7 @@ class Node:
     healing = chunk_service  # its name up to release 0.8.0
 
     @property
-    def pointers(self) -> PointerBook:
+    def pointers(self) -> PointerRegistry:
         return self._parts.pointers
 
     @property

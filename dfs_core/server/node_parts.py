@@ -18,17 +18,17 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from dfs_core.catalog.snapshot import SnapshotFacts
+from dfs_core.catalog.snapshot import SnapshotInfo
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.encoding.control_messages import PendingFree
 from dfs_core.replication.events import EventBus
 from dfs_core.replication.log.context import NodeContext
-from dfs_core.replication.snapshot_pointers import PointerBook
+from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.server.api.dispatch import Dispatcher
 from dfs_core.server.api.files import Transfers
 from dfs_core.server.api.node_names import NamesApi
-from dfs_core.server.api.status import LinksApi, StatusApi, StatusSource, ask_elsewhere
-from dfs_core.server.db_repair import CatalogRenewal, CatalogWanted
+from dfs_core.server.api.status import LinksApi, StatusApi, StatusSource, redirect_to_full_node
+from dfs_core.server.db_repair import CatalogMissing, CatalogRenewal
 from dfs_core.server.environment import Environment
 from dfs_core.server.full_node import FullParts, build_full_parts
 from dfs_core.server.local_state import LocalState
@@ -36,7 +36,7 @@ from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.maintenance.chunk_service import ChunkService
 from dfs_core.server.maintenance.vault_hold import HoldApi, VaultHold
 from dfs_core.server.members.addresses import AddressAnnouncer, AddressBook
-from dfs_core.server.members.connectivity import ExaminingApi
+from dfs_core.server.members.connectivity import ConnectivityApi
 from dfs_core.server.members.heartbeat import Heartbeat, PeerRecords
 from dfs_core.server.members.operators import Operators
 from dfs_core.server.members.rollback_check import RollbackCheck
@@ -44,7 +44,7 @@ from dfs_core.server.peer_api import PeerApi
 from dfs_core.server.peer_events import PeerEvents
 from dfs_core.server.recovery.service import PointersApi
 from dfs_core.server.witness_role import WitnessRole
-from dfs_core.store.deletion_hold import HoldingStore
+from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_core.transport.listener import TlsNetwork
 from dfs_core.transport.mesh import Mesh
 from dfs_core.util.forward import Forward
@@ -58,7 +58,7 @@ class NodeParts:
     context: NodeContext
     transfers: Transfers
     announcer: AddressAnnouncer
-    pointers: PointerBook
+    pointers: PointerRegistry
     rollback_check: RollbackCheck
     chunk_service: ChunkService
     hold: VaultHold | None  # None if this node deletes chunks immediately
@@ -80,7 +80,7 @@ async def build_node_parts(
 
     `forwarded()` returns the addresses at which a router forwards connections to this node.
     """
-    info, members, data_dir, clock = local.facts, local.members, local.data_dir.path, environment.clock
+    info, members, data_dir, clock = local.info, local.members, local.data_dir.path, environment.clock
     events = EventBus(clock, info.names.in_text)
     transfers = Transfers(clock, events)
     rollback_check = await asyncio.to_thread(RollbackCheck, local.state, info, local.nonce, members)
@@ -100,10 +100,12 @@ async def build_node_parts(
         peers=mesh,
         reports=info.reports,
     )
-    pointers = PointerBook(local.state, info.cluster, members, authority_changed=mesh.set_authority, kept=info.keeps)
+    pointers = PointerRegistry(
+        local.state, info.cluster, members, on_authority_changed=mesh.set_authority, on_saved=info.record_saved
+    )
 
     reserve = environment.reserve(data_dir)
-    opened = _open_replica(context, local, environment, reserve.give_up if reserve else lambda: None)
+    opened = _open_replica(context, local, environment, reserve.release if reserve else lambda: None)
     replica = opened if isinstance(opened, LogReplica) else None
     if replica is not None:
         stack.push_async_callback(replica.close)
@@ -119,9 +121,9 @@ async def build_node_parts(
     )
     stack.push_async_callback(chunk_service.close)
     hold = None
-    if isinstance(local.backend, HoldingStore):
+    if isinstance(local.backend, DeletionHoldStore):
         hold = VaultHold(context, local.backend, info)
-        await hold.note_known_roots({pointer.root: pointer.root_bytes for pointer in pointers.pointers})
+        await hold.record_known_roots({pointer.root: pointer.root_bytes for pointer in pointers.pointers})
 
     full, renewal, witness_role = None, None, None
     role: FullParts | CatalogRenewal | WitnessRole
@@ -133,11 +135,11 @@ async def build_node_parts(
             chunk_service=chunk_service,
             pointers=pointers,
             transfers=transfers,
-            send_report=lambda node: later.get().heartbeat.tell(node),
+            send_report=lambda node: later.get().heartbeat.send_report(node),
             environment=environment,
         )
         stack.push_async_callback(full.writer.close)
-    elif isinstance(opened, CatalogWanted):
+    elif isinstance(opened, CatalogMissing):
         role = renewal = CatalogRenewal(
             context, data_dir, opened, partial(_rescue_catalog, local, pointers, chunk_service)
         )
@@ -148,16 +150,16 @@ async def build_node_parts(
     links = LinksApi(context)
     status = StatusSource(
         context,
-        facts=info,
+        info=info,
         store=local.chunk_store,
         transfers=transfers,
         agreed=chunk_service.agreed,
-        seen=chunk_service.board.seen,
-        met_voters=rollback_check.met_voters,
+        health=chunk_service.health_board.current,
+        met_voters=rollback_check.voter_incarnations,
         alarms=[part.alarms for part in (rollback_check, chunk_service, hold, role, links) if part is not None],
         pending=full.gc.pending if full else PendingFree,
         digests=full.catalog_digests if full else list,
-        coming=full.reservations.coming if full else int,
+        coming=full.reservations.reserved_bytes if full else int,
         left_over=full.aborted_upload_bytes if full else int,
         awaited=renewal.awaited if renewal else 0,
         witnessed=witness_role.voters if witness_role else tuple,
@@ -188,11 +190,11 @@ async def build_node_parts(
         fence=chunk_service.fence,
         consensus=full.consensus if full else None,
         admission=full.admission if full else None,
-        damaged_here=chunk_service.damaged_here,
-        count=info.moved,
+        report_damage=chunk_service.damaged_here,
+        count_bytes=info.count_bytes,
         windows=environment.windows,
-        spread_name=peer_events.broadcast_name,
-        pass_on=chunk_service.pass_on,
+        broadcast_name=peer_events.broadcast_name,
+        pass_on=chunk_service.forward_chunks,
     )
     stack.push_async_callback(peer_api.close)
 
@@ -202,14 +204,14 @@ async def build_node_parts(
         facts=info,
         state=local.state,
         clock=clock,
-        changes_rules=full.bucket_rules.changed_by if full else None,
+        changes_rules=full.bucket_guard.changes_configuration if full else None,
     )
     dispatcher = Dispatcher(
         applied=lambda: members.revision,
         clock=clock,
-        instead=partial(_redirection, local, renewal),
-        named=info.names.in_text,
-        check=operators.check,
+        redirection=partial(_redirection, local, renewal),
+        with_names=info.names.in_text,
+        authorize=operators.check,
     )
     for handler in (
         links,
@@ -219,7 +221,7 @@ async def build_node_parts(
             status=status.status,
             events=events,
             transfers=transfers,
-            facts=info,
+            info=info,
             operators=operators.listing,
             missed=full.apply_listener.missed if full else None,
         ),
@@ -230,9 +232,9 @@ async def build_node_parts(
             state=local.state,
             config=info.config,
             boot=info.boot,
-            spread=peer_events.broadcast_name,
+            broadcast=peer_events.broadcast_name,
         ),
-        ExaminingApi(context, info.names, full.returns.is_habit if full else lambda node: False, forwarded),
+        ConnectivityApi(context, info.names, full.returns.is_often_offline if full else lambda node: False, forwarded),
         HoldApi(local.backend, data_dir, events),
         *chunk_service.handlers,
         *(full.handlers if full else ()),
@@ -265,8 +267,8 @@ def _build_mesh(
     local: LocalState, environment: Environment, rollback_check: RollbackCheck, parts: Forward[NodeParts]
 ) -> Mesh:
     return Mesh(
-        here=local.facts.node,
-        cluster=local.facts.cluster,
+        here=local.info.node,
+        cluster=local.info.cluster,
         local_hello=lambda: parts.get().peer_events.hello(),
         handler=lambda exchange: parts.get().dispatcher.handle(exchange),
         notified=lambda link, message: parts.get().peer_events.notified(link, message),
@@ -274,15 +276,15 @@ def _build_mesh(
         random=environment.random,
         connected=lambda node, address: parts.get().peer_events.connected(node, address),
         lost=lambda node, reason: parts.get().peer_events.lost(node, reason),
-        addresses_heard=lambda node, record: parts.get().peer_events.records.hear_address(record),
-        judge=rollback_check.judge,
+        on_address_record=lambda node, record: parts.get().peer_events.records.on_address_record(record),
+        judge=rollback_check.check_hello,
         network=(environment.network or TlsNetwork)(local.identity),
     )
 
 
 def _open_replica(
     context: NodeContext, local: LocalState, environment: Environment, disk_full: Callable[[], object]
-) -> LogReplica | CatalogWanted | None:
+) -> LogReplica | CatalogMissing | None:
     """Open the log and the catalog.
 
     Returns None on a vault, and the CatalogMissing error if the catalog must be fetched first.
@@ -298,25 +300,25 @@ def _open_replica(
             disk_full=disk_full,
             environment=environment,
         )
-    except CatalogWanted as wanted:
+    except CatalogMissing as wanted:
         return wanted
 
 
 async def _rescue_catalog(
-    local: LocalState, pointers: PointerBook, chunk_service: ChunkService, path: Path
-) -> SnapshotFacts:
+    local: LocalState, pointers: PointerRegistry, chunk_service: ChunkService, path: Path
+) -> SnapshotInfo:
     """Write the newest catalog snapshot that can be read from the cluster's chunks to `path`."""
     from dfs_core.server.recovery.restore import rescue_catalog  # only a damaged node needs it
 
     assert local.keyring is not None, "only a full node has a catalog"
     await asyncio.to_thread(path.unlink, missing_ok=True)
     newest_first = sorted(pointers.pointers, key=lambda each: each.rank, reverse=True)
-    sheet, spare = RecoverySheet(local.facts.cluster, local.keyring.secrets), path.with_suffix(".sealed")
+    sheet, spare = RecoverySheet(local.info.cluster, local.keyring.secrets), path.with_suffix(".sealed")
     return (await rescue_catalog(sheet, newest_first, chunk_service.chunks, spare, path)).facts
 
 
 def _redirection(local: LocalState, renewal: CatalogRenewal | None) -> str:
     """Explain why this node cannot answer requests about files, and name nodes that can. Empty if it can."""
     reasons = renewal.alarms() if renewal is not None else []
-    text = "; ".join(filter(None, [*reasons, ask_elsewhere(local.facts, local.members, bool(reasons))]))
-    return local.facts.names.in_text(text)
+    text = "; ".join(filter(None, [*reasons, redirect_to_full_node(local.info, local.members, bool(reasons))]))
+    return local.info.names.in_text(text)

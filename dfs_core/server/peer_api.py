@@ -41,12 +41,12 @@ from dfs_core.encoding.peer_messages import (
     TermTold,
 )
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, NotAllowed, RemoteProtocolError
-from dfs_core.limits import ASK_CHUNKS_MAX, CONFIRM_CHUNKS_MAX, HANDED_OUT_BYTES, OWE_CHUNKS_MAX, SEALED_BYTES_MAX
+from dfs_core.limits import ASK_CHUNKS_MAX, ASSUMED_CHUNK_BYTES, CONFIRM_CHUNKS_MAX, OWE_CHUNKS_MAX, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address, NodeId, split_addresses
 from dfs_core.model.placement import holders
-from dfs_core.replication.chunks.budget import Buffers, PeerShares, Windows
-from dfs_core.replication.chunks.deferred_fsync import Unsynced
-from dfs_core.replication.chunks.gc_fence import Fence
+from dfs_core.replication.chunks.budget import BufferPool, PeerShares, WindowSizes
+from dfs_core.replication.chunks.deferred_fsync import DeferredFsyncQueue
+from dfs_core.replication.chunks.gc_fence import GcFence
 from dfs_core.replication.chunks.inventory import Inventory
 from dfs_core.replication.chunks.verify import AddressLocks, reread
 from dfs_core.replication.log.admission import Admission
@@ -73,13 +73,13 @@ class PeerApi:
         *,
         store: ChunkStore,
         members: MemberList,
-        fence: Fence,
+        fence: GcFence,
         consensus: Consensus | None,
         admission: Admission | None,
-        damaged_here: Callable[[Address, str], Awaitable[None]],
-        count: Callable[[int, int], None],
-        windows: Windows,
-        spread_name: Callable[[bytes], None],
+        report_damage: Callable[[Address, str], Awaitable[None]],
+        count_bytes: Callable[[int, int], None],
+        windows: WindowSizes,
+        broadcast_name: Callable[[bytes], None],
         pass_on: Callable[[Sequence[Address], NodeId | None, int], None],
     ) -> None:
         """`count_bytes(stored, served)` updates the node's byte counters.
@@ -87,11 +87,11 @@ class PeerApi:
         `broadcast_name(record)` sends a new member's name record to all peers. `pass_on(addresses, sender, copies)`
         schedules forwarding these chunks to their other holders.
         """
-        self._broadcast_name, self._pass_on = spread_name, pass_on
+        self._broadcast_name, self._pass_on = broadcast_name, pass_on
         self._store, self._members, self._consensus, self._admission = store, members, consensus, admission
-        self._report_damage, self._count_bytes, self._fence = damaged_here, count, fence
-        self.window, self._buffers = PeerShares(windows.peers, windows.peer), Buffers()
-        self._unsynced = Unsynced(store)
+        self._report_damage, self._count_bytes, self._fence = report_damage, count_bytes, fence
+        self.window, self._buffers = PeerShares(windows.peers, windows.peer), BufferPool()
+        self._unsynced = DeferredFsyncQueue(store)
 
     @answers(StoreChunk)
     async def _store_chunk(self, exchange: Exchange, request: StoreChunk) -> None:
@@ -99,13 +99,13 @@ class PeerApi:
         if not 0 < request.size <= SEALED_BYTES_MAX:
             raise RemoteProtocolError(f"an encrypted chunk must have 1 to {SEALED_BYTES_MAX} bytes, not {request.size}")
         # Finish earlier deletions first: one that ran after this write would delete the new copy.
-        await self._fence.reach(request.as_of)
-        async with self.window.taken(exchange.link.peer, request.size):
-            with self._buffers.lent(request.size) as data:
+        await self._fence.wait_for(request.as_of)
+        async with self.window.reserve(exchange.link.peer, request.size):
+            with self._buffers.borrow(request.size) as data:
                 if await exchange.read_into(data) != request.size:
                     raise RemoteProtocolError("the chunk has fewer bytes than announced")
                 if request.later:
-                    stored = await self._unsynced.take(address, data)
+                    stored = await self._unsynced.put(address, data)
                 else:
                     stored = Stored(had=not await self._store.put(address, data))
         self._count_bytes(request.size, 0)
@@ -122,9 +122,9 @@ class PeerApi:
             )
         if request.size > SEALED_BYTES_MAX:
             raise RemoteProtocolError(f"a request can store at most {SEALED_BYTES_MAX} bytes, not {request.size}")
-        await self._fence.reach(request.as_of)  # finish earlier deletions first, as in `_store_chunk`
-        async with self.window.taken(exchange.link.peer, request.size):
-            with self._buffers.lent(request.size) as data:
+        await self._fence.wait_for(request.as_of)  # finish earlier deletions first, as in `_store_chunk`
+        async with self.window.reserve(exchange.link.peer, request.size):
+            with self._buffers.borrow(request.size) as data:
                 if await exchange.read_into(data) != request.size:
                     raise RemoteProtocolError("the chunks have fewer bytes than announced")
                 ends = itertools.accumulate(sizes)
@@ -137,7 +137,7 @@ class PeerApi:
     @answers(FetchChunk)
     async def _fetch_chunk(self, exchange: Exchange, request: FetchChunk) -> None:
         address = Address(request.address)
-        async with self.window.taken(exchange.link.peer, HANDED_OUT_BYTES):
+        async with self.window.reserve(exchange.link.peer, ASSUMED_CHUNK_BYTES):
             try:
                 data = await self._store.get(address)
             except ChunkNotFound:
@@ -164,7 +164,7 @@ class PeerApi:
         addresses = addresses_in(request.addresses, ASK_CHUNKS_MAX)
         if not 0 < request.size_max <= SEALED_BYTES_MAX:
             raise RemoteProtocolError(f"a request can fetch 1 to {SEALED_BYTES_MAX} bytes, not {request.size_max}")
-        async with self.window.taken(exchange.link.peer, request.size_max):
+        async with self.window.reserve(exchange.link.peer, request.size_max):
             found = await self._store.get_many(addresses, request.size_max)
             parts = await asyncio.to_thread(intact, addresses, found, request.size_max)
             data = b"".join(parts)
@@ -180,7 +180,7 @@ class PeerApi:
                 f"a request can contain at most {ASK_CHUNKS_MAX} addresses of {Address.size} bytes"
             )
         addresses = [Address(each) for each in split_addresses(raw)]
-        await self._fence.reach(request.as_of)
+        await self._fence.wait_for(request.as_of)
         if request.settle:
             await self._unsynced.settle(addresses)
         # Chunks under a deletion hold must not count as copies. Only a recovery client, which has the recovery sheet,
@@ -202,7 +202,7 @@ class PeerApi:
 
     @answers(AskTerm)
     async def _ask_term(self, exchange: Exchange, _: AskTerm) -> None:
-        await exchange.respond(TermTold(self._consensus.told_term if self._consensus else 0))
+        await exchange.respond(TermTold(self._consensus.reported_term if self._consensus else 0))
 
     def _require_consensus(self) -> Consensus:
         if self._consensus is None:
@@ -247,35 +247,35 @@ class CopiesApi:
         store: ChunkStore,
         inventory: Inventory,
         locks: AddressLocks,
-        owed: PendingCopies,
+        pending_copies: PendingCopies,
         release: Callable[[list[Address], int, bytes], None],
-        damaged_here: Callable[[Address, str], Awaitable[None]],
+        report_damage: Callable[[Address, str], Awaitable[None]],
         fence: Callable[[int], Awaitable[None]],
         hurry: Callable[[], Awaitable[None]],
     ) -> None:
         """`fence(as_of)` returns once this node has carried out all deletions up to that log index."""
         self._node, self._members = context.node, context.members
         self._store, self._inventory, self._locks = store, inventory, locks
-        self._pending_copies, self._release, self._report_damage = owed, release, damaged_here
+        self._pending_copies, self._release, self._report_damage = pending_copies, release, report_damage
         self._fence, self._hurry = fence, hurry
 
     @answers(AskInventory)
     async def _ask_inventory(self, exchange: Exchange, request: AskInventory) -> None:
-        await exchange.respond(self._inventory.known(request.nonce, request.since))
+        await exchange.respond(self._inventory.changes_since(request.nonce, request.since))
 
     @answers(AskBucket)
     async def _ask_bucket(self, exchange: Exchange, request: AskBucket) -> None:
-        await exchange.respond(await self._inventory.list_bucket(self._store, request))
+        await exchange.respond(await self._inventory.list_partition(self._store, request))
 
     @answers(OweChunks)
     async def _owe_chunks(self, exchange: Exchange, request: OweChunks) -> None:
-        await self.take(request)
+        await self.handle_notice(request)
 
     @answers(ReleaseChunks)
     async def _release_chunks(self, exchange: Exchange, request: ReleaseChunks) -> None:
-        await self.take(request)
+        await self.handle_notice(request)
 
-    async def take(self, notice: Message) -> None:
+    async def handle_notice(self, notice: Message) -> None:
         """Handle a notice that this node lacks copies (OweChunks) or has misplaced ones (ReleaseChunks).
 
         Missing copies are queued durably for repair, and misplaced ones become candidates for deletion. The leader
@@ -297,7 +297,7 @@ class CopiesApi:
             raise RemoteProtocolError(
                 f"the request has {len(addresses)} addresses but {len(notice.copies)} copy counts"
             )
-        await self._pending_copies.owe_here(addresses, notice.copies)
+        await self._pending_copies.add_local(addresses, notice.copies)
 
     @answers(ConfirmChunks)
     async def _confirm_chunks(self, exchange: Exchange, request: ConfirmChunks) -> None:

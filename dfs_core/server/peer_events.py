@@ -18,7 +18,7 @@ from dfs_core.model.raft_types import RaftMessage
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.context import NodeContext
 from dfs_core.replication.log.witness import Witness
-from dfs_core.replication.snapshot_pointers import PointerBook
+from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.server.db_repair import CatalogRenewal
 from dfs_core.server.local_state import LocalState
 from dfs_core.server.log_replica import LogReplica
@@ -27,7 +27,7 @@ from dfs_core.server.members.addresses import AddressBook
 from dfs_core.server.members.heartbeat import Heartbeat, PeerRecords
 from dfs_core.server.members.rollback_check import RollbackCheck
 from dfs_core.server.witness_role import WitnessRole
-from dfs_core.transport.hello import HelloFacts
+from dfs_core.transport.hello import HelloFields
 from dfs_core.transport.link import Link
 
 
@@ -39,7 +39,7 @@ class PeerEvents:
     local: LocalState
     address_book: AddressBook
     records: PeerRecords
-    pointers: PointerBook
+    pointers: PointerRegistry
     chunk_service: ChunkService
     heartbeat: Heartbeat
     rollback_check: RollbackCheck
@@ -48,16 +48,16 @@ class PeerEvents:
     renewal: CatalogRenewal | None
     witness_role: WitnessRole | None
 
-    def hello(self) -> HelloFacts:
+    def hello(self) -> HelloFields:
         """Return the fields that this node sends in its HELLO message when a connection is opened."""
         log = self.replica.log if self.replica else self.witness_role.log if self.witness_role else self.renewal
-        return HelloFacts(
-            boot=self.local.facts.boot,
+        return HelloFields(
+            boot=self.local.info.boot,
             boot_nonce=self.local.nonce,
             read_to=self.context.members.revision,
             version=__version__,
             address_record=self.address_book.own,
-            **self.rollback_check.own_log(log),
+            **self.rollback_check.hello_fields(log),
         )
 
     def members_changed(self, known: MembersKnown) -> None:
@@ -67,13 +67,13 @@ class PeerEvents:
             if record.addresses and not self.address_book.addresses(node):
                 self.context.peers.set_addresses(node, record.addresses)
         self.context.peers.set_members(self.context.members.layout.members)
-        self.records.keep_members(known)
+        self.records.on_members(known)
 
     def connected(self, node: NodeId, address: str) -> None:
         self.context.events.publish(PeerConnected(str(node), address))
         self.context.events.record("info", f"connected to {node.short} at {address}")
         self.heartbeat.greet(node)
-        self.chunk_service.owed.returned(node)
+        self.chunk_service.pending_copies.peer_returned(node)
 
     def lost(self, node: NodeId, reason: str) -> None:
         self.context.events.publish(PeerLost(str(node), reason))
@@ -90,21 +90,21 @@ class PeerEvents:
         elif isinstance(message, PassEntries):
             raft = self._raft()
             if raft is not None and self.context.members.layout.has_role(NodeId(message.leader), "full"):
-                raft.receive_passed(message)
+                raft.receive_forwarded(message)
         elif isinstance(message, ReportNode):
-            self.local.facts.reports[link.peer] = message.report
+            self.local.info.reports[link.peer] = message.report
         elif isinstance(message, ShareRecovery):
             self.pointers.receive(message, own_catalog=self.replica is not None)
         elif isinstance(message, ShareHealth):
-            self.chunk_service.board.receive(message.report)
+            self.chunk_service.health_board.receive(message.report)
         elif isinstance(message, ShareAddresses):
             for record in message.records:
-                self.records.hear_address(record)
-            self.records.hear_names(message.names)
+                self.records.on_address_record(record)
+            self.records.on_name_records(message.names)
 
     def broadcast_name(self, record: bytes) -> None:
         """Save the signed name of a new member, or a new name of this node, and send it to all peers."""
-        self.records.hear_names([record])
+        self.records.on_name_records([record])
         for node in self.context.peers.alive():
             self.context.peers.notify(node, ShareAddresses([], [record]))
 

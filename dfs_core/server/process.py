@@ -18,12 +18,12 @@ from dfs_core.errors import DfsError, Expelled, StoreFull
 from dfs_core.limits import FULL_WAIT_S
 from dfs_core.replication import events
 from dfs_core.server.config import NodeConfig
-from dfs_core.server.db_repair import Repairs, StartAgain, cause_of
+from dfs_core.server.db_repair import DatabaseRepairs, RestartRequired, restart_cause
 from dfs_core.server.node import Node
-from dfs_core.server.s3_process import s3_endpoint
+from dfs_core.server.s3_process import s3_gateway
 from dfs_core.store.durable_io import DiskReserve
-from dfs_core.util.log_format import LogLines
-from dfs_core.util.malloc import returning_memory, use_one_heap
+from dfs_core.util.log_format import LogFormatter
+from dfs_core.util.malloc import trim_memory_when_idle, use_one_heap
 
 _log = logging.getLogger(__name__)
 EXPELLED_NOTE = "The node is stopping and must not be started again. Its data stays on the disk"
@@ -32,10 +32,10 @@ REPEAT_S = 600.0
 REPEATS_MAX = 1000  # how many distinct warnings are remembered
 
 
-_formatter = LogLines(LOG_FORMAT)
+_formatter = LogFormatter(LOG_FORMAT)
 
 
-class Repeats:
+class RepeatedWarningFilter:
     """A log filter that drops a warning if the same text was logged in the last ten minutes.
 
     Without it, a full disk would log about two warnings a second, one for each failed write. The node's events always
@@ -68,7 +68,7 @@ def run_node(config: NodeConfig) -> int:
     use_one_heap()
     handler = logging.StreamHandler(sys.stderr)
     handler.setFormatter(_formatter)
-    handler.addFilter(Repeats())
+    handler.addFilter(RepeatedWarningFilter())
     logging.basicConfig(level=logging.INFO, handlers=[handler])
     try:
         import uvloop
@@ -82,13 +82,13 @@ async def _run(config: NodeConfig) -> int:
     loop = asyncio.get_running_loop()
     for name in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(name, stop_requested.set)
-    repairs, announced = Repairs(config.data_dir.absolute()), False
+    repairs, announced = DatabaseRepairs(config.data_dir.absolute()), False
     while True:
         try:
             node = await _start_node(config, stop_requested)
             if node is None:
                 return 0
-            _formatter.named = node.in_text  # log the names of nodes instead of their ids
+            _formatter.rewrite = node.in_text  # log the names of nodes instead of their ids
             try:
                 if not announced:
                     print(json.dumps(node.ready_line), flush=True)
@@ -97,16 +97,16 @@ async def _run(config: NodeConfig) -> int:
             finally:
                 await node.stop()
             return 0
-        except (DfsError, StartAgain) as error:
-            cause = cause_of(error)
+        except (DfsError, RestartRequired) as error:
+            cause = restart_cause(error)
             if cause is None:
                 raise
             await asyncio.to_thread(repairs.prepare, cause)
 
 
 async def _serve(config: NodeConfig, node: Node, stop_requested: asyncio.Event) -> None:
-    with returning_memory():
-        async with s3_endpoint(config):
+    with trim_memory_when_idle():
+        async with s3_gateway(config):
             if config.metrics:
                 await _run_with_metrics(node, config.metrics, stop_requested)
             else:
@@ -124,7 +124,7 @@ async def _start_node(config: NodeConfig, stop_requested: asyncio.Event) -> Node
         try:
             await node.start()
         except StoreFull as error:
-            if await asyncio.to_thread(DiskReserve(config.data_dir).give_up):
+            if await asyncio.to_thread(DiskReserve(config.data_dir).release):
                 continue
             if not warned:
                 _log.warning("the node will start as soon as there is free disk space: %s", error)
@@ -141,7 +141,7 @@ async def _run_with_metrics(node: Node, address: str, stop_requested: asyncio.Ev
     """Run the node as `_run_until_stopped` does, and serve Prometheus metrics at `address` while it runs."""
     from dfs_core.server.api.metrics import MetricsServer  # most nodes need no Prometheus
 
-    async with MetricsServer(node.status, node.chunk_service.crew.listing).listening(address) as bound:
+    async with MetricsServer(node.status, node.chunk_service.worker_pool.listing).listening(address) as bound:
         _log.info("serving metrics at http://%s/metrics", bound)
         await _run_until_stopped(node, stop_requested)
 
@@ -160,7 +160,7 @@ async def _run_until_stopped(node: Node, stop_requested: asyncio.Event) -> None:
             try:
                 working.result()
             except BaseExceptionGroup as group:
-                if (cause := cause_of(group)) is not None:
+                if (cause := restart_cause(group)) is not None:
                     raise cause from group
                 failed, others = group.split(DfsError)
                 if failed is None or others is not None:

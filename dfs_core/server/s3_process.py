@@ -22,7 +22,7 @@ _STOP_TIMEOUT_S = 10.0
 
 
 @contextlib.asynccontextmanager
-async def s3_endpoint(config: NodeConfig) -> AsyncIterator[None]:
+async def s3_gateway(config: NodeConfig) -> AsyncIterator[None]:
     """Run the S3 gateway, if one is configured, for the duration of the block. It is restarted whenever it exits."""
     if not config.s3:
         yield

@@ -12,7 +12,7 @@ from contextlib import AsyncExitStack, suppress
 from dfs_core.errors import StoreError, StoreFull
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.context import NodeContext
-from dfs_core.replication.log.witness import UnusableLog, Witness, does_not_vote, has_voted
+from dfs_core.replication.log.witness import UnusableLog, Witness, has_voted, not_voting_message
 from dfs_core.server.environment import Environment
 from dfs_core.server.local_state import LocalState
 from dfs_core.server.members.rollback_check import OwnLog
@@ -84,6 +84,6 @@ class WitnessRole:
         except StoreFull:
             raise
         except StoreError as error:
-            self._problem, self._unusable = does_not_vote(self._context.node, error), UnusableLog()
+            self._problem, self._unusable = not_voting_message(self._context.node, error), UnusableLog()
         else:
             self._stack.push_async_callback(asyncio.to_thread, self.witness.log.close)

@@ -23,7 +23,7 @@ from blake3 import blake3
 
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound
 from dfs_core.limits import RESERVE_BYTES_MIN, RESERVE_PERCENT, SEALED_BYTES_MAX
-from dfs_core.model.ids import Address, before_bucket
+from dfs_core.model.ids import Address, before_partition
 
 Buffer = bytes | bytearray | memoryview
 Durability = Literal["durable", "relaxed"]  # relaxed: a power cut may undo the changes of the last half minute
@@ -39,7 +39,7 @@ class Usage:
     free_bytes: int  # space for new chunks, excluding the reserve
     held_chunks: int = 0  # deleted, but under a vault's deletion hold; not included in the counts above
     held_bytes: int = 0
-    disk: str = ""  # identifies the disk (`mounts.disk_of`); empty if the space is not shared
+    disk: str = ""  # identifies the disk (`mounts.disk_id`); empty if the space is not shared
     disk_free_bytes: int = 0  # space for chunks on that disk, ignoring the capacity
 
 
@@ -184,8 +184,8 @@ class ChunkStore(Protocol):
 
     async def list_bucket(self, bucket: int, after: Address | None, limit: int) -> list[tuple[Address, int]]:
         """List chunks like `list`, but only those in partition `bucket` (the first 12 bits of the address)."""
-        page = await self.list(after or before_bucket(bucket), limit)
-        return [(address, size_bytes) for address, size_bytes in page if address.bucket == bucket]
+        page = await self.list(after or before_partition(bucket), limit)
+        return [(address, size_bytes) for address, size_bytes in page if address.partition == bucket]
 
     async def list(self, after: Address | None, limit: int) -> list[tuple[Address, int]]:
         """Return (address, size in bytes) for up to `limit` chunks following `after`, in address order.

@@ -21,8 +21,8 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 SLOW_S = 0.02
-REST = 25  # after a slow call, use threads for this multiple of its duration …
-WARY_S = 60.0  # … but for no longer than this
+COOLDOWN_FACTOR = 25  # after a slow call, use threads for this multiple of its duration …
+COOLDOWN_MAX_S = 60.0  # … but for no longer than this
 measured = time.monotonic  # the clock that times calls; simulations replace it
 
 
@@ -64,10 +64,10 @@ async def finish_in_thread(call: Callable[P, T], /, *args: P.args, **kwargs: P.k
 
 async def finish_in(threads: Executor | None, call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
     """Run `call` like `finish_in_thread`, but in the executor `threads`. None selects the event loop's default."""
-    return await finished(asyncio.get_running_loop().run_in_executor(threads, partial(call, *args, **kwargs)))
+    return await finish_future(asyncio.get_running_loop().run_in_executor(threads, partial(call, *args, **kwargs)))
 
 
-async def finished(running: asyncio.Future[T]) -> T:
+async def finish_future(running: asyncio.Future[T]) -> T:
     """Wait for a future. If cancelled, keep waiting until it is done, then raise CancelledError."""
     try:
         return await asyncio.shield(running)
@@ -95,11 +95,11 @@ class InlineRunner:
         self._cooldown_until = 0.0
 
     @property
-    def may_run(self) -> bool:
+    def may_run_inline(self) -> bool:
         """Whether calls may run on the event loop, which is the case unless a recent call was slow."""
         return measured() >= self._cooldown_until
 
-    def run_here(self, call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def run_inline(self, call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Run `call` on the event loop, and start a cooldown if it is slow."""
         began = measured()
         try:
@@ -107,10 +107,10 @@ class InlineRunner:
         finally:
             ended = measured()
             if ended - began > SLOW_S:
-                self._cooldown_until = ended + min(REST * (ended - began), WARY_S)
+                self._cooldown_until = ended + min(COOLDOWN_FACTOR * (ended - began), COOLDOWN_MAX_S)
 
     async def run(self, call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Run `call` on the event loop, or in a thread during a cooldown, and return its result."""
-        if self.may_run:
-            return self.run_here(call, *args, **kwargs)
+        if self.may_run_inline:
+            return self.run_inline(call, *args, **kwargs)
         return await asyncio.to_thread(call, *args, **kwargs)

@@ -32,9 +32,9 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 
-from dfs_core.disk.errors import content_of, is_damage, our_errors, pass_over, store_error
-from dfs_core.disk.mounts import disk_of
-from dfs_core.disk.safe_open import give_access, open_file
+from dfs_core.disk.errors import is_damage, read_or_empty, skip_damaged_file, store_error, translate_os_errors
+from dfs_core.disk.mounts import disk_id
+from dfs_core.disk.safe_open import open_file, restore_owner_access
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
@@ -100,20 +100,20 @@ class ChunkFiles:
     # -- opening and closing
 
     def open(self) -> None:
-        with our_errors(self._data_dir):
+        with translate_os_errors(self._data_dir):
             for directory in (self._chunks, self._tmp, self._quarantined):
-                self._disk.ensure_folder(directory)
+                self._disk.ensure_directory(directory)
             for name in filter(_TEMPORARY.fullmatch, os.listdir(self._tmp)):  # left by a crash
                 try:
                     self._disk.unlink(f"{self._tmp}/{name}")
                 except OSError as error:
                     self._skip_damaged(f"{self._tmp}/{name}", error, deleting=True)
-            self._disk_id = disk_of(Path(self._chunks))
+            self._disk_id = disk_id(Path(self._chunks))
             count = take_count(self._data_dir, self._disk)
             if count is None:
                 count = count_files(self._chunks, self._skip_damaged)
                 if count.chunks and self._durable:  # a crash may have come between a rename and its fsync
-                    self._disk.sync_below(self._chunks)
+                    self._disk.fsync_tree(self._chunks)
             self._count = count
             if self._durable:
                 self._partitions = set(os.listdir(self._chunks))
@@ -126,7 +126,7 @@ class ChunkFiles:
             settled = not self._locks.addresses and not self._closed and self._durable
             self._closed = True
         if settled:
-            with our_errors(self._data_dir):
+            with translate_os_errors(self._data_dir):
                 save_count(self._data_dir, self._count, self._disk)
 
     # -- single chunks
@@ -148,7 +148,7 @@ class ChunkFiles:
         self._capacity_bytes = capacity_bytes
 
     @contextlib.contextmanager
-    def room(self, size_bytes: int, *, waits: bool = True) -> Iterator[None]:
+    def reserve_space(self, size_bytes: int, *, waits: bool = True) -> Iterator[None]:
         """Reserve `size_bytes` of space while a chunk is being written. Raises StoreFull if there is not enough.
 
         A write in progress counts twice: as bytes already on disk, and as reserved space. If that may be why space is
@@ -181,7 +181,7 @@ class ChunkFiles:
         size_bytes = size_of(data)
         if verify:
             check_content(address, data)
-        with our_errors(self._data_dir), self._changing(address):
+        with translate_os_errors(self._data_dir), self._changing(address):
             if address in self._blocked:
                 raise StoreError(f"{self._path(address)} is damaged and cannot be replaced")
             if sync and self._settle(address):
@@ -193,7 +193,7 @@ class ChunkFiles:
                 damaged = False
             except ChunkCorrupt:
                 damaged = True
-            with self.room(size_bytes):
+            with self.reserve_space(size_bytes):
                 temporary = f"{self._tmp}/{address}.{next(self._serial)}"
                 self._disk.write_new(temporary, data, sync=self._durable and sync)
                 if sync:
@@ -206,7 +206,7 @@ class ChunkFiles:
 
     def settle(self, addresses: Sequence[Address]) -> None:
         for address in addresses:
-            with our_errors(self._data_dir), self._changing(address):
+            with translate_os_errors(self._data_dir), self._changing(address):
                 self._settle(address)
 
     def _settle(self, address: Address) -> bool:
@@ -219,7 +219,7 @@ class ChunkFiles:
         temporary, size_bytes = self._unsynced[address]
         try:
             if self._durable:
-                self._disk.sync_again(temporary)
+                self._disk.fsync_existing(temporary)
             self._rename_into_place(address, temporary, damaged=os.path.lexists(self._path(address)))
         except BaseException:
             self._forget_unsynced(address)
@@ -265,15 +265,15 @@ class ChunkFiles:
         # Created on demand: all 4,096 directories would take 16 MiB on each new node.
         name = os.path.basename(partition)
         if name not in self._partitions:  # two threads may race here, so each fsyncs before it continues
-            self._disk.ensure_folder(partition, sync=self._durable)
+            self._disk.ensure_directory(partition, sync=self._durable)
             self._partitions.add(name)
 
     def _fsync_directory(self, directory: str) -> None:
         if self._durable:
-            self._disk.sync_folder(directory)
+            self._disk.fsync_directory(directory)
 
     def _skip_damaged(self, path: str, error: OSError, *, deleting: bool = False) -> None:
-        self._disk.pass_over(path, error, temporary=self._tmp, deleting=deleting)
+        self._disk.skip_damaged_file(path, error, temporary=self._tmp, deleting=deleting)
 
     def get(self, address: Address, verify: bool) -> bytes:
         with self._opened(address) as file:
@@ -290,7 +290,7 @@ class ChunkFiles:
         path = self._path(address)
         unsynced = self._unsynced.get(address)
         paths = (path,) if unsynced is None else (unsynced[0], path)  # it may be renamed between the two attempts
-        with our_errors(path):
+        with translate_os_errors(path):
             for candidate in () if address in self._blocked else paths:
                 try:
                     file = open_file(candidate)
@@ -319,7 +319,7 @@ class ChunkFiles:
 
     def which(self, addresses: Sequence[Address]) -> list[bool]:
         present: list[bool] = []
-        with our_errors(self._chunks):
+        with translate_os_errors(self._chunks):
             for address in addresses:
                 found = self.size_of(address) is not None
                 present.append(found and address not in self._rename_not_durable)  # order matters: `_rename_into_place`
@@ -364,7 +364,7 @@ class ChunkFiles:
 
     def delete(self, address: Address) -> bool:
         path = self._path(address)
-        with our_errors(path), self._changing(address):
+        with translate_os_errors(path), self._changing(address):
             if address in self._unsynced:
                 self._disk.unlink(self._forget_unsynced(address))
             size_bytes = self.size_of(address)
@@ -382,7 +382,7 @@ class ChunkFiles:
 
     def examine(self, address: Address) -> bool | None:
         """Verify a chunk, and quarantine it if it is damaged. Return whether it is intact, or None if it is absent."""
-        with our_errors(self._path(address)), self._changing(address):
+        with translate_os_errors(self._path(address)), self._changing(address):
             if address in self._unsynced:
                 return None
             for _ in range(2):  # retry once, in case the disk was briefly disconnected
@@ -419,7 +419,7 @@ class ChunkFiles:
         self._fsync_directory(self._quarantined)
         self._fsync_directory(os.path.dirname(path))
 
-    def keep_damaged(self, address: Address, data: bytes) -> None:
+    def write_to_quarantine(self, address: Address, data: bytes) -> None:
         """Write the bytes of a damaged chunk from a pack to a new file in quarantine. Raises OSError on failure."""
         self._disk.write_new(self._quarantine_path(address), data, sync=self._durable)
         self._fsync_directory(self._quarantined)
@@ -442,7 +442,7 @@ class ChunkFiles:
         first = "" if after is None else str(after)
         end = "g" if last is None else str(last)
         page: list[tuple[Address, int]] = []
-        with our_errors(self._chunks):
+        with translate_os_errors(self._chunks):
             partitions = os.listdir(self._chunks) if only_partition is None else [f"{only_partition:03x}"]
             for partition in sorted(filter(_PARTITION.fullmatch, partitions)):
                 if partition < first[:3]:
@@ -470,7 +470,7 @@ class ChunkFiles:
             self.check_mounted()
             return []
         except OSError as error:
-            if isinstance(error, PermissionError) and give_access(directory):
+            if isinstance(error, PermissionError) and restore_owner_access(directory):
                 return self._names_in(partition)
             self._skip_damaged(directory, error)
             return []
@@ -481,7 +481,7 @@ class ChunkFiles:
         for _ in range(_RECOUNTS):
             with self._condition:
                 changes, quiet = self._changes, not self._locks.addresses
-            with our_errors(self._chunks):
+            with translate_os_errors(self._chunks):
                 count = count_files(self._chunks, self._skip_damaged)
             with self._condition:
                 if quiet and changes == self._changes and not self._locks.addresses:
@@ -493,7 +493,7 @@ class ChunkFiles:
         with self._condition:
             (chunks, stored_bytes), writing_bytes = self._count, self._writing_bytes
             unsynced_bytes = sum(size_bytes for _, size_bytes in self._unsynced.values())
-        with our_errors(self._chunks):
+        with translate_os_errors(self._chunks):
             disk = os.statvfs(self._chunks)
         whole_bytes = disk.f_blocks * disk.f_frsize
         capacity_bytes = whole_bytes if self._capacity_bytes is None else min(self._capacity_bytes, whole_bytes)
@@ -571,15 +571,15 @@ def take_count(data_dir: str, disk: Disk) -> Count | None:
     """Read `chunks.count`, then delete it durably. Returns None if it is missing or invalid. May raise OSError."""
     path = f"{data_dir}/{_COUNT_NAME}"
     try:
-        data = content_of(path)
+        data = read_or_empty(path)
     except FileNotFoundError:
         return None
     disk.unlink(path)
-    disk.sync_folder(data_dir)
+    disk.fsync_directory(data_dir)
     return decode_count(data)
 
 
-def count_files(chunks: str, on_error: Callable[[str, OSError], None] = pass_over) -> Count:
+def count_files(chunks: str, on_error: Callable[[str, OSError], None] = skip_damaged_file) -> Count:
     """Count all chunk files and their bytes. Takes half a second of CPU time per 100,000 files. May raise OSError.
 
     `on_error` is called with each path that cannot be read. It returns to skip that path, or raises.

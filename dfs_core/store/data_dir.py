@@ -34,9 +34,9 @@ from typing import Literal, Self
 import msgspec
 from blake3 import blake3
 
-from dfs_core.advice import BEGIN_ANEW, advised
-from dfs_core.disk.errors import content_of, is_damage, our_errors, pass_over
-from dfs_core.disk.safe_open import check_kind, cut_off_hole, give_access, open_file
+from dfs_core.advice import REJOIN_AS_NEW_NODE, with_advice
+from dfs_core.disk.errors import is_damage, read_or_empty, skip_damaged_file, translate_os_errors
+from dfs_core.disk.safe_open import check_file_type, open_file, restore_owner_access, truncate_trailing_hole
 from dfs_core.encoding.operator_record import OPERATOR_NAME
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.model.ids import ClusterId, NodeId
@@ -50,7 +50,7 @@ _MARKER_COPY = f"identity/{MARKER_NAME}"
 LOCK_NAME = "node.lock"
 UNFINISHED_NAME = "unfinished"
 PACKS_NAME, DELETIONS_NAME = "packs", "deleted"  # the packs themselves are checked when they are opened
-FOLDERS = ("chunks", "tmp", "quarantine", "identity", "secrets")
+SUBDIRECTORIES = ("chunks", "tmp", "quarantine", "identity", "secrets")
 _RECREATED = ("quarantine", "tmp")  # their content is not needed, so a missing one is recreated
 SecretKind = Literal["identity", "secrets"]
 _DATABASES = (
@@ -59,9 +59,9 @@ _DATABASES = (
     *(f"{name}.sqlite{suffix}" for name in ("state", "log", "catalog") for suffix in ("", "-wal", "-shm", "-journal")),
 )
 # Created by file systems and file managers, so they do not make a directory non-empty.
-BROUGHT = {"lost+found", ".DS_Store"}
+IGNORED_NAMES = {"lost+found", ".DS_Store"}
 _LEFTOVERS = {OPERATOR_NAME}  # files that an interrupted creation may have left
-_OWN = {LOCK_NAME, UNFINISHED_NAME, *FOLDERS, *_DATABASES}
+_OWN = {LOCK_NAME, UNFINISHED_NAME, *SUBDIRECTORIES, *_DATABASES}
 _NAME = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,63}")
 _FILE = re.compile(  # names that must be regular files, and that are recreated if missing
     r"unfinished|control\.path|reserve|chunks\.count|(log|witness)\.end|state\.(copy|new)|node\.toml(\.copy)?"
@@ -78,7 +78,7 @@ class _PriorState:
     locked: bool  # a lock file existed
 
 
-class DataFolder:
+class DataDir:
     """A node's data directory, locked by this process until `close`.
 
     All methods do blocking I/O and may be called from any thread.
@@ -95,7 +95,7 @@ class DataFolder:
     # -- opening and closing
 
     @classmethod
-    def create(cls, path: Path, *, disk: Disk | None = None) -> DataFolder:
+    def create(cls, path: Path, *, disk: Disk | None = None) -> DataDir:
         """Create a data directory, or resume an interrupted creation. Call `commit` to finish it.
 
         The directory may be absent, unfinished, or empty except for node.toml. Only its owner gets access. Raises
@@ -103,7 +103,7 @@ class DataFolder:
         not writable.
         """
         disk, path = disk or Disk(), path.absolute()
-        with our_errors(path):
+        with translate_os_errors(path):
             _check_unused(path)
             before = _PriorState(_make_directories(path, disk), path.stat().st_mode, (path / LOCK_NAME).exists())
             lock = _lock(path)
@@ -113,13 +113,13 @@ class DataFolder:
                 path.chmod(0o700)
                 if not (path / UNFINISHED_NAME).exists():
                     disk.write_new(str(path / UNFINISHED_NAME), b"")
-                disk.sync_folder(str(path))  # `unfinished` must be durable before anything else is written
-                for name in FOLDERS:
-                    disk.ensure_folder(str(path / name), sync=False)
+                disk.fsync_directory(str(path))  # `unfinished` must be durable before anything else is written
+                for name in SUBDIRECTORIES:
+                    disk.ensure_directory(str(path / name), sync=False)
                     (path / name).chmod(0o700)
                 for name in _DATABASES:
                     (path / name).unlink(missing_ok=True)
-                disk.sync_folder(str(path))
+                disk.fsync_directory(str(path))
                 _delete_files_in(path / "tmp")
             except BaseException:
                 os.close(lock)
@@ -127,7 +127,7 @@ class DataFolder:
         return cls(path, lock, None, disk, None if resumed else before)
 
     @classmethod
-    def open(cls, path: Path, *, disk: Disk | None = None) -> DataFolder:
+    def open(cls, path: Path, *, disk: Disk | None = None) -> DataDir:
         """Open and lock a data directory, and empty tmp/. A damaged marker is replaced by its copy.
 
         Raises StoreError if there is no marker, if both the marker and its copy are damaged, if the marker is from a
@@ -135,18 +135,18 @@ class DataFolder:
         A directory without a marker is never changed.
         """
         disk, path = disk or Disk(), path.absolute()
-        with our_errors(path):
+        with translate_os_errors(path):
             marker, is_copy = _read_marker(path)
             lock = _lock(path)
             try:
-                for name in FOLDERS:
-                    give_access(path / name)
+                for name in SUBDIRECTORIES:
+                    restore_owner_access(path / name)
                 for name in _RECREATED:
                     if not (path / name).is_dir():
                         _quarantine(path, path / name)
-                    disk.ensure_folder(str(path / name))
+                    disk.ensure_directory(str(path / name))
                 _repair_files(path)
-                for name in FOLDERS:  # they existed, since the marker is written last
+                for name in SUBDIRECTORIES:  # they existed, since the marker is written last
                     if not (path / name).is_dir():
                         raise StoreError(f"{path / name} is missing: restore it, or replace this node with a new one")
                 if (path / UNFINISHED_NAME).exists():  # a crash after the marker was written
@@ -169,18 +169,18 @@ class DataFolder:
         if self._marker is not None:
             raise ValueError("the data directory already has a marker")
         self._write_locked(self._path / MARKER_NAME, marker.encode())
-        with our_errors(self._path):
+        with translate_os_errors(self._path):
             (self._path / UNFINISHED_NAME).unlink(missing_ok=True)  # if a crash undoes this, `open` repeats it
         self._marker = marker
 
-    def hold(self) -> None:
+    def enable_deletion_hold(self) -> None:
         """Mark this node as a vault with a deletion hold, so that older releases refuse to open its directory."""
-        if self.marker.format < HOLDING:
-            with self._changing, our_errors(self._path):
-                raise_format(self._path, HOLDING, self._disk)
-            self._marker = replace(self.marker, format=HOLDING)
+        if self.marker.format < FORMAT_DELETION_HOLD:
+            with self._changing, translate_os_errors(self._path):
+                raise_format(self._path, FORMAT_DELETION_HOLD, self._disk)
+            self._marker = replace(self.marker, format=FORMAT_DELETION_HOLD)
 
-    def take_back(self) -> None:
+    def abort_create(self) -> None:
         """Undo `create`; call this instead of `commit`. Files that existed before `create` are kept.
 
         Does nothing if `create` resumed an earlier creation, since other nodes may already know that identity. Never
@@ -189,7 +189,7 @@ class DataFolder:
         if self._marker is not None or self._before is None:
             return
         with contextlib.suppress(OSError):
-            for name in FOLDERS:
+            for name in SUBDIRECTORIES:
                 shutil.rmtree(self._path / name)
             for name in (*_DATABASES, *_LEFTOVERS, UNFINISHED_NAME, *(() if self._before.locked else (LOCK_NAME,))):
                 (self._path / name).unlink(missing_ok=True)
@@ -230,7 +230,7 @@ class DataFolder:
     def has_secret(self, kind: SecretKind, name: str) -> bool:
         """Return whether the secret's file exists. Raises StoreError if the directory cannot be read."""
         path = self._secret_path(kind, name)
-        with our_errors(path):
+        with translate_os_errors(path):
             return path.exists()
 
     def secret_names(self, kind: SecretKind) -> list[str]:
@@ -248,7 +248,7 @@ class DataFolder:
         disk is full, in which case nothing is written.
         """
         path = self._secret_path(kind, name)
-        with self._changing, our_errors(path):
+        with self._changing, translate_os_errors(path):
             if not path.exists():
                 self._write_atomically(path, content)
                 return
@@ -259,15 +259,15 @@ class DataFolder:
                 f"{path} is left from an interrupted 'init' or 'join' and is never overwritten. To resume a join, run"
                 f" it again with the same invitation; otherwise remove {self._path} and start over"
             )
-        with our_errors(path):  # an interrupted creation may not have fsynced the directory
-            self._disk.sync_folder(str(path.parent))
+        with translate_os_errors(path):  # an interrupted creation may not have fsynced the directory
+            self._disk.fsync_directory(str(path.parent))
 
-    def set_aside(self, kind: SecretKind, name: str) -> None:
+    def quarantine_secret(self, kind: SecretKind, name: str) -> None:
         """Move a damaged secret to quarantine/, so that it can be written again."""
         path = self._secret_path(kind, name)
-        with self._changing, our_errors(path):
+        with self._changing, translate_os_errors(path):
             self._disk.rename(str(path), f"{self._path}/quarantine/{name}.{time.time_ns():x}")
-            self._disk.sync_folder(str(path.parent))
+            self._disk.fsync_directory(str(path.parent))
 
     def replace_document(self, name: str, content: bytes) -> None:
         """Atomically and durably write a file at the top of the data directory, readable only by its owner.
@@ -278,7 +278,7 @@ class DataFolder:
             raise ValueError(f"invalid document name: {name!r}")
         self._write_locked(self._path / name, content)
 
-    def keep_copy(self, name: str, content: bytes) -> None:
+    def write_backup_copy(self, name: str, content: bytes) -> None:
         """Atomically and durably write a backup copy of a top-level file to identity/.
 
         Raises StoreFull if the disk is full, in which case the old copy is kept.
@@ -291,7 +291,7 @@ class DataFolder:
         return self._path / kind / name
 
     def _write_locked(self, path: Path, content: bytes) -> None:
-        with self._changing, our_errors(path):
+        with self._changing, translate_os_errors(path):
             self._write_atomically(path, content)
 
     def _write_atomically(self, path: Path, content: bytes) -> None:
@@ -309,7 +309,7 @@ def _write_atomically(data_dir: Path, path: Path, content: bytes, disk: Disk) ->
     if path.is_dir():  # disk damage turned it into a directory, which rename cannot replace
         _quarantine(data_dir, path)
     disk.rename(temporary, str(path))
-    disk.sync_folder(str(path.parent))
+    disk.fsync_directory(str(path.parent))
 
 
 def raise_format(data_dir: Path, number: int, disk: Disk) -> None:
@@ -323,14 +323,14 @@ def raise_format(data_dir: Path, number: int, disk: Disk) -> None:
             _set_format(data_dir, marker, number, disk)
 
 
-def unpacked(data_dir: Path, disk: Disk) -> None:
+def mark_unpacked(data_dir: Path, disk: Disk) -> None:
     """Lower the marker's format once all packs are gone, so that older releases can use the data directory again.
 
     Raises StoreError if the marker is damaged, and OSError if it cannot be written.
     """
     marker = _read_marker(data_dir)[0]
-    if marker.format == PACKED:
-        _set_format(data_dir, marker, PLAIN, disk)
+    if marker.format == FORMAT_PACKED:
+        _set_format(data_dir, marker, FORMAT_PLAIN, disk)
 
 
 def _set_format(data_dir: Path, marker: Marker, number: int, disk: Disk) -> None:
@@ -338,7 +338,7 @@ def _set_format(data_dir: Path, marker: Marker, number: int, disk: Disk) -> None
         _write_atomically(data_dir, path, replace(marker, format=number).encode(), disk)
 
 
-class FolderInUse:
+class ReadOnlyDataDir:
     """Read-only access to the secrets in a data directory that a running node has locked."""
 
     def __init__(self, path: Path) -> None:
@@ -362,7 +362,7 @@ def secret_names(path: Path, kind: SecretKind) -> list[str]:
 
     Raises StoreError if they cannot be listed.
     """
-    with our_errors(path / kind):
+    with translate_os_errors(path / kind):
         return sorted(entry.name for entry in os.scandir(path / kind) if _NAME.fullmatch(entry.name))
 
 
@@ -371,9 +371,9 @@ def read_private(path: Path) -> bytes:
 
     Raises StoreError if the file is missing or accessible to other users.
     """
-    with our_errors(path):
+    with translate_os_errors(path):
         try:
-            content = content_of(path)
+            content = read_or_empty(path)
         except FileNotFoundError as error:
             raise StoreError(f"{path} is missing: restore it, or replace this node with a new one") from error
         if content and stat.S_IMODE(path.stat().st_mode) & 0o077:
@@ -385,14 +385,14 @@ def read_private(path: Path) -> bytes:
 
 def marker_of(path: Path) -> Marker:
     """Read a data directory's marker without locking it. Raises StoreError if there is no valid marker."""
-    with our_errors(path):
+    with translate_os_errors(path):
         return _read_marker(path)[0]
 
 
 def _read_marker(path: Path) -> tuple[Marker, bool]:
     """Return the marker, and whether it was read from the copy because the original is damaged."""
     try:
-        data = content_of(path / MARKER_NAME)
+        data = read_or_empty(path / MARKER_NAME)
     except (FileNotFoundError, NotADirectoryError) as error:
         if (path / UNFINISHED_NAME).exists():
             raise StoreError(
@@ -409,7 +409,7 @@ def _read_marker(path: Path) -> tuple[Marker, bool]:
         if _format(data) > FORMAT:
             raise
         try:
-            return Marker.decode(content_of(path / _MARKER_COPY), path / _MARKER_COPY), True
+            return Marker.decode(read_or_empty(path / _MARKER_COPY), path / _MARKER_COPY), True
         except (OSError, StoreError):
             raise damaged from None
 
@@ -432,7 +432,7 @@ def _check_unused(path: Path) -> None:
         raise StoreError(
             f"{path} is already a data directory; nothing was changed. Start its node with 'dfs-core node'"
         )
-    allowed = {*BROUGHT, "node.toml"} | (_OWN | _LEFTOVERS if UNFINISHED_NAME in names else {LOCK_NAME})
+    allowed = {*IGNORED_NAMES, "node.toml"} | (_OWN | _LEFTOVERS if UNFINISHED_NAME in names else {LOCK_NAME})
     foreign = sorted(names - allowed)
     if foreign:
         raise StoreError(f"{path} is not empty (it contains {foreign[0]!r}); choose a new or empty directory")
@@ -442,7 +442,7 @@ def _make_directories(path: Path, disk: Disk) -> tuple[Path, ...]:
     """Durably create a directory and its parents. Return the ones that were missing, outermost first."""
     missing = [directory for directory in (path, *path.parents) if not directory.exists()][::-1]
     for directory in missing:
-        disk.ensure_folder(str(directory))
+        disk.ensure_directory(str(directory))
     return tuple(missing)
 
 
@@ -490,16 +490,16 @@ def _repair_files(path: Path) -> None:
     """
     for entry in os.scandir(path):
         if _FILE.fullmatch(entry.name):
-            give_access(entry.path)
+            restore_owner_access(entry.path)
             _quarantine_unless_regular(path, Path(entry.path))
             with contextlib.suppress(OSError):  # the code that uses the file will report the error
-                cut_off_hole(entry.path)
+                truncate_trailing_hole(entry.path)
     _quarantine_unless_regular(path, path / PACKS_NAME / DELETIONS_NAME)
 
 
 def _quarantine_unless_regular(data_dir: Path, path: Path) -> None:
     try:
-        check_kind(path)
+        check_file_type(path)
     except OSError as error:
         _log.warning("moving %s to quarantine/: %s", path, error.strerror)
         _quarantine(data_dir, path)
@@ -519,7 +519,7 @@ def _quarantine(data_dir: Path, path: Path) -> None:
 def _has_copy(path: Path) -> bool:
     """Return whether the marker has a valid copy. A copy from a newer release counts as valid, so it is kept."""
     try:
-        data = content_of(path / _MARKER_COPY)
+        data = read_or_empty(path / _MARKER_COPY)
         Marker.decode(data, path / _MARKER_COPY)
     except FileNotFoundError:
         return False
@@ -535,7 +535,7 @@ def _delete_files_in(directory: Path) -> None:
             try:
                 os.unlink(entry.path)  # noqa: PTH108 - scandir gives a string
             except OSError as error:
-                pass_over(entry.path, error, deleting=True)
+                skip_damaged_file(entry.path, error, deleting=True)
 
 
 # -- The marker: "dfsF1" | check 16 | msgpack map (cluster, node, role, capacity)
@@ -549,7 +549,7 @@ def _delete_files_in(directory: Path) -> None:
 # immediately, even for chunks that are already held, so it must not run there. Never lower this format: that would
 # end the hold.
 FORMAT = 3
-PLAIN, PACKED, HOLDING = 1, 2, 3
+FORMAT_PLAIN, FORMAT_PACKED, FORMAT_DELETION_HOLD = 1, 2, 3
 _PREFIX = b"dfsF"
 _CHECK_BYTES = 16
 
@@ -572,7 +572,7 @@ class Marker:
     node: NodeId
     role: str
     capacity: int
-    format: int = PLAIN
+    format: int = FORMAT_PLAIN
 
     def encode(self) -> bytes:
         """Return the bytes of the marker file."""
@@ -583,9 +583,9 @@ class Marker:
     def decode(cls, data: bytes, path: Path) -> Marker:
         """Decode a marker file. Raises StoreError, naming `path`, if it is damaged or from a newer dfs."""
         damaged = StoreError(
-            advised(
+            with_advice(
                 f"{path} is damaged. Check the disk; if no other file is affected, restore it from a backup",
-                BEGIN_ANEW(),
+                REJOIN_AS_NEW_NODE(),
             )
         )
         number = _format(data)
@@ -613,4 +613,4 @@ def _format(data: bytes) -> int:
 
 def _checksum(body: bytes, number: int) -> bytes:
     """Return the marker's checksum. From format 2 on it covers the format digit, to detect a bit flip there."""
-    return blake3(body if number == PLAIN else b"%d" % number + body).digest(_CHECK_BYTES)
+    return blake3(body if number == FORMAT_PLAIN else b"%d" % number + body).digest(_CHECK_BYTES)

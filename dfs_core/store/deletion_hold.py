@@ -28,24 +28,26 @@ from dfs_core.errors import ChunkNotFound, StoreError
 from dfs_core.limits import UPTIME_LOST_PART
 from dfs_core.model.ids import Address
 from dfs_core.store.base import Buffer, ChunkStore, Usage
-from dfs_core.store.deletion_hold_index import JUMP_S, HeldIndex
-from dfs_core.store.snapshot_arrivals import Noted
+from dfs_core.store.deletion_hold_index import JUMP_S, DeletionHoldIndex
+from dfs_core.store.snapshot_arrivals import RootArrival
 
-FREED_AT_ONCE = 64
-LOOK_S = 10.0
+FREE_BATCH_CHUNKS = 64
+CHECK_INTERVAL_S = 10.0
 # Saving the running time wakes a spun-down disk, so it is done rarely. Killing the vault loses up to an hour of running
 # time, or an eighth of the time since the start.
-LOST_S_MIN, LOST_S_MAX = 3600.0, 6 * 3600.0
+SAVE_INTERVAL_S_MIN, SAVE_INTERVAL_S_MAX = 3600.0, 6 * 3600.0
 _log = logging.getLogger(__name__)
 
 
-class HoldingStore(ChunkStore):
+class DeletionHoldStore(ChunkStore):
     """A chunk store wrapper that delays deletions until the vault's deletion hold has expired.
 
     The owner must keep `run` running, or held chunks are never freed.
     """
 
-    def __init__(self, store: ChunkStore, index: HeldIndex, clock: Clock, *, ceiling_bytes: int | None = None) -> None:
+    def __init__(
+        self, store: ChunkStore, index: DeletionHoldIndex, clock: Clock, *, ceiling_bytes: int | None = None
+    ) -> None:
         """`close` also closes `store` and `index`. `ceiling_bytes` is the highest capacity that may be set."""
         self._store, self.index, self._clock, self.ceiling_bytes = store, index, clock, ceiling_bytes
         self._up_before_s, self._started_at = index.up_s, clock.now()
@@ -80,14 +82,14 @@ class HoldingStore(ChunkStore):
         """Return the chunk's size, or None if it is not stored or is already held."""
         before = int.from_bytes(address.digest, "big") - 1
         after = Address(before.to_bytes(Address.size, "big")) if before >= 0 else None
-        page = await self.list_bucket(address.bucket, after, 1)
+        page = await self.list_bucket(address.partition, after, 1)
         return page[0][1] if page and page[0][0] == address else None
 
     async def put(self, address: Address, data: Buffer, *, verify: bool = True) -> bool:
         if await self._is_held(address):
             async with self._freeing:
                 new = await self._store.put(address, data, verify=verify)
-                (was_held,) = await asyncio.to_thread(self.index.take_back, [address])
+                (was_held,) = await asyncio.to_thread(self.index.cancel_hold, [address])
         else:
             new, was_held = await self._store.put(address, data, verify=verify), False
         if new:
@@ -119,17 +121,17 @@ class HoldingStore(ChunkStore):
             size_bytes = memoryview(data).nbytes
             await asyncio.to_thread(self.index.add_root, address, size_bytes, self.up_s, self._clock.wall())
 
-    async def note_older_roots(self, arrivals: Mapping[Address, Noted]) -> None:
+    async def record_older_roots(self, arrivals: Mapping[Address, RootArrival]) -> None:
         """Record the earlier arrival times of snapshot roots, skipping roots that this vault does not have."""
         roots, now_s = list(arrivals), self._clock.wall()
         here = compress(roots, await self._store.which(roots))
         arrived = [(root, self.up_s - max(0.0, now_s - arrivals[root].wall_s), arrivals[root]) for root in here]
         await asyncio.to_thread(self.index.add_roots, arrived)
 
-    async def take_over_notes(self) -> None:
+    async def import_arrival_files(self) -> None:
         """Add snapshot roots that the index lacks from the arrival files, for example after the index was lost."""
-        if arrivals := await asyncio.to_thread(self.index.compare_notes):
-            await self.note_older_roots(arrivals)
+        if arrivals := await asyncio.to_thread(self.index.reconcile_arrival_files):
+            await self.record_older_roots(arrivals)
 
     async def settle(self, addresses: Sequence[Address]) -> None:
         await self._store.settle(addresses)
@@ -247,7 +249,7 @@ class HoldingStore(ChunkStore):
         `freed` is called with the number of chunks after each round that deletes some.
         """
         while True:
-            await self._clock.sleep(LOOK_S)
+            await self._clock.sleep(CHECK_INTERVAL_S)
             try:
                 if not await self._must_save():
                     continue
@@ -265,7 +267,9 @@ class HoldingStore(ChunkStore):
         up_s, wall_s = self.up_s, self._clock.wall()
         if self._arrived or self._wall_ahead_s is None or abs(wall_s - up_s - self._wall_ahead_s) > JUMP_S:
             return True
-        if up_s - self.index.up_s >= min(max(LOST_S_MIN, (up_s - self._up_before_s) / UPTIME_LOST_PART), LOST_S_MAX):
+        if up_s - self.index.up_s >= min(
+            max(SAVE_INTERVAL_S_MIN, (up_s - self._up_before_s) / UPTIME_LOST_PART), SAVE_INTERVAL_S_MAX
+        ):
             return True
         return self.index.held.chunks > 0 and await asyncio.to_thread(self.index.next_due) <= up_s
 
@@ -288,7 +292,7 @@ class HoldingStore(ChunkStore):
         deleted = 0
         while True:
             async with self._freeing:
-                due = await asyncio.to_thread(self.index.due, self.up_s, FREED_AT_ONCE)
+                due = await asyncio.to_thread(self.index.due, self.up_s, FREE_BATCH_CHUNKS)
                 if not due:
                     return deleted
                 await self._store.delete_many(due)

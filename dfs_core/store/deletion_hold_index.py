@@ -20,12 +20,12 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from dfs_core.db.connection import met_damaged, open_readonly, transaction, translated
-from dfs_core.disk.errors import our_errors
+from dfs_core.db.connection import damaged_files, open_readonly, transaction, translate_errors
+from dfs_core.disk.errors import translate_os_errors
 from dfs_core.errors import FileDamaged
 from dfs_core.model.ids import Address
-from dfs_core.store.shared_db import SharedFile
-from dfs_core.store.snapshot_arrivals import ArrivalNotes, Noted
+from dfs_core.store.shared_db import SharedDatabase
+from dfs_core.store.snapshot_arrivals import ArrivalFiles, RootArrival
 
 HELD_NAME = "held.sqlite"
 MARKER = int.from_bytes(b"dfsH", "big")
@@ -49,12 +49,12 @@ _CLOCK_SAMPLE_S = 3600.0  # the wall clock is sampled at this interval …
 JUMP_S = 30.0  # … and whenever it jumps by more than this relative to the running time
 
 
-class Held(NamedTuple):
+class HeldCount(NamedTuple):
     chunks: int
     size_bytes: int
 
 
-class Root(NamedTuple):
+class SnapshotRoot(NamedTuple):
     """The root chunk of a catalog snapshot on a vault, and when it arrived there."""
 
     address: Address
@@ -63,7 +63,7 @@ class Root(NamedTuple):
     wall_s: float  # the time of arrival by the vault's wall clock
 
 
-class HeldIndex(SharedFile):
+class DeletionHoldIndex(SharedDatabase):
     """The database of a vault's deletion hold: held chunks, arrival times, and the running time.
 
     All methods do blocking I/O and may be called from any thread. Changes are durable when the call returns. They raise
@@ -73,7 +73,7 @@ class HeldIndex(SharedFile):
     def __init__(self, path: Path) -> None:
         """Open or create the file. Raises StoreError if it is unusable."""
         super().__init__(path, marker=MARKER, schema_version=SCHEMA_VERSION, schema=_SCHEMA)
-        self.notes = ArrivalNotes(path.parent)
+        self.arrival_files = ArrivalFiles(path.parent)
         with self.reading() as connection:
             run = connection.execute
             self.up_s: float
@@ -81,18 +81,18 @@ class HeldIndex(SharedFile):
             self.up_s, self.hold_s = run("SELECT up_s, hold_s FROM life").fetchone()
             # the newest known snapshot, and the running time at which this vault learned of it
             self.snapshot, self.snapshot_s = run("SELECT snapshot, snapshot_s FROM life").fetchone()
-            self.held = Held(*run("SELECT count(*), ifnull(sum(size), 0) FROM held").fetchone())
+            self.held = HeldCount(*run("SELECT count(*), ifnull(sum(size), 0) FROM held").fetchone())
 
     @contextmanager
-    def _changing(self) -> Iterator[list[Held]]:
+    def _changing(self) -> Iterator[list[HeldCount]]:
         """Run a transaction. Counts that the caller appends to the yielded list are added to `held` after the
         commit.
         """
-        deltas: list[Held] = []
+        deltas: list[HeldCount] = []
         with self.reading() as connection:
             with transaction(connection):
                 yield deltas
-            self.held = Held(*map(sum, zip(self.held, *deltas, strict=True)))
+            self.held = HeldCount(*map(sum, zip(self.held, *deltas, strict=True)))
 
     def set_hold(self, hold_s: float) -> None:
         """Save the duration of the hold, so that it survives the loss of the node's settings."""
@@ -122,7 +122,7 @@ class HeldIndex(SharedFile):
                 run("INSERT OR REPLACE INTO clock VALUES (?, ?)", (up_s, wall_s))
         self.up_s = up_s
 
-    def up_at(self, wall_s: float) -> float:
+    def running_time_at(self, wall_s: float) -> float:
         """Convert a wall clock time to the vault's running time.
 
         If the wall clock was adjusted and showed that time more than once, use the last occurrence: a chunk that
@@ -164,19 +164,19 @@ class HeldIndex(SharedFile):
             for address, size_bytes in chunks.items():
                 if run("SELECT 1 FROM held WHERE address = ?", (address.digest,)).fetchone() is None:
                     run("INSERT INTO held VALUES (?, ?, ?)", (address.digest, size_bytes, since_s))
-                    deltas.append(Held(1, size_bytes))
+                    deltas.append(HeldCount(1, size_bytes))
 
-    def take_back(self, addresses: Sequence[Address]) -> list[bool]:
+    def cancel_hold(self, addresses: Sequence[Address]) -> list[bool]:
         """Cancel the hold on chunks that were stored again. Return for each chunk whether it was held."""
         with self._changing() as deltas:
             return [self._remove(address, deltas) for address in addresses]
 
-    def _remove(self, address: Address, deltas: list[Held]) -> bool:
+    def _remove(self, address: Address, deltas: list[HeldCount]) -> bool:
         row = self._connection.execute("SELECT size FROM held WHERE address = ?", (address.digest,)).fetchone()
         if row is None:
             return False
         self._connection.execute("DELETE FROM held WHERE address = ?", (address.digest,))
-        deltas.append(Held(-1, -row[0]))
+        deltas.append(HeldCount(-1, -row[0]))
         return True
 
     def next_due(self) -> float:
@@ -202,9 +202,11 @@ class HeldIndex(SharedFile):
                 self._connection.execute("DELETE FROM arrived WHERE address = ?", (address.digest,))
                 delete_root = "DELETE FROM root WHERE address = ? RETURNING 1"
                 if self._connection.execute(delete_root, (address.digest,)).fetchall():
-                    self.notes.remove(address)
+                    self.arrival_files.remove(address)
 
-    def chosen(self, deleted_s: float | None = None, arrived_s: float | None = None, *, release: bool = False) -> Held:
+    def count_matching(
+        self, deleted_s: float | None = None, arrived_s: float | None = None, *, release: bool = False
+    ) -> HeldCount:
         """Count the held chunks that were deleted after `deleted_s` and arrived after `arrived_s`.
 
         Both are running times; None means no limit. A chunk with an unknown arrival time counts as old. If `release` is
@@ -216,12 +218,14 @@ class HeldIndex(SharedFile):
             times.append(arrived_s)
         with self._changing():
             run = self._connection.execute
-            found = Held(*run(f"SELECT count(*), ifnull(sum(size), 0) FROM held WHERE {condition}", times).fetchone())
+            found = HeldCount(
+                *run(f"SELECT count(*), ifnull(sum(size), 0) FROM held WHERE {condition}", times).fetchone()
+            )
             if release:
                 run(f"UPDATE held SET since_s = ? WHERE {condition}", (_RELEASED_S, *times))
         return found
 
-    def by_day(self) -> list[tuple[int, Held]]:
+    def by_day(self) -> list[tuple[int, HeldCount]]:
         """Return the counts of held chunks grouped by days of running time since their deletion, newest first."""
         with self.reading():
             rows = self._connection.execute(
@@ -229,15 +233,15 @@ class HeldIndex(SharedFile):
                 " WHERE since_s > ? GROUP BY day ORDER BY day",
                 (_BEFORE_START_S,),
             ).fetchall()
-        return [(day, Held(chunks, size_bytes)) for day, chunks, size_bytes in rows]
+        return [(day, HeldCount(chunks, size_bytes)) for day, chunks, size_bytes in rows]
 
     # -- catalog snapshots
 
     def add_root(self, root: Address, size_bytes: int, up_s: float, wall_s: float) -> None:
         """Record the arrival of a snapshot root. The earliest arrival time wins, even if it is reported later."""
-        self.add_roots([(root, up_s, Noted(size_bytes, wall_s))])
+        self.add_roots([(root, up_s, RootArrival(size_bytes, wall_s))])
 
-    def add_roots(self, arrived: Iterable[tuple[Address, float, Noted]]) -> None:
+    def add_roots(self, arrived: Iterable[tuple[Address, float, RootArrival]]) -> None:
         """Record the arrivals of several snapshot roots, each given as (address, running time, arrival)."""
         with self._changing():
             run = self._connection.execute
@@ -245,16 +249,16 @@ class HeldIndex(SharedFile):
                 known = run("SELECT up_s FROM root WHERE address = ?", (root.digest,)).fetchone()
                 if known is None or up_s < known[0]:
                     run("INSERT OR REPLACE INTO root VALUES (?, ?, ?, ?)", (root.digest, arrival[0], up_s, arrival[1]))
-                    self.notes.add(root, arrival)
+                    self.arrival_files.add(root, arrival)
 
-    def compare_notes(self) -> dict[Address, Noted]:
+    def reconcile_arrival_files(self) -> dict[Address, RootArrival]:
         """Write the arrival files that are missing, and return the roots that have a file but are not in this index."""
-        on_disk = self.notes.read()
+        on_disk = self.arrival_files.read()
         with self.reading():
             rows = self._connection.execute("SELECT address, size, wall_s FROM root").fetchall()
-        known = {Address(digest): Noted(size_bytes, wall_s) for digest, size_bytes, wall_s in rows}
+        known = {Address(digest): RootArrival(size_bytes, wall_s) for digest, size_bytes, wall_s in rows}
         for root in known.keys() - on_disk.keys():
-            self.notes.add(root, known[root])
+            self.arrival_files.add(root, known[root])
         return {root: on_disk[root] for root in on_disk.keys() - known.keys()}
 
     def oldest_root(self) -> float:
@@ -264,32 +268,35 @@ class HeldIndex(SharedFile):
         return row[0] if row else 0.0
 
 
-def open_held(path: Path) -> HeldIndex:
+def open_hold_index(path: Path) -> DeletionHoldIndex:
     """Open the index at `path`. A damaged index is quarantined and replaced by an empty one.
 
     Raises StoreError if the file is unusable for another reason.
     """
     try:
-        return HeldIndex(path)
+        return DeletionHoldIndex(path)
     except FileDamaged as error:
         _log.error("the deletion hold index is damaged, so held chunks count as stored again: %s", error)
-        with our_errors(path):
+        with translate_os_errors(path):
             for name in (path.name, f"{path.name}-wal", f"{path.name}-shm"):
                 with suppress(FileNotFoundError):
                     path.with_name(name).rename(path.parent / "quarantine" / f"{name}.{time.time_ns():x}")
-        met_damaged.pop(str(path), None)
-        return HeldIndex(path)
+        damaged_files.pop(str(path), None)
+        return DeletionHoldIndex(path)
 
 
-def read_roots(path: Path, skip: int = 0, limit: int = -1) -> list[Root]:
+def read_roots(path: Path, skip: int = 0, limit: int = -1) -> list[SnapshotRoot]:
     """Return the snapshot roots in the index at `path`, newest first. A running node may have the file open.
 
     Raises StoreError if the file cannot be read.
     """
-    with closing(open_readonly(path, marker=MARKER, schema_version=SCHEMA_VERSION)) as connection, translated(path):
+    with (
+        closing(open_readonly(path, marker=MARKER, schema_version=SCHEMA_VERSION)) as connection,
+        translate_errors(path),
+    ):
         rows = connection.execute(
             "SELECT address, size, life.up_s - root.up_s, wall_s FROM root, life"
             " ORDER BY root.up_s DESC, address LIMIT ? OFFSET ?",
             (limit, skip),
         ).fetchall()
-    return [Root(Address(digest), size, max(0.0, age_s), wall_s) for digest, size, age_s, wall_s in rows]
+    return [SnapshotRoot(Address(digest), size, max(0.0, age_s), wall_s) for digest, size, age_s, wall_s in rows]

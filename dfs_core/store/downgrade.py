@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from dfs_core.disk.errors import our_errors
+from dfs_core.disk.errors import translate_os_errors
 from dfs_core.errors import ChunkCorrupt, InvalidInput
 from dfs_core.model.ids import Address
-from dfs_core.store.data_dir import HOLDING, DataFolder, unpacked
+from dfs_core.store.data_dir import FORMAT_DELETION_HOLD, DataDir, mark_unpacked
 from dfs_core.store.durable_io import Disk
-from dfs_core.store.local_backend import ChunkFolder
+from dfs_core.store.local_backend import BlockingChunkStore
 
 
 def downgrade(path: Path) -> int:
@@ -19,26 +19,26 @@ def downgrade(path: Path) -> int:
     there is not enough space, and InvalidInput if it belongs to a vault with a deletion hold.
     """
     disk = Disk()
-    with DataFolder.open(path) as data_dir:
-        if data_dir.marker.format == HOLDING:
+    with DataDir.open(path) as data_dir:
+        if data_dir.marker.format == FORMAT_DELETION_HOLD:
             raise InvalidInput(
                 f"{path} belongs to a vault with a deletion hold: an older release would delete the held chunks"
                 " immediately. Join a new vault that runs that release instead"
             )
-        chunks = ChunkFolder(
+        chunks = BlockingChunkStore(
             data_dir.path, capacity_bytes=None, durability="relaxed", disk=disk
         )  # flushed once per pack
         chunks.open()
-        count = chunks.packs.held.chunks
+        count = chunks.packs.totals.chunks
 
         def write_as_file(address: Address, data: bytes) -> None:
             try:
                 chunks.files.put(address, data, True)
             except ChunkCorrupt:
-                chunks.files.keep_damaged(address, data)
+                chunks.files.write_to_quarantine(address, data)
 
-        with our_errors(data_dir.path):
-            chunks.packs.give_back(write_as_file, lambda: disk.sync_below(str(data_dir.path)))
+        with translate_os_errors(data_dir.path):
+            chunks.packs.unpack_all(write_as_file, lambda: disk.fsync_tree(str(data_dir.path)))
             chunks.close()
-            unpacked(data_dir.path, disk)
+            mark_unpacked(data_dir.path, disk)
     return count

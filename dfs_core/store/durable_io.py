@@ -12,8 +12,8 @@ import os
 import secrets
 from pathlib import Path
 
-from dfs_core.disk.errors import NO_ROOM, may_be_the_disk, our_errors, pass_over
-from dfs_core.disk.fsync import drop_cached, sync_below, sync_file, sync_path
+from dfs_core.disk.errors import NO_ROOM, may_affect_whole_disk, skip_damaged_file, translate_os_errors
+from dfs_core.disk.fsync import drop_cached, fsync_file, fsync_path, fsync_tree
 from dfs_core.disk.safe_open import open_file
 from dfs_core.limits import MIB, RESERVE_FILE_BYTES
 from dfs_core.store.base import Buffer
@@ -26,7 +26,7 @@ class Disk:
     OSError.
     """
 
-    def make_folder(self, path: str) -> None:
+    def make_directory(self, path: str) -> None:
         os.mkdir(path, 0o700)
 
     def create(self, path: str) -> int:
@@ -52,13 +52,13 @@ class Disk:
     def truncate(self, path: str, size: int) -> None:
         os.truncate(path, size)
 
-    def sync(self, file: int) -> None:
+    def fsync(self, file: int) -> None:
         """Flush the file's content and size to disk."""
-        sync_file(file)
+        fsync_file(file)
 
-    def sync_folder(self, path: str) -> None:
+    def fsync_directory(self, path: str) -> None:
         """Flush the directory's entries to disk."""
-        sync_path(path)
+        fsync_path(path)
 
     def rename(self, source: str, target: str) -> None:
         os.rename(source, target)
@@ -70,11 +70,11 @@ class Disk:
     def unlink(self, path: str) -> None:
         os.unlink(path)
 
-    def sync_below(self, directory: str) -> None:
+    def fsync_tree(self, directory: str) -> None:
         """Flush all files and directory entries below `directory` to disk, including those written by other
         processes.
         """
-        sync_below(directory)
+        fsync_tree(directory)
 
     def write_new(self, path: str, data: Buffer, *, sync: bool = True) -> None:
         """Create a file with this content, and fsync it if `sync` is set.
@@ -94,7 +94,7 @@ class Disk:
             self._unlink_quietly(path)
             raise
 
-    def sync_again(self, path: str) -> None:
+    def fsync_existing(self, path: str) -> None:
         """Fsync a file that `write_new` wrote with `sync=False`. On error, the file is removed."""
         file = self.reopen(path)
         try:
@@ -106,28 +106,28 @@ class Disk:
             os.close(file)
 
     def _fsync_and_drop_cache(self, file: int) -> None:
-        self.sync(file)
+        self.fsync(file)
         drop_cached(file)  # otherwise later writes wait for the system to free memory
 
     def _unlink_quietly(self, path: str) -> None:
         with contextlib.suppress(OSError):  # report the first error
             self.unlink(path)
 
-    def ensure_folder(self, path: str, *, sync: bool = True) -> None:
+    def ensure_directory(self, path: str, *, sync: bool = True) -> None:
         """Create a directory unless it exists, and fsync its parent if `sync` is set. The parent must exist."""
         with contextlib.suppress(FileExistsError):
-            self.make_folder(path)
+            self.make_directory(path)
         if sync:  # even if it existed: its creator may have crashed before the fsync
-            self.sync_folder(os.path.dirname(path))
+            self.fsync_directory(os.path.dirname(path))
 
-    def pass_over(self, path: str, error: OSError, *, temporary: str, deleting: bool = False) -> None:
+    def skip_damaged_file(self, path: str, error: OSError, *, temporary: str, deleting: bool = False) -> None:
         """Log and skip a damaged file, but raise `error` if the whole disk is offline, or was a moment ago.
 
         An offline disk returns the same errors as a damaged file, but for all files. To tell them apart, a probe file
         is written to `temporary`, a directory for temporary files on that disk. Reading other files would prove
         nothing, since much of a disk is cached.
         """
-        if probed := may_be_the_disk(error):
+        if probed := may_affect_whole_disk(error):
             probe = f"{temporary}/{secrets.token_hex(32)}.0"
             try:
                 self.write_new(probe, b"")
@@ -137,7 +137,7 @@ class Disk:
                     raise error from failed
             if not deleting and _can_be_read(path):
                 raise error
-        pass_over(path, error, deleting=deleting, others_work=probed)
+        skip_damaged_file(path, error, deleting=deleting, others_work=probed)
 
 
 def _can_be_read(path: str) -> bool:
@@ -179,7 +179,7 @@ class DiskReserve:
 
         Raises StoreError if the disk is unusable.
         """
-        with our_errors(self._path):
+        with translate_os_errors(self._path):
             free_bytes, exists = self._free_bytes(), self._is_allocated()
             if exists and free_bytes < self._size_bytes // _RELEASED_BELOW:
                 self._path.unlink()
@@ -189,9 +189,9 @@ class DiskReserve:
                 return self._create()
         return exists
 
-    def give_up(self) -> bool:
+    def release(self) -> bool:
         """Delete the reserve file because a write failed for lack of space. Return whether it existed."""
-        with our_errors(self._path):
+        with translate_os_errors(self._path):
             if self._free_bytes() > _RESTORED_ABOVE * self._size_bytes:  # the disk has space, so a quota was hit
                 self._checks_left = _CHECKS_SKIPPED
             exists = self._path.exists()
@@ -215,7 +215,7 @@ class DiskReserve:
         try:
             self._fill(file)
         except OSError as error:
-            self.give_up()
+            self.release()
             if error.errno not in NO_ROOM:
                 raise
             return False

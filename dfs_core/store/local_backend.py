@@ -16,12 +16,12 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from dfs_core.disk.errors import is_damage, our_errors
+from dfs_core.disk.errors import is_damage, translate_os_errors
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import MIB, PACKED_BYTES_MAX
-from dfs_core.model.ids import BUCKET_COUNT, Address, before_bucket
+from dfs_core.model.ids import PARTITION_COUNT, Address, before_partition
 from dfs_core.store.base import Buffer, ChunkStore, Durability, Usage, check_content, size_of
-from dfs_core.store.blocking_io import AddressLocks, finish_in_thread, finished
+from dfs_core.store.blocking_io import AddressLocks, finish_future, finish_in_thread
 from dfs_core.store.chunk_files import ChunkFiles
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.packs import Packs
@@ -51,7 +51,7 @@ class FileChunkStore(ChunkStore):
     Create it with `open`. Only one process may use the directory; `DataDir` holds the lock.
     """
 
-    def __init__(self, chunks: ChunkFolder, packed_bytes: int) -> None:
+    def __init__(self, chunks: BlockingChunkStore, packed_bytes: int) -> None:
         self._chunks, self._packed_bytes = chunks, packed_bytes
         self._waiting: list[_PutRequest] = []
         self._writer: asyncio.Task[None] | None = None
@@ -72,7 +72,7 @@ class FileChunkStore(ChunkStore):
         `capacity_bytes` defaults to the size of the file system. Chunks of up to `packed_bytes` are stored in packs; -1
         disables packs. Raises StoreError if the directory is missing or unusable.
         """
-        chunks = ChunkFolder(data_dir, capacity_bytes=capacity_bytes, durability=durability, disk=disk or Disk())
+        chunks = BlockingChunkStore(data_dir, capacity_bytes=capacity_bytes, durability=durability, disk=disk or Disk())
         await finish_in_thread(chunks.open)
         store = cls(chunks, packed_bytes)
         store.compact_soon()
@@ -108,7 +108,7 @@ class FileChunkStore(ChunkStore):
         if self._writer is None:
             self._writer = asyncio.create_task(self._write_waiting(), name="store-chunks")
         with self._compacting_when_full():
-            return await finished(done)
+            return await finish_future(done)
 
     async def _write_waiting(self) -> None:
         batch: list[_PutRequest] = []
@@ -187,7 +187,7 @@ class FileChunkStore(ChunkStore):
     async def usage(self) -> Usage:
         found = await finish_in_thread(self._chunks.files.usage)
         # Other nodes see this usage and send no chunks, so no write would trigger compaction.
-        if self._chunks.lacks_room(found):
+        if self._chunks.is_low_on_space(found):
             self.compact_soon()
         return found
 
@@ -196,10 +196,10 @@ class FileChunkStore(ChunkStore):
 
     async def compact(self) -> None:
         """Reclaim the space of deleted chunks now, without pauses. Raises StoreError if a step fails."""
-        while await self.compact_a_little():
+        while await self.compact_step():
             pass
 
-    async def compact_a_little(self) -> bool:
+    async def compact_step(self) -> bool:
         """Run one compaction step. Return False if there is nothing to compact."""
         return await finish_in_thread(self._chunks.compact)
 
@@ -220,7 +220,7 @@ class FileChunkStore(ChunkStore):
         while True:
             try:
                 begun = loop.time()
-                while await self.compact_a_little():
+                while await self.compact_step():
                     await asyncio.sleep(_PAUSE_FACTOR * (loop.time() - begun))
                     begun = loop.time()
                 return
@@ -230,7 +230,7 @@ class FileChunkStore(ChunkStore):
                 await asyncio.sleep(RETRY_S)
 
 
-class ChunkFolder:
+class BlockingChunkStore:
     """The blocking part of the local chunk store, which combines packs and chunk files.
 
     Methods may be called from many threads concurrently. Guarantees and errors are those of `ChunkStore`.
@@ -244,20 +244,20 @@ class ChunkFolder:
             capacity_bytes=capacity_bytes,
             durability=durability,
             disk=disk,
-            others=lambda: self.packs.held,
+            others=lambda: self.packs.totals,
         )
         self._locks = AddressLocks(threading.Condition())  # for chunks that are in packs, or about to be
         self._closed = False
 
     def open(self) -> None:
         self.files.open()
-        with our_errors(self._data_dir):
+        with translate_os_errors(self._data_dir):
             self.packs.open()
 
     def close(self) -> None:
         self._closed = True
         self.files.close()
-        with our_errors(self._data_dir):
+        with translate_os_errors(self._data_dir):
             self.packs.close()
 
     def _changing(self, *addresses: Address) -> contextlib.AbstractContextManager[None]:
@@ -283,7 +283,7 @@ class ChunkFolder:
         with self._changing(address):
             if self.packs.size_of(address) is not None:
                 return False
-            with self.files.room(size_of(data)), our_errors(self._data_dir):
+            with self.files.reserve_space(size_of(data)), translate_os_errors(self._data_dir):
                 self.packs.add([(address, data)])
         return True
 
@@ -295,13 +295,13 @@ class ChunkFolder:
         with self._changing(*addresses), contextlib.ExitStack() as reservations:
             for request in requests:
                 try:
-                    with our_errors(self._data_dir):
+                    with translate_os_errors(self._data_dir):
                         results.append(self._prepare_request(request, chunks, reservations))
                 except (StoreError, ChunkCorrupt) as error:
                     results.append(error)
             if chunks:
                 try:
-                    with our_errors(self._data_dir):
+                    with translate_os_errors(self._data_dir):
                         self.packs.add(list(chunks.items()))
                 except StoreError as error:
                     return [error] * len(requests)
@@ -320,7 +320,7 @@ class ChunkFolder:
             new.append(address not in chunks and address not in fresh and not self._has_intact_copy(address))
             if new[-1]:
                 fresh[address] = data
-        reservations.enter_context(self.files.room(sum(map(len, fresh.values())), waits=not chunks))
+        reservations.enter_context(self.files.reserve_space(sum(map(len, fresh.values())), waits=not chunks))
         chunks.update(fresh)
         return new
 
@@ -339,7 +339,7 @@ class ChunkFolder:
         except ChunkNotFound:
             return None
         except ChunkCorrupt:
-            with our_errors(self._data_dir):
+            with translate_os_errors(self._data_dir):
                 try:
                     data = self.packs.salvage(address)
                 except OSError as error:
@@ -347,7 +347,7 @@ class ChunkFolder:
                     return False
                 if Address.of(data) == address:  # the disk was briefly disconnected
                     return True
-                self.files.keep_damaged(address, data)
+                self.files.write_to_quarantine(address, data)
                 self.packs.delete([address])
             return False
         return True
@@ -364,11 +364,11 @@ class ChunkFolder:
 
     def _read_packed(self, address: Address) -> bytes | None:
         """Read a chunk from its pack, without verifying it. Returns None if it is not in a pack."""
-        with our_errors(self._data_dir):
+        with translate_os_errors(self._data_dir):
             try:
                 return self.packs.read(address)
             except FileNotFoundError:
-                self.packs.look_for_files()
+                self.packs.forget_missing_packs()
                 return None
             except OSError as error:
                 if is_damage(error) or isinstance(error, PermissionError):  # this copy is lost
@@ -378,15 +378,15 @@ class ChunkFolder:
     def which(self, addresses: Sequence[Address]) -> list[bool]:
         packed = [self.packs.size_of(address) is not None for address in addresses]
         if any(packed):
-            with our_errors(self._data_dir):
+            with translate_os_errors(self._data_dir):
                 self.packs.check_mounted()
         files = iter(self.files.which([address for address, found in zip(addresses, packed, strict=True) if not found]))
         return [found or next(files) for found in packed]
 
     def page(self, after: Address | None, limit: int, partition: int | None = None) -> list[tuple[Address, int]]:
         """Return (address, size) for up to `limit` chunks following `after`, optionally from one partition only."""
-        first = before_bucket(partition) if partition is not None and after is None else after
-        packed = self.packs.page(first, limit, BUCKET_COUNT if partition is None else partition + 1)
+        first = before_partition(partition) if partition is not None and after is None else after
+        packed = self.packs.page(first, limit, PARTITION_COUNT if partition is None else partition + 1)
         files = self.files.page(after, limit, partition, packed[-1][0] if len(packed) == limit else None)
         return sorted({**dict(files), **dict(packed)}.items())[:limit] if packed and files else packed or files
 
@@ -397,7 +397,7 @@ class ChunkFolder:
 
     def delete_packed(self, addresses: Sequence[Address]) -> list[bool]:
         """Delete those of the chunks that are in packs. Return for each address whether it was in a pack."""
-        with our_errors(self._data_dir), self._changing(*addresses):
+        with translate_os_errors(self._data_dir), self._changing(*addresses):
             were_here = self.packs.delete(addresses)
             for address, was_here in zip(addresses, were_here, strict=True):
                 if was_here and self.files.size_of(address) is not None:  # an older release also stored it as a file
@@ -413,16 +413,16 @@ class ChunkFolder:
     def recount(self) -> None:
         """Recount the chunk files, and forget packs that another program has deleted."""
         self.files.recount()
-        with our_errors(self._data_dir):
-            self.packs.look_for_files()
+        with translate_os_errors(self._data_dir):
+            self.packs.forget_missing_packs()
 
     def compact(self) -> bool:
         """Run one compaction step. Return False if there is nothing to compact."""
-        low_space = self.lacks_room(self.files.usage())
-        with our_errors(self._data_dir):
-            return self.packs.compact(short=low_space)
+        low_space = self.is_low_on_space(self.files.usage())
+        with translate_os_errors(self._data_dir):
+            return self.packs.compact(low_space=low_space)
 
-    def lacks_room(self, usage: Usage) -> bool:
+    def is_low_on_space(self, usage: Usage) -> bool:
         """Return whether free space is low compared to the space that compaction could reclaim."""
         wasted = self.packs.wasted_bytes
         return wasted > 0 and usage.free_bytes < max(_BATCH_BYTES, _LOW_SPACE_FACTOR * wasted)

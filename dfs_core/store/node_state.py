@@ -24,9 +24,9 @@ import msgspec
 from blake3 import blake3
 
 from dfs_core.db import page_checksums
-from dfs_core.db.connection import damaged, translated
+from dfs_core.db.connection import record_damage, translate_errors
 from dfs_core.disk import fsync
-from dfs_core.disk.errors import our_errors
+from dfs_core.disk.errors import translate_os_errors
 from dfs_core.disk.safe_open import read_small
 from dfs_core.errors import InvalidInput, StoreFull
 from dfs_core.limits import (
@@ -38,7 +38,7 @@ from dfs_core.limits import (
     UPTIME_SAVE_PERIOD_S,
 )
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.store.shared_db import SharedFile
+from dfs_core.store.shared_db import SharedDatabase
 
 _log = logging.getLogger(__name__)
 
@@ -66,7 +66,7 @@ _STARTED = "started"  # the document that holds the last incarnation of a releas
 def was_used_by_older_release(path: Path) -> bool:
     """Return whether a release without page checksums has used this file since the last start of one with them."""
     query = "SELECT boot > ifnull((SELECT CAST(value AS INTEGER) FROM kept WHERE name = ?), 0) FROM life"
-    with translated(path), closing(page_checksums.connect(path, mode="ro", checked=False)) as connection:
+    with translate_errors(path), closing(page_checksums.connect(path, mode="ro", checked=False)) as connection:
         return bool(connection.execute(query, (_STARTED,)).get)
 
 
@@ -107,7 +107,7 @@ class NodeState:
             return None
         value, seal = row
         if seal is not None and seal != _hash(value):  # older releases write no hash
-            raise damaged(self.file.path, f"the document {name!r} does not match its checksum")
+            raise record_damage(self.file.path, f"the document {name!r} does not match its checksum")
         return bytes(value)
 
     def put(self, name: str, value: bytes) -> None:
@@ -154,14 +154,14 @@ class NodeState:
     def _write_backup(self) -> None:
         data = msgspec.msgpack.encode(self._backup)
         temporary = self._backup_path.with_suffix(".new")
-        with our_errors(self._backup_path):
+        with translate_os_errors(self._backup_path):
             temporary.touch(mode=0o600)
             with temporary.open("wb") as file:
                 file.write(blake3(data).digest(_CHECK_BYTES) + data)
                 file.flush()
-                fsync.sync_file(file.fileno())
+                fsync.fsync_file(file.fileno())
             temporary.replace(self._backup_path)
-            fsync.sync_path(self._backup_path.parent)
+            fsync.fsync_path(self._backup_path.parent)
 
     # -- incarnation and running time
 
@@ -201,7 +201,7 @@ class NodeState:
         """
         return all(path.parent != self.file.path.absolute().parent for path in page_checksums.unchecked)
 
-    def pass_time(self, elapsed_s: float) -> None:
+    def add_running_time(self, elapsed_s: float) -> None:
         """Add `elapsed_s`, measured by the monotonic clock, to the running time, and delete expired invitations."""
         if not elapsed_s >= 0:
             raise ValueError(f"elapsed time must not be negative, got {elapsed_s}")
@@ -258,7 +258,7 @@ class NodeState:
             rows = connection.execute("SELECT record FROM address_record ORDER BY node").fetchall()
         return [bytes(record) for (record,) in rows]
 
-    def keep_address_record(self, node: NodeId, record: bytes, sequence: int) -> None:
+    def save_address_record(self, node: NodeId, record: bytes, sequence: int) -> None:
         """Save a node's address record, unless one with the same or a higher `sequence` (0 … 2^64 - 1) is stored."""
         with self.file.writing() as connection:
             connection.execute(
@@ -355,7 +355,7 @@ class ResyncQueue:
                     connection.execute("DELETE FROM resync WHERE address = ? AND holder = ?", key)
                     deltas[row[0]] -= 1
         self._update_counts(deltas)
-        self.give_back(items)
+        self.requeue(items)
 
     def forget(self, addresses: Sequence[Address]) -> None:
         """Delete the items of these chunks, for all holders."""
@@ -380,7 +380,7 @@ class ResyncQueue:
                     " WHERE address = ? AND holder = ?",
                     (now, now + wait_s, error[:_ERROR_CHARACTERS_MAX], *key),
                 )
-        self.give_back([(address, holder)])
+        self.requeue([(address, holder)])
 
     def postpone(self, holder: NodeId, now: float, error: str) -> None:
         """Record a failed attempt for all due items of an unreachable holder, in one transaction."""
@@ -395,14 +395,14 @@ class ResyncQueue:
                 [(*values, copies) for copies in copy_counts],
             )
 
-    def give_back(self, items: Sequence[Item]) -> None:
+    def requeue(self, items: Sequence[Item]) -> None:
         """Mark items as no longer in progress, so that they are due again. Writes nothing, so it works on a full
         disk.
         """
         with self._in_progress_lock:
             self._in_progress.difference_update(items)
 
-    def hurry(self, holder: NodeId | None, now: float) -> None:
+    def retry_now(self, holder: NodeId | None, now: float) -> None:
         """Make all items of `holder` due immediately, because it or a source of its chunks is reachable again.
 
         If `holder` is None, this applies to all items.
@@ -498,7 +498,7 @@ def _hash(document: bytes) -> bytes:
     return blake3(document).digest(16)
 
 
-class StateFile(SharedFile):
+class StateFile(SharedDatabase):
     """The connection to state.sqlite, shared by `NodeState` and `ResyncQueue`."""
 
     def __init__(self, path: Path) -> None:

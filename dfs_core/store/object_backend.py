@@ -30,15 +30,15 @@ from typing import NamedTuple, ParamSpec, Protocol, TypeVar
 
 from dfs_core.clock import Clock, SystemClock
 from dfs_core.crypto.recovery import ROOT_MARKER
-from dfs_core.disk.mounts import disk_of
+from dfs_core.disk.mounts import disk_id
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, ConfigError, StoreError, StoreFull
 from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
 from dfs_core.store.base import Buffer, ChunkStore, Durability, Usage, check_content, free_above_reserve, size_of
 from dfs_core.store.blocking_io import AddressLocks, finish_in, finish_in_thread
-from dfs_core.store.object_directory import FolderObjects
+from dfs_core.store.object_directory import DirectoryClient
 from dfs_core.store.object_index import Entry, ObjectIndex
-from dfs_core.store.object_url import AT_ONCE, SLOW_S, Listed, ObjectPlace
+from dfs_core.store.object_url import CONCURRENCY, SLOW_S, ListedObject, ObjectUrl
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -53,7 +53,7 @@ _CONCURRENT_UPLOADS_MIN = 2  # so that one hanging upload does not block all oth
 _log = logging.getLogger(__name__)
 
 
-class Objects(Protocol):
+class ObjectClient(Protocol):
     """A minimal client for object storage. All methods do blocking I/O.
 
     They raise StoreError if the service is unreachable or rejects the request, which implies nothing about the object.
@@ -77,7 +77,7 @@ class Objects(Protocol):
     def size_of(self, name: str) -> int | None:
         """Return an object's size in bytes, or None if it does not exist."""
 
-    def sync(self, name: str) -> None:
+    def fsync(self, name: str) -> None:
         """Make an object durable that was written before a restart. Objects written since are already durable."""
 
     def put(self, name: str, data: Buffer) -> None:
@@ -86,28 +86,28 @@ class Objects(Protocol):
     def put_new(self, name: str, data: Buffer) -> bool:
         """Create a small object, or return False if it exists. Not every service detects two concurrent creations."""
 
-    def set_aside(self, name: str, target: str) -> bool:
+    def move(self, name: str, target: str) -> bool:
         """Move an object to the name `target`, or copy it if moving is not supported. Return False if it is missing."""
 
     def delete(self, name: str) -> None:
         """Delete an object. Does nothing if it does not exist."""
 
-    def list(self, prefix: str) -> Iterator[list[Listed]]:
+    def list(self, prefix: str) -> Iterator[list[ListedObject]]:
         """Yield pages of the objects below `prefix`, in any order."""
 
 
-def connected(url: ObjectPlace, *, synced: bool = True) -> Objects:
+def open_client(url: ObjectUrl, *, synced: bool = True) -> ObjectClient:
     """Return a client for the object storage at `url`.
 
     Raises ConfigError if credentials are missing, or if a file:// directory does not exist.
     """
-    if url.folder is None:
-        from dfs_core.store.object_service import ServiceObjects  # needs a library that few nodes have
+    if url.directory is None:
+        from dfs_core.store.object_service import ServiceClient  # needs a library that few nodes have
 
-        return ServiceObjects(url)
-    if not url.folder.is_dir():
-        raise ConfigError(f"{url.folder} is not a directory: is its disk mounted?")
-    return FolderObjects(url.folder, OWNER_NAME, synced=synced)
+        return ServiceClient(url)
+    if not url.directory.is_dir():
+        raise ConfigError(f"{url.directory} is not a directory: is its disk mounted?")
+    return DirectoryClient(url.directory, OWNER_NAME, synced=synced)
 
 
 # -- ownership
@@ -123,7 +123,7 @@ class Owner(NamedTuple):
     cluster: str = ""
 
 
-def owner_of(objects: Objects) -> Owner | None:
+def owner_of(objects: ObjectClient) -> Owner | None:
     """Return the owner of a location in object storage, or None if it has not been claimed.
 
     Raises StoreError if the owner file is damaged or from a newer dfs, or if the service is unreachable.
@@ -148,7 +148,7 @@ def _encode_owner(owner: Owner) -> bytes:
     return json.dumps({"format": FORMAT, "node": owner.node, **named}).encode() + b"\n"
 
 
-def check_owner(objects: Objects, url: ObjectPlace, node: str) -> Owner:
+def check_owner(objects: ObjectClient, url: ObjectUrl, node: str) -> Owner:
     """Return the owner of the location. Raises StoreError unless that is `node`."""
     owner = owner_of(objects)
     if owner is None:
@@ -161,12 +161,12 @@ def check_owner(objects: Objects, url: ObjectPlace, node: str) -> Owner:
     return owner
 
 
-def claim(url: ObjectPlace, node: str) -> bool:
+def claim(url: ObjectUrl, node: str) -> bool:
     """Record `node` as the owner of a location in object storage. Return True if it had no owner before.
 
     Raises StoreError if another node owns the location or the service is unreachable.
     """
-    objects = connected(url)
+    objects = open_client(url)
     created = False
     if owner_of(objects) is None:
         # This returns False if another node won the race, or if the response was lost.
@@ -180,9 +180,9 @@ def claim(url: ObjectPlace, node: str) -> bool:
     return created
 
 
-def give_up(url: ObjectPlace, node: str) -> None:
+def release_claim(url: ObjectUrl, node: str) -> None:
     """Undo `claim`: delete the owner file if it names `node`."""
-    objects = connected(url)
+    objects = open_client(url)
     owner = owner_of(objects)
     if owner is not None and owner.node == node:
         objects.delete(OWNER_NAME)
@@ -199,7 +199,7 @@ class _UploadLimiter:
 
     def __init__(self, clock: Clock) -> None:
         self._clock, self._changed = clock, asyncio.Event()
-        self._running, self._limit = 0, AT_ONCE
+        self._running, self._limit = 0, CONCURRENCY
 
     @contextlib.asynccontextmanager
     async def turn(self) -> AsyncIterator[None]:
@@ -213,24 +213,24 @@ class _UploadLimiter:
         finally:
             slow = self._clock.now() - began > SLOW_S
             self._running -= 1
-            self._limit = max(_CONCURRENT_UPLOADS_MIN, self._limit // 2) if slow else min(AT_ONCE, self._limit + 1)
+            self._limit = max(_CONCURRENT_UPLOADS_MIN, self._limit // 2) if slow else min(CONCURRENCY, self._limit + 1)
             self._changed.set()
 
 
 class ObjectChunkStore(ChunkStore):
     """The async chunk store in object storage. It runs a `BlockingObjectStore` in threads. Create it with `open`."""
 
-    def __init__(self, chunks: ObjectChunks) -> None:
+    def __init__(self, chunks: BlockingObjectStore) -> None:
         self._chunks = chunks
-        self._threads = ThreadPoolExecutor(AT_ONCE, "objects")
+        self._threads = ThreadPoolExecutor(CONCURRENCY, "objects")
         # A separate pool, so that slow uploads do not delay other requests.
-        self._uploads = ThreadPoolExecutor(AT_ONCE, "uploads")
+        self._uploads = ThreadPoolExecutor(CONCURRENCY, "uploads")
         self._upload_limiter = _UploadLimiter(SystemClock())
 
     @classmethod
     async def open(
         cls,
-        url: ObjectPlace,
+        url: ObjectUrl,
         *,
         index: Path,
         node: str,
@@ -245,7 +245,7 @@ class ObjectChunkStore(ChunkStore):
         """
         return cls(
             await finish_in_thread(
-                ObjectChunks,
+                BlockingObjectStore,
                 url,
                 index=index,
                 owner=Owner(node, cluster),
@@ -275,7 +275,7 @@ class ObjectChunkStore(ChunkStore):
         """Return the entry, checking with the service first if it is unconfirmed. Returns None if the chunk is
         absent.
         """
-        return entry if entry.sure else await self._in_thread(self._chunks.settled, entry.address)
+        return entry if entry.confirmed else await self._in_thread(self._chunks.confirm, entry.address)
 
     async def delete(self, address: Address) -> bool:
         return await self._in_thread(self._chunks.delete, address)
@@ -309,25 +309,25 @@ class ObjectChunkStore(ChunkStore):
         await finish_in_thread(self._chunks.close)
 
 
-def noted_roots(objects: Objects) -> dict[Address, float]:
+def recorded_roots(objects: ObjectClient) -> dict[Address, float]:
     """Return the roots of catalog snapshots, each with its upload time according to the service's clock."""
     found = [each for page in objects.list(SNAPSHOTS) for each in page]
     return {Address.parse(each.name.rpartition("/")[2]): each.stored_s for each in found}
 
 
-class ObjectChunks:
+class BlockingObjectStore:
     """The blocking part of the chunk store in object storage.
 
     Methods may be called from many threads concurrently. Guarantees and errors are those of `ChunkStore`.
     """
 
     def __init__(
-        self, url: ObjectPlace, *, index: Path, owner: Owner, capacity_bytes: int, durability: Durability
+        self, url: ObjectUrl, *, index: Path, owner: Owner, capacity_bytes: int, durability: Durability
     ) -> None:
         self._url, (self._node, self._cluster) = url, owner
         self.capacity_bytes = capacity_bytes
         synced = durability == "durable"
-        self._objects = connected(url, synced=synced)
+        self._objects = open_client(url, synced=synced)
         if not index.exists():  # check first: an index marks the data directory as one that uses object storage
             check_owner(self._objects, url, owner.node)
         self._index = ObjectIndex(index, synced=synced)
@@ -345,7 +345,7 @@ class ObjectChunks:
         try:
             owner_of(self._objects)
         except StoreError as error:
-            if not self._index.covers(self._url.where):
+            if not self._index.covers(self._url.location):
                 raise
             _log.warning("object storage is unavailable, so the node starts without access to its chunks: %s", error)
             return
@@ -354,7 +354,7 @@ class ObjectChunks:
         if self._cluster and not owner.cluster:  # lets recovery reject another cluster's recovery sheet immediately
             with contextlib.suppress(StoreError):
                 self._objects.put(OWNER_NAME, _encode_owner(owner._replace(cluster=self._cluster)))
-        if not self._index.covers(self._url.where):
+        if not self._index.covers(self._url.location):
             self.recount()
 
     def close(self) -> None:
@@ -382,7 +382,7 @@ class ObjectChunks:
         try:
             return self._read(address, verify)
         except ChunkNotFound:
-            self.settled(address, recheck=True)
+            self.confirm(address, recheck=True)
             raise
 
     def _read(self, address: Address, verify: bool) -> bytes:
@@ -415,12 +415,12 @@ class ObjectChunks:
         return []
 
     def _unless_busy(self, entry: Entry | None) -> Entry | None:
-        if entry is None or entry.sure:
+        if entry is None or entry.confirmed:
             return entry
         with self._condition:
             return None if entry.address in self._locks.addresses else entry
 
-    def settled(self, address: Address, *, recheck: bool = False) -> Entry | None:
+    def confirm(self, address: Address, *, recheck: bool = False) -> Entry | None:
         """Return a chunk's index entry, or None if the chunk is absent.
 
         If the entry is unconfirmed or `recheck` is set, check with the service first and correct the index.
@@ -430,7 +430,7 @@ class ObjectChunks:
 
     def _confirm(self, address: Address, recheck: bool = False) -> Entry | None:
         entry = self._index.find(address)
-        if entry is None or (entry.sure and not recheck):
+        if entry is None or (entry.confirmed and not recheck):
             return entry
         size_bytes = self._objects.size_of(chunk_name(address))
         if size_bytes is None:
@@ -440,9 +440,9 @@ class ObjectChunks:
         if size_bytes != entry.size_bytes:  # a power cut left a partial file
             self._quarantine(address)
             return None
-        self._objects.sync(chunk_name(address))
-        entry = Entry(address, size_bytes, sure=True)
-        self._index.note(entry)
+        self._objects.fsync(chunk_name(address))
+        entry = Entry(address, size_bytes, confirmed=True)
+        self._index.put(entry)
         return entry
 
     # -- writing and deleting
@@ -460,10 +460,11 @@ class ObjectChunks:
                 except ChunkCorrupt:
                     self._quarantine(address)
                 else:
-                    self._index.note(Entry(address, found, sure=True))
+                    self._index.put(Entry(address, found, confirmed=True))
                     return False
-            if not self._index.note(
-                Entry(address, size_bytes, sure=False), capacity_bytes=self._effective_capacity(self._disk_free_bytes())
+            if not self._index.put(
+                Entry(address, size_bytes, confirmed=False),
+                capacity_bytes=self._effective_capacity(self._disk_free_bytes()),
             ):
                 raise StoreFull(
                     f"{self._url.text} is full: this node's capacity is {self.capacity_bytes} bytes, and part of a"
@@ -472,7 +473,7 @@ class ObjectChunks:
             self._objects.put(chunk_name(address), data)
             if bytes(memoryview(data).cast("B")[: len(ROOT_MARKER)]) == ROOT_MARKER:
                 self._objects.put(f"{SNAPSHOTS}/{address}", b"")
-            self._index.note(Entry(address, size_bytes, sure=True))
+            self._index.put(Entry(address, size_bytes, confirmed=True))
         return True
 
     def delete(self, address: Address) -> bool:
@@ -484,7 +485,7 @@ class ObjectChunks:
         return True
 
     def _delete(self, entry: Entry) -> None:
-        self._index.note(entry._replace(sure=False))
+        self._index.put(entry._replace(confirmed=False))
         self._objects.delete(chunk_name(entry.address))
         self._index.remove(entry.address)
 
@@ -504,7 +505,7 @@ class ObjectChunks:
     def _quarantine(self, address: Address) -> None:
         entry = self._index.find(address)
         assert entry is not None
-        if self._objects.set_aside(chunk_name(address), f"quarantine/{address}.{secrets.token_hex(4)}"):
+        if self._objects.move(chunk_name(address), f"quarantine/{address}.{secrets.token_hex(4)}"):
             self._delete(entry)
 
     # -- all chunks
@@ -512,12 +513,12 @@ class ObjectChunks:
     def usage(self) -> Usage:
         totals = self._index.totals
         on_disk = self._disk_free_bytes()
-        free_bytes = max(0, self._effective_capacity(on_disk) - totals.stored_bytes - totals.unsure_bytes)
+        free_bytes = max(0, self._effective_capacity(on_disk) - totals.stored_bytes - totals.unconfirmed_bytes)
         usage = Usage(totals.chunks, totals.stored_bytes, self.capacity_bytes, free_bytes)
-        if self._url.folder is None or on_disk is None:
+        if self._url.directory is None or on_disk is None:
             return usage
         try:
-            return replace(usage, disk=disk_of(self._url.folder), disk_free_bytes=on_disk)
+            return replace(usage, disk=disk_id(self._url.directory), disk_free_bytes=on_disk)
         except OSError:  # it was just unmounted
             return usage
 
@@ -531,10 +532,10 @@ class ObjectChunks:
 
     def _disk_free_bytes(self) -> int | None:
         """Return the free space for chunks on the disk of a file:// location, or None for a service or if unknown."""
-        if self._url.folder is None:
+        if self._url.directory is None:
             return None
         try:
-            disk = os.statvfs(self._url.folder)
+            disk = os.statvfs(self._url.directory)
         except OSError:  # not mounted, so nothing can be stored now
             return None
         # Some file systems report no size.
@@ -552,15 +553,15 @@ class ObjectChunks:
                 self._index.begin_listing()
                 for page in self._objects.list("chunks"):
                     found = ((address_in(each.name), each.size_bytes) for each in page)
-                    self._index.found((one, size) for one, size in found if one and (size or one == _EMPTY))
+                    self._index.add_listed((one, size) for one, size in found if one and (size or one == _EMPTY))
                 check_owner(self._objects, self._url, self._node)
-                absent = self._index.end_listing(self._url.where, self._changed_during_recount)
+                absent = self._index.end_listing(self._url.location, self._changed_during_recount)
             finally:
                 with self._condition:
                     self._changed = None
         for address in absent:
-            self.settled(address)
-        for address in noted_roots(self._objects):
+            self.confirm(address)
+        for address in recorded_roots(self._objects):
             if self._index.find(address) is None:
                 self._objects.delete(f"{SNAPSHOTS}/{address}")
 

@@ -17,18 +17,18 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import BinaryIO
 
-from dfs_core.disk.errors import is_damage, our_errors, pass_over
+from dfs_core.disk.errors import is_damage, skip_damaged_file, translate_os_errors
 from dfs_core.disk.safe_open import open_file
 from dfs_core.errors import StoreError
 from dfs_core.store.base import Buffer
 from dfs_core.store.durable_io import Disk
-from dfs_core.store.object_url import Listed
+from dfs_core.store.object_url import ListedObject
 
 # Errors that network shares return for the fsync of a directory.
 _FSYNC_UNSUPPORTED = {errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP, errno.EACCES}
 
 
-class FolderObjects:
+class DirectoryClient:
     """The `ObjectClient` for a mounted directory, with one file per object."""
 
     def __init__(self, directory: Path, owner_name: str, *, synced: bool = True, disk: Disk | None = None) -> None:
@@ -38,7 +38,7 @@ class FolderObjects:
 
     def begin(self) -> None:
         """Remove temporary files left by a crash."""
-        with our_errors(self._tmp), contextlib.suppress(FileNotFoundError):
+        with translate_os_errors(self._tmp), contextlib.suppress(FileNotFoundError):
             for path in self._tmp.iterdir():
                 self._unlink(path)
 
@@ -61,7 +61,7 @@ class FolderObjects:
     @contextlib.contextmanager
     def _opened(self, name: str) -> Iterator[BinaryIO | None]:
         path = self._root / name
-        with our_errors(path), contextlib.ExitStack() as opened:
+        with translate_os_errors(path), contextlib.ExitStack() as opened:
             file = None
             try:
                 file = opened.enter_context(os.fdopen(open_file(path), "rb"))
@@ -75,17 +75,17 @@ class FolderObjects:
 
     def size_of(self, name: str) -> int | None:
         path = self._root / name
-        with our_errors(path):
+        with translate_os_errors(path):
             info = self._stat(path)
         return None if info is None else info.st_size
 
-    def sync(self, name: str) -> None:
+    def fsync(self, name: str) -> None:
         path = self._root / name
         if self._synced:
-            with our_errors(path):
+            with translate_os_errors(path):
                 file = self._disk.reopen(str(path))
                 try:
-                    self._disk.sync(file)
+                    self._disk.fsync(file)
                 finally:
                     os.close(file)
                 self._fsync_parents(path)
@@ -95,8 +95,8 @@ class FolderObjects:
             raise StoreError(f"{self._root} has no {self._owner_name}: is its disk mounted?")
         path = self._root / name
         temporary = self._tmp / f"{path.name}.{secrets.token_hex(4)}"
-        with our_errors(path):
-            self._disk.ensure_folder(str(self._tmp), sync=False)
+        with translate_os_errors(path):
+            self._disk.ensure_directory(str(self._tmp), sync=False)
             self._disk.write_new(str(temporary), data, sync=self._synced)
             if path.is_dir():  # disk damage turned it into a directory, which rename cannot replace
                 self._rename(path, self._root / "quarantine" / temporary.name)
@@ -104,7 +104,7 @@ class FolderObjects:
 
     def put_new(self, name: str, data: Buffer) -> bool:
         path = self._root / name
-        with our_errors(path):
+        with translate_os_errors(path):
             try:
                 self._disk.write_new(str(path), data, sync=self._synced)
             except FileExistsError:
@@ -112,8 +112,8 @@ class FolderObjects:
             self._fsync_parents(path)
         return True
 
-    def set_aside(self, name: str, target: str) -> bool:
-        with our_errors(self._root / name):
+    def move(self, name: str, target: str) -> bool:
+        with translate_os_errors(self._root / name):
             try:
                 self._rename(self._root / name, self._root / target)
             except FileNotFoundError:
@@ -122,7 +122,7 @@ class FolderObjects:
 
     def delete(self, name: str) -> None:
         path = self._root / name
-        with our_errors(path), contextlib.suppress(FileNotFoundError):
+        with translate_os_errors(path), contextlib.suppress(FileNotFoundError):
             self._unlink(path)
             self._fsync_directory(path.parent)
 
@@ -132,17 +132,17 @@ class FolderObjects:
         except FileNotFoundError:
             raise
         except OSError as error:
-            pass_over(path, error, deleting=True)
+            skip_damaged_file(path, error, deleting=True)
 
-    def list(self, prefix: str) -> Iterator[list[Listed]]:
+    def list(self, prefix: str) -> Iterator[list[ListedObject]]:
         top = self._root / prefix
-        with our_errors(top):
+        with translate_os_errors(top):
             for directory in (top, *top.glob("*/")):
                 found = []
                 for path in self._paths_in(directory):
                     if info := self._stat(path):
                         name = path.relative_to(self._root).as_posix()
-                        found.append(Listed(name, info.st_size, info.st_mtime))
+                        found.append(ListedObject(name, info.st_size, info.st_mtime))
                 yield found
 
     def _stat(self, path: Path) -> os.stat_result | None:
@@ -167,11 +167,11 @@ class FolderObjects:
             return []
 
     def _skip_damaged(self, path: Path, error: OSError) -> None:
-        self._disk.pass_over(str(path), error, temporary=str(self._tmp))
+        self._disk.skip_damaged_file(str(path), error, temporary=str(self._tmp))
 
     def _rename(self, source: Path, target: Path) -> None:
         for directory in reversed(target.relative_to(self._root).parents[:-1]):
-            self._disk.ensure_folder(str(self._root / directory), sync=False)
+            self._disk.ensure_directory(str(self._root / directory), sync=False)
         self._disk.rename(str(source), str(target))
         self._fsync_parents(target)
 
@@ -184,7 +184,7 @@ class FolderObjects:
     def _fsync_directory(self, directory: Path) -> None:
         if self._synced:
             try:
-                self._disk.sync_folder(str(directory))
+                self._disk.fsync_directory(str(directory))
             except OSError as error:
                 if error.errno not in _FSYNC_UNSUPPORTED:
                     raise

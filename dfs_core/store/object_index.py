@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from dfs_core.errors import FileDamaged, StoreError, StoreFull
 from dfs_core.model.ids import Address
-from dfs_core.store.shared_db import SharedFile
+from dfs_core.store.shared_db import SharedDatabase
 
 _MARKER = int.from_bytes(b"dfsO", "big")
 _SCHEMA = (
@@ -26,7 +26,7 @@ _FOUND = "CREATE TEMP TABLE found (address BLOB PRIMARY KEY, size INTEGER NOT NU
 class Entry(NamedTuple):
     address: Address
     size_bytes: int
-    sure: bool
+    confirmed: bool
 
 
 class Totals(NamedTuple):
@@ -34,10 +34,10 @@ class Totals(NamedTuple):
 
     chunks: int
     stored_bytes: int
-    unsure_bytes: int
+    unconfirmed_bytes: int
 
 
-class ObjectIndex(SharedFile):
+class ObjectIndex(SharedDatabase):
     """The local index of the chunks in object storage.
 
     All methods do blocking I/O and may be called from any thread. Changes are durable when the call returns.
@@ -94,12 +94,12 @@ class ObjectIndex(SharedFile):
             ).fetchall()
         return [Entry(Address(digest), size, bool(sure)) for digest, size, sure in rows]
 
-    def note(self, entry: Entry, *, capacity_bytes: int | None = None) -> bool:
+    def put(self, entry: Entry, *, capacity_bytes: int | None = None) -> bool:
         """Add or update an entry. Return False, and change nothing, if the total would exceed `capacity_bytes`."""
         with self.reading():
             before = self._find(entry.address)
             totals = _plus(_plus(self._totals, before, -1), entry, 1)
-            if capacity_bytes is not None and totals.stored_bytes + totals.unsure_bytes > capacity_bytes:
+            if capacity_bytes is not None and totals.stored_bytes + totals.unconfirmed_bytes > capacity_bytes:
                 return False
             self._connection.execute("INSERT OR REPLACE INTO chunk VALUES (?, ?, ?)", (entry[0].digest, *entry[1:]))
             self._totals = totals
@@ -120,7 +120,7 @@ class ObjectIndex(SharedFile):
             self._connection.execute("DROP TABLE IF EXISTS temp.found")
             self._connection.execute(_FOUND)
 
-    def found(self, chunks: Iterable[tuple[Address, int]]) -> None:
+    def add_listed(self, chunks: Iterable[tuple[Address, int]]) -> None:
         """Add (address, size) pairs from the service's listing to a temporary table, for `end_listing`."""
         with self.writing():
             self._connection.executemany(
@@ -153,6 +153,6 @@ def _plus(totals: Totals, entry: Entry | None, sign: int) -> Totals:
     if entry is None:
         return totals
     size_bytes = sign * entry.size_bytes
-    if entry.sure:
+    if entry.confirmed:
         return totals._replace(chunks=totals.chunks + sign, stored_bytes=totals.stored_bytes + size_bytes)
-    return totals._replace(unsure_bytes=totals.unsure_bytes + size_bytes)
+    return totals._replace(unconfirmed_bytes=totals.unconfirmed_bytes + size_bytes)

@@ -12,12 +12,12 @@ from obstore.exceptions import AlreadyExistsError, BaseError, PermissionDeniedEr
 
 from dfs_core.errors import StoreError
 from dfs_core.store.base import Buffer
-from dfs_core.store.object_url import HINTS, REQUEST_S, UPLOAD_S, Listed, ObjectPlace
+from dfs_core.store.object_url import HINTS, REQUEST_S, UPLOAD_S, ListedObject, ObjectUrl
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
-LISTED_AT_ONCE = 1000
+LIST_PAGE_OBJECTS = 1000
 _NO_CONDITIONS = re.compile(r"now: (400|405|501) ")  # Backblaze B2 has no conditional requests
 
 
@@ -29,10 +29,10 @@ class Conflict(StoreError):
     """
 
 
-class ServiceObjects:
+class ServiceClient:
     """The `ObjectClient` for S3 and Azure. An object is complete and durable once the service has responded."""
 
-    def __init__(self, url: ObjectPlace) -> None:
+    def __init__(self, url: ObjectUrl) -> None:
         """Create the client without sending a request. Raises ConfigError if credentials are missing."""
         self._url = url
         self._store, self._uploads = url.connect(silent_s=REQUEST_S), url.connect()
@@ -79,7 +79,7 @@ class ServiceObjects:
             return None
         return size_bytes
 
-    def sync(self, name: str) -> None:
+    def fsync(self, name: str) -> None:
         """Do nothing: the service makes every object durable before it responds."""
 
     def put(self, name: str, data: Buffer) -> None:
@@ -105,7 +105,7 @@ class ServiceObjects:
         except FileNotFoundError:
             raise StoreError(f"{self._url.text} does not exist: create the bucket") from None
 
-    def set_aside(self, name: str, target: str) -> bool:
+    def move(self, name: str, target: str) -> bool:
         try:
             self._request(obstore.copy, self._store, name, target)
         except FileNotFoundError:
@@ -116,11 +116,11 @@ class ServiceObjects:
         with contextlib.suppress(FileNotFoundError):
             self._request(obstore.delete, self._store, name)
 
-    def list(self, prefix: str) -> Iterator[list[Listed]]:
-        pages = iter(obstore.list(self._store, prefix, chunk_size=LISTED_AT_ONCE))
+    def list(self, prefix: str) -> Iterator[list[ListedObject]]:
+        pages = iter(obstore.list(self._store, prefix, chunk_size=LIST_PAGE_OBJECTS))
         try:
             while page := self._request(next, pages, None):
-                yield [Listed(found["path"], found["size"], found["last_modified"].timestamp()) for found in page]
+                yield [ListedObject(found["path"], found["size"], found["last_modified"].timestamp()) for found in page]
         except FileNotFoundError:
             raise StoreError(f"{self._url.text} does not exist") from None
 

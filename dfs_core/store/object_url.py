@@ -38,7 +38,7 @@ HINTS = {
 
 LIBRARY_MIN = (0, 11)  # of obstore
 # Concurrent requests; each has its own thread, so that a slow service does not delay the node's other work
-AT_ONCE = 16
+CONCURRENCY = 16
 CONNECT_S = 5
 REQUEST_S = 30  # without receiving a byte of the response
 UPLOAD_S = 120  # for one chunk of at most 8 MiB; the service responds only at the end
@@ -47,7 +47,7 @@ RETRIES = 4
 RETRY_S = 10  # no retries after this time, so that the chunk soon goes to another node
 
 
-class Listed(NamedTuple):
+class ListedObject(NamedTuple):
     """An object in a listing."""
 
     name: str
@@ -56,7 +56,7 @@ class Listed(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class ObjectPlace:
+class ObjectUrl:
     """A parsed and validated URL of a location in object storage.
 
     `text` is the URL as it was given. `directory` is set only for file:// URLs.
@@ -66,11 +66,11 @@ class ObjectPlace:
     service: str = ""
     bucket: str = ""
     prefix: str = ""
-    folder: Path | None = None
+    directory: Path | None = None
     options: Mapping[str, str] = field(default_factory=dict)
 
     @classmethod
-    def parse(cls, text: str) -> ObjectPlace:
+    def parse(cls, text: str) -> ObjectUrl:
         """Parse an s3://, az:// or file:// URL.
 
         Raises InvalidInput if it is invalid. The message never quotes anything that could be a secret.
@@ -92,20 +92,20 @@ class ObjectPlace:
         if parts.scheme == "file":
             if parts.netloc or options or not names:
                 raise InvalidInput("write a directory as file:///FOLDER, with three slashes and no options")
-            return cls(text, folder=Path("/", *names))
+            return cls(text, directory=Path("/", *names))
         if not bucket:
             raise InvalidInput(f"the object storage URL names no bucket or container; use {FORMS}")
         _check_options(parts.scheme, options)
         return cls(text, parts.scheme, bucket, "/".join(names), options=options)
 
     @property
-    def where(self) -> str:
+    def location(self) -> str:
         """The URL without its options, in a canonical form that can be compared."""
-        return f"file://{self.folder}" if self.folder else f"{self.service}://{self.bucket}/{self.prefix}"
+        return f"file://{self.directory}" if self.directory else f"{self.service}://{self.bucket}/{self.prefix}"
 
     def check_library(self) -> None:
         """Raise ConfigError if this URL needs the obstore package and it is missing or too old."""
-        if self.folder is not None:
+        if self.directory is not None:
             return
         try:
             installed = version("obstore")
@@ -155,7 +155,7 @@ class ObjectPlace:
             raise ConfigError(f"{self.text}: the credentials or options are malformed; {HINTS[self.service]}") from None
 
 
-def service_options(url: ObjectPlace, environment: Mapping[str, str]) -> dict[str, Any]:
+def service_options(url: ObjectUrl, environment: Mapping[str, str]) -> dict[str, Any]:
     """Return the obstore options for `url`, including credentials. Raises ConfigError if there are none."""
     if url.service == "az":
         return _azure_options(url, environment)
@@ -178,7 +178,7 @@ def service_options(url: ObjectPlace, environment: Mapping[str, str]) -> dict[st
     return {**options, **found, "skip_signature": False}
 
 
-def _azure_options(url: ObjectPlace, environment: Mapping[str, str]) -> dict[str, Any]:
+def _azure_options(url: ObjectUrl, environment: Mapping[str, str]) -> dict[str, Any]:
     """Return the obstore options for Azure.
 
     The credential type is always set, so that obstore never contacts the instance metadata service.

@@ -10,7 +10,7 @@ from dfs_core.errors import ConfigError, DfsError
 from dfs_core.store.base import ChunkStore, Durability
 from dfs_core.store.local_backend import FileChunkStore
 from dfs_core.store.memory import MemoryChunkStore
-from dfs_core.store.object_url import ObjectPlace
+from dfs_core.store.object_url import ObjectUrl
 
 
 async def open_store(
@@ -43,7 +43,7 @@ async def open_objects(
     `address` is a URL that `ObjectUrl` accepts, and `index` is the path of the local index file. Raises ConfigError if
     credentials are missing, and StoreError if `node` does not own the location or the service is unreachable.
     """
-    url = ObjectPlace.parse(address)
+    url = ObjectUrl.parse(address)
     url.check_library()
     from dfs_core.store.object_backend import ObjectChunkStore  # needs a library that few nodes have
 
@@ -62,9 +62,9 @@ def claimed_objects(address: str, node: str) -> Iterator[None]:
     if not address:
         yield
         return
-    url = ObjectPlace.parse(address)
+    url = ObjectUrl.parse(address)
     url.check_library()
-    from dfs_core.store.object_backend import claim, give_up
+    from dfs_core.store.object_backend import claim, release_claim
 
     created = claim(url, node)
     try:
@@ -72,7 +72,7 @@ def claimed_objects(address: str, node: str) -> Iterator[None]:
     except BaseException:
         if created:
             with suppress(DfsError):  # report the first error
-                give_up(url, node)
+                release_claim(url, node)
         raise
 
 

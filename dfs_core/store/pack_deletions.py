@@ -14,19 +14,19 @@ import struct
 import zlib
 from collections.abc import Collection, Iterable
 
-from dfs_core.disk.errors import NO_ROOM, pass_over
+from dfs_core.disk.errors import NO_ROOM, skip_damaged_file
 from dfs_core.disk.safe_open import data_end, open_file
 from dfs_core.limits import CONDEMN_CHUNKS_MAX
 from dfs_core.store.data_dir import DELETIONS_NAME
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.pack_format import read_readable
 
-Place = tuple[bytes, int]  # a pack's id, and the offset of the chunk
+PackOffset = tuple[bytes, int]  # a pack's id, and the offset of the chunk
 
 _SLOT = struct.Struct(">8sII")
 _CHECK = struct.Struct(">I")
 _SLOT_BYTES = _SLOT.size + _CHECK.size
-ROOM_SLOTS = 3 * CONDEMN_CHUNKS_MAX  # the minimum number of slots in a new file
+PREALLOCATED_SLOTS = 3 * CONDEMN_CHUNKS_MAX  # the minimum number of slots in a new file
 
 
 class PackDeletions:
@@ -47,20 +47,20 @@ class PackDeletions:
         self._file = -1
         self._end = self._size = 0
 
-    def open(self, packs: Collection[bytes], *, only_reads: bool = False) -> None:
+    def open(self, packs: Collection[bytes], *, read_only: bool = False) -> None:
         """Load the file, if it exists. Slots that are damaged, unreadable or not for one of `packs` are ignored."""
         try:
             file = open_file(self._path)
         except FileNotFoundError:
             return
         except OSError as error:
-            pass_over(self._path, error)
+            skip_damaged_file(self._path, error)
             return
         try:
             size = os.fstat(file).st_size
-            if size > ROOM_SLOTS * _SLOT_BYTES and size > 2 * (end := data_end(file, 0)):
+            if size > PREALLOCATED_SLOTS * _SLOT_BYTES and size > 2 * (end := data_end(file, 0)):
                 size = end  # the file's size was corrupt
-                if not only_reads:
+                if not read_only:
                     self._disk.truncate(self._path, size)
             data = read_readable(file, size, 0)
         finally:
@@ -75,9 +75,9 @@ class PackDeletions:
                     gone = True
         self._end = -(-used // _SLOT_BYTES) * _SLOT_BYTES
         self._size = len(data)
-        if not only_reads:
+        if not read_only:
             if gone:  # the process may have died before it fsynced the removal of those packs
-                self._disk.sync_folder(self._directory)
+                self._disk.fsync_directory(self._directory)
             self._file = self._disk.reopen(self._path)
 
     def close(self) -> None:
@@ -85,7 +85,7 @@ class PackDeletions:
             os.close(self._file)
             self._file = -1
 
-    def of(self, pack: bytes) -> set[int]:
+    def deleted_offsets(self, pack: bytes) -> set[int]:
         """Return the offsets of the deleted chunks in a pack."""
         return {at for _, at, _, _ in struct.iter_unpack(">8sIII", self._slots.get(pack, b""))}
 
@@ -94,7 +94,7 @@ class PackDeletions:
         if self._file < 0 or self._end + count * _SLOT_BYTES > self._size:
             self._rewrite(count)
 
-    def add(self, locations: Iterable[Place]) -> None:
+    def add(self, locations: Iterable[PackOffset]) -> None:
         """Durably record these chunks as deleted. Call `prepare` first. On error, any subset may be recorded."""
         added = bytearray()
         for pack, at in locations:
@@ -105,7 +105,7 @@ class PackDeletions:
         try:
             self._disk.write_at(self._file, added, self._end)
             if self._durable:
-                self._disk.sync(self._file)
+                self._disk.fsync(self._file)
         except BaseException:  # a failed fsync is never retried: the next `prepare` writes all slots to a new file
             self.close()
             raise
@@ -118,7 +118,7 @@ class PackDeletions:
     def _rewrite(self, more: int) -> None:
         used = b"".join(self._slots.values())
         least = len(used) + more * _SLOT_BYTES
-        size = max(ROOM_SLOTS * _SLOT_BYTES, 2 * least)
+        size = max(PREALLOCATED_SLOTS * _SLOT_BYTES, 2 * least)
         with contextlib.suppress(FileNotFoundError):
             self._disk.unlink(self._temporary)
         try:
@@ -132,10 +132,10 @@ class PackDeletions:
         try:
             self._disk.rename(self._temporary, path)
         except OSError as error:
-            pass_over(path, error)
+            skip_damaged_file(path, error)
             # Use the temporary file until the next start. Then the chunks reappear, and the cluster deletes them again.
             path = self._temporary
-        self._disk.sync_folder(self._directory)
+        self._disk.fsync_directory(self._directory)
         self.close()
         self._file = self._disk.reopen(path)
         self._end, self._size = len(used), size

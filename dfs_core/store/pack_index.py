@@ -20,7 +20,7 @@ _DIGEST_BYTES = 32
 _SIZE = _ENTRY.size
 
 
-class Place(NamedTuple):
+class ChunkLocation(NamedTuple):
     """The location of a chunk: its offset `at` and size within a pack.
 
     `pack` is a number that identifies the pack only until the node stops.
@@ -51,17 +51,17 @@ class PackIndex:
                 partitions[number] = bytearray(entry + ending)
                 insort(self._numbers, number)
 
-    def find(self, digest: bytes) -> Place | None:
+    def find(self, digest: bytes) -> ChunkLocation | None:
         """Return the location of a chunk, or None if it is not in any pack."""
         partition, at = self._entry(digest)
-        return None if at < 0 else Place(*_LOCATION.unpack_from(partition, at + _DIGEST_BYTES))
+        return None if at < 0 else ChunkLocation(*_LOCATION.unpack_from(partition, at + _DIGEST_BYTES))
 
-    def remove(self, digest: bytes) -> Place | None:
+    def remove(self, digest: bytes) -> ChunkLocation | None:
         """Remove a chunk from the index. Return its former location, or None if it was not indexed."""
         partition, at = self._entry(digest)
         if at < 0:
             return None
-        location = Place(*_LOCATION.unpack_from(partition, at + _DIGEST_BYTES))
+        location = ChunkLocation(*_LOCATION.unpack_from(partition, at + _DIGEST_BYTES))
         partition[at : at + _SIZE] = partition[-_SIZE:]
         del partition[-_SIZE:]
         if not partition:
@@ -91,12 +91,12 @@ class PackIndex:
                         return page
         return page
 
-    def of(self, pack: int) -> list[tuple[bytes, int, int]]:
+    def chunks_in(self, pack: int) -> list[tuple[bytes, int, int]]:
         """Return (digest, offset, size) for each chunk in a pack. Scans the whole index."""
         entries = (entry for partition in self._partitions.values() for entry in _ENTRY.iter_unpack(partition))
         return [(digest, at, size) for digest, at, size, number in entries if number == pack]
 
-    def twice(self) -> Iterator[bytes]:
+    def duplicates(self) -> Iterator[bytes]:
         """Yield the digests of chunks that are indexed more than once."""
         for partition in self._partitions.values():
             digests = [digest for digest, _, _, _ in _ENTRY.iter_unpack(partition)]

@@ -29,13 +29,13 @@ from typing import NamedTuple
 
 from blake3 import blake3
 
-from dfs_core.disk.errors import content_of, is_damage, pass_over
+from dfs_core.disk.errors import is_damage, read_or_empty, skip_damaged_file
 from dfs_core.disk.fsync import drop_cached
 from dfs_core.disk.safe_open import data_end, open_file, size_of_file
 from dfs_core.limits import MIB, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
 from dfs_core.store.base import Buffer, Count
-from dfs_core.store.data_dir import PACKED, PACKS_NAME, raise_format
+from dfs_core.store.data_dir import FORMAT_PACKED, PACKS_NAME, raise_format
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.pack_deletions import PackDeletions
 from dfs_core.store.pack_format import (
@@ -88,9 +88,9 @@ class Packs:
     add an address that is already in a pack, and must change each address from only one thread at a time.
     """
 
-    def __init__(self, data_dir: str, disk: Disk, *, durable: bool, only_reads: bool = False) -> None:
+    def __init__(self, data_dir: str, disk: Disk, *, durable: bool, read_only: bool = False) -> None:
         """With `read_only`, nothing is written, so a node may be running in `data_dir` at the same time."""
-        self._directory, self._tmp, self._read_only = f"{data_dir}/{PACKS_NAME}", f"{data_dir}/tmp", only_reads
+        self._directory, self._tmp, self._read_only = f"{data_dir}/{PACKS_NAME}", f"{data_dir}/tmp", read_only
         self._disk, self._durable = disk, durable
         self.pack_bytes = PACK_BYTES
         self._write_lock = threading.Lock()  # held while files change; guards the next six attributes
@@ -111,7 +111,7 @@ class Packs:
         self._in_order: tuple[_Pack | None, int, list[_Record]] = None, 0, []
 
     @property
-    def held(self) -> Count:
+    def totals(self) -> Count:
         """The number and total size of the chunks in packs, excluding deleted ones."""
         return self._totals
 
@@ -129,17 +129,17 @@ class Packs:
             names = sorted(filter(_NAME.fullmatch, os.listdir(self._directory)))
         except FileNotFoundError:
             return
-        self._deletions.open({bytes.fromhex(name) for name in names}, only_reads=self._read_only)
+        self._deletions.open({bytes.fromhex(name) for name in names}, read_only=self._read_only)
         for name in names:
             try:
                 self._open_pack(name)
             except OSError as error:
                 if self._read_only:
-                    pass_over(f"{self._directory}/{name}", error)
+                    skip_damaged_file(f"{self._directory}/{name}", error)
                 else:
-                    self._disk.pass_over(f"{self._directory}/{name}", error, temporary=self._tmp)
+                    self._disk.skip_damaged_file(f"{self._directory}/{name}", error, temporary=self._tmp)
         # Duplicates are chunks that were being moved, or were stored again while their pack was unreadable.
-        while duplicates := list(self._index.twice()):
+        while duplicates := list(self._index.duplicates()):
             for digest in duplicates:
                 self._prefer_intact(digest)
             if self._read_only:
@@ -170,7 +170,7 @@ class Packs:
             entries += self._scan_pack(pack, end)
             if not self._read_only:
                 self._write_index(pack, entries)
-        deleted = self._deletions.of(pack.id)
+        deleted = self._deletions.deleted_offsets(pack.id)
         if deleted or end > pack.size:  # the latter: compaction has truncated the pack
             there = (entry for entry in ENTRY.iter_unpack(entries) if entry[1] + entry[2] <= pack.size)
             entries = b"".join(ENTRY.pack(*entry) for entry in there if entry[1] not in deleted)
@@ -195,7 +195,7 @@ class Packs:
     def _read_index(self, pack: _Pack) -> tuple[int, bytes]:
         """Read a pack's index file. Return the pack size that it covers and its entries, or (0, b"") if unusable."""
         try:
-            return decode_index(content_of(pack.path + _INDEX, PACK_BYTES)) or (0, b"")
+            return decode_index(read_or_empty(pack.path + _INDEX, PACK_BYTES)) or (0, b"")
         except OSError:  # missing or unreadable
             return 0, b""
 
@@ -244,11 +244,11 @@ class Packs:
         try:
             self._disk.write(self._file, records)
             if synced:
-                self._disk.sync(self._file)
+                self._disk.fsync(self._file)
                 if len(records) > len(chunks) * _CACHED_MAX:
                     drop_cached(self._file, pack.size, len(records))  # as `Disk.write_new` does with files
             if synced and not self._durable:  # `_begin_pack` skipped this
-                self._disk.sync_folder(self._directory)
+                self._disk.fsync_directory(self._directory)
         except BaseException:
             with contextlib.suppress(OSError):  # otherwise the next start would find some of these chunks
                 self._disk.truncate(pack.path, pack.size)
@@ -271,8 +271,10 @@ class Packs:
     def _begin_pack(self) -> _Pack:
         os.stat(self._directory if self._packs else self._tmp)  # an unmounted disk looks like an empty directory
         if not os.path.isdir(self._directory):
-            raise_format(Path(self._directory).parent, PACKED, self._disk)  # older releases would not find these chunks
-            self._disk.ensure_folder(self._directory)
+            raise_format(
+                Path(self._directory).parent, FORMAT_PACKED, self._disk
+            )  # older releases would not find these chunks
+            self._disk.ensure_directory(self._directory)
         identity = secrets.token_bytes(ID_BYTES)
         pack = _Pack(self._next, identity, f"{self._directory}/{identity.hex()}")
         self._file = self._disk.create(pack.path)
@@ -282,7 +284,7 @@ class Packs:
             self._packs[pack.number] = pack
         if self._durable:
             try:
-                self._disk.sync_folder(self._directory)
+                self._disk.fsync_directory(self._directory)
             except BaseException:
                 self._finish_pack(failed=True)
                 raise
@@ -302,7 +304,7 @@ class Packs:
                 self._remove(pack)
             elif not failed:
                 if self._synced < pack.size:
-                    self._disk.sync(self._file)
+                    self._disk.fsync(self._file)
                 self._write_index(pack, self._entries)
         finally:
             os.close(self._file)
@@ -316,10 +318,10 @@ class Packs:
 
     def size_of(self, address: Address) -> int | None:
         """Return the size of a chunk, or None if it is not in any pack."""
-        location = self.place_of(address)
+        location = self.location_of(address)
         return None if location is None else location[2]
 
-    def place_of(self, address: Address) -> tuple[str, int, int] | None:
+    def location_of(self, address: Address) -> tuple[str, int, int] | None:
         """Return the pack's path and the chunk's offset and size, or None if the chunk is not in any pack."""
         with self._index_lock:
             location = self._index.find(address.digest)
@@ -331,7 +333,7 @@ class Packs:
         The result may be too short if the pack is damaged.
         """
         before = None
-        while (location := self.place_of(address)) is not None:
+        while (location := self.location_of(address)) is not None:
             path, at, size = location
             wanted = max(0, min(length, size - start))
             try:
@@ -350,7 +352,7 @@ class Packs:
         found: list[bytes | None] = [None] * len(addresses)
         by_pack: dict[str, list[tuple[int, int, int]]] = {}
         for number, address in enumerate(addresses):
-            if (location := self.place_of(address)) and location[2] <= size_max:
+            if (location := self.location_of(address)) and location[2] <= size_max:
                 size_max -= location[2]
                 by_pack.setdefault(location[0], []).append((*location[1:], number))
         for path, wanted in by_pack.items():
@@ -368,7 +370,7 @@ class Packs:
         """Read a damaged chunk, substituting zeros for unreadable blocks. Raises OSError if its pack cannot be
         opened.
         """
-        location = self.place_of(address)
+        location = self.location_of(address)
         if location is None:
             return b""
         path, at, size = location
@@ -423,8 +425,8 @@ class Packs:
         Raises `error` instead if it affects the whole disk. If the file system is repaired, the next start finds the
         chunk again.
         """
-        if found := self.place_of(address):
-            self._disk.pass_over(found[0], error, temporary=self._tmp)
+        if found := self.location_of(address):
+            self._disk.skip_damaged_file(found[0], error, temporary=self._tmp)
         with self._write_lock:
             with self._index_lock:
                 location = self._index.remove(address.digest)
@@ -452,7 +454,7 @@ class Packs:
                 locations.append((pack.id, location.at))
         self._deletions.add(locations)
 
-    def are_others(self) -> bool:
+    def has_changed_on_disk(self) -> bool:
         """Return whether the set of packs on disk differs from the set that `open` found."""
         known = {os.path.basename(pack.path) for pack in self._packs.values()}
         return os.path.isdir(self._directory) and known != set(filter(_NAME.fullmatch, os.listdir(self._directory)))
@@ -461,7 +463,7 @@ class Packs:
         """Raise FileNotFoundError if `packs/` is gone: an unmounted disk must not look like missing chunks."""
         os.stat(self._directory)
 
-    def look_for_files(self) -> None:
+    def forget_missing_packs(self) -> None:
         """Forget the chunks of packs that another program has deleted. Raises FileNotFoundError if `packs/` is gone."""
         if not self._packs:
             return
@@ -478,11 +480,11 @@ class Packs:
                 self._compacting = None
             with self._index_lock:
                 del self._packs[pack.number]
-                for digest, _, size in self._index.of(pack.number):
+                for digest, _, size in self._index.chunks_in(pack.number):
                     self._index.remove(digest)
                     self._add_to_count(pack, -1, -size)
 
-    def give_back(self, write_chunk: Callable[[Address, bytes], None], flush: Callable[[], None]) -> None:
+    def unpack_all(self, write_chunk: Callable[[Address, bytes], None], flush: Callable[[], None]) -> None:
         """Pass every chunk to `write_chunk`, then delete all packs and their directory.
 
         `flush` is called before each pack is deleted, and must make its chunks durable. On error, the remaining packs
@@ -504,18 +506,18 @@ class Packs:
                 self._remove(pack)
             self._deletions.close()
             shutil.rmtree(self._directory)
-            self._disk.sync_folder(os.path.dirname(self._directory))
+            self._disk.fsync_directory(os.path.dirname(self._directory))
 
     # -- compaction
 
-    def compact(self, *, short: bool = False) -> bool:
+    def compact(self, *, low_space: bool = False) -> bool:
         """Run one compaction step, which moves MOVED_BYTES plus at most one chunk. Return False if there is no work.
 
         If `low_space` is set, packs with a smaller share of deleted bytes are compacted too.
         """
         with self._write_lock:
             if self._compacting is None:
-                pack = self._next_to_compact(_GARBAGE_LOW_SPACE if short else _GARBAGE)
+                pack = self._next_to_compact(_GARBAGE_LOW_SPACE if low_space else _GARBAGE)
                 if pack is None:
                     return False
                 if pack is self._current:
@@ -532,7 +534,7 @@ class Packs:
                     self._compacting = None
                     self._remove(pack)
             except OSError as error:
-                pass_over(pack.path, error, deleting=True)
+                skip_damaged_file(pack.path, error, deleting=True)
                 self._compacting, pack.damaged = None, True  # the other packs can still be compacted
         return True
 
@@ -566,7 +568,9 @@ class Packs:
                 if self._index.find(digest) == (at, size, pack.number)
             ]
             if sum(record.size + RECORD_BYTES for record in records) != pack.live_bytes:  # the index file is damaged
-                records = sorted((_Record(*entry) for entry in self._index.of(pack.number)), key=lambda each: each.at)
+                records = sorted(
+                    (_Record(*entry) for entry in self._index.chunks_in(pack.number)), key=lambda each: each.at
+                )
         return records
 
     def _move(self, pack: _Pack, records: list[_Record]) -> bool:
@@ -607,7 +611,7 @@ class Packs:
             self._disk.unlink(pack.path + _INDEX)
         self._disk.unlink(pack.path)
         if self._durable:
-            self._disk.sync_folder(self._directory)
+            self._disk.fsync_directory(self._directory)
         with self._index_lock:
             del self._packs[pack.number]
         self._deletions.forget(pack.id)
@@ -615,18 +619,18 @@ class Packs:
     def _fsync(self, pack: _Pack) -> None:
         file = self._disk.reopen(pack.path)
         try:
-            self._disk.sync(file)
+            self._disk.fsync(file)
         finally:
             os.close(file)
 
 
-def look_into(data_dir: Path) -> Packs:
+def open_packs_read_only(data_dir: Path) -> Packs:
     """Open the packs of a data directory read-only. May raise OSError.
 
     The node may be running. Chunks that it deletes or moves after this call will not be found.
     """
     while True:
-        packs = Packs(str(data_dir), Disk(), durable=False, only_reads=True)
+        packs = Packs(str(data_dir), Disk(), durable=False, read_only=True)
         try:
             packs.open()
         except FileNotFoundError:  # a pack was deleted just now

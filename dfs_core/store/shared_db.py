@@ -7,10 +7,10 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from dfs_core.db.connection import Connection, check_pages, open_writable, transaction, translated
+from dfs_core.db.connection import Connection, check_pages, open_writable, transaction, translate_errors
 
 
-class SharedFile:
+class SharedDatabase:
     """A SQLite database whose single connection is guarded by a lock.
 
     All methods do blocking I/O and may be called from any thread.
@@ -26,13 +26,13 @@ class SharedFile:
         self.path = path
         self._lock = threading.Lock()
         self._connection = open_writable(
-            path, marker=marker, schema_version=schema_version, schema=schema, synced=synced
+            path, marker=marker, schema_version=schema_version, schema=schema, durable=synced
         )
 
     @contextmanager
     def reading(self) -> Iterator[Connection]:
         """Lock and yield the connection for a query. SQLite errors are raised as StoreError."""
-        with self._lock, translated(self.path):
+        with self._lock, translate_errors(self.path):
             yield self._connection
 
     @contextmanager
@@ -41,7 +41,7 @@ class SharedFile:
 
         Raises StoreFull, without changing anything, if the disk is full, and StoreError for other SQLite errors.
         """
-        with self._lock, translated(self.path), transaction(self._connection):
+        with self._lock, translate_errors(self.path), transaction(self._connection):
             yield self._connection
 
     def check(self) -> None:
@@ -51,5 +51,5 @@ class SharedFile:
 
     def close(self) -> None:
         """Close the database. Idempotent. Afterwards, all other calls raise StoreError."""
-        with self._lock, translated(self.path):
+        with self._lock, translate_errors(self.path):
             self._connection.close()

@@ -20,14 +20,14 @@ from dfs_core.model.ids import Address
 _ROOT = re.compile(r"[0-9a-f]{64}")
 
 
-class Noted(NamedTuple):
+class RootArrival(NamedTuple):
     """The size of a snapshot's root chunk, and the wall clock time at which it arrived on the vault."""
 
     size_bytes: int
     wall_s: float
 
 
-class ArrivalNotes:
+class ArrivalFiles:
     """The files in a vault's snapshots/ directory, which record when each snapshot root arrived.
 
     All methods do blocking I/O. Write errors are ignored, since `held.sqlite` has the same information.
@@ -47,17 +47,17 @@ class ArrivalNotes:
         """Whether every snapshot root on this vault has an arrival file."""
         return self._all.is_file()
 
-    def read(self) -> dict[Address, Noted]:
+    def read(self) -> dict[Address, RootArrival]:
         """Return all recorded arrivals by the address of the root."""
-        found: dict[Address, Noted] = {}
+        found: dict[Address, RootArrival] = {}
         with suppress(OSError), os.scandir(self._directory) as entries:
             for entry in entries:
                 if _ROOT.fullmatch(entry.name):
                     info = entry.stat()
-                    found[Address.parse(entry.name)] = Noted(info.st_size, info.st_mtime)
+                    found[Address.parse(entry.name)] = RootArrival(info.st_size, info.st_mtime)
         return found
 
-    def add(self, root: Address, arrival: Noted) -> None:
+    def add(self, root: Address, arrival: RootArrival) -> None:
         """Record the arrival of a snapshot root."""
         with suppress(OSError):
             path = self._directory / str(root)

@@ -22,16 +22,16 @@ from typing import Protocol
 
 from dfs_core.clock import SystemClock
 from dfs_core.crypto.recovery import ROOT_MARKER
-from dfs_core.disk.errors import is_damage, our_errors, pass_over
-from dfs_core.disk.safe_open import check_kind, read_small
+from dfs_core.disk.errors import is_damage, skip_damaged_file, translate_os_errors
+from dfs_core.disk.safe_open import check_file_type, read_small
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError
 from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
 from dfs_core.store.base import check_content
-from dfs_core.store.deletion_hold_index import HELD_NAME, Root, read_roots
-from dfs_core.store.object_url import ObjectPlace
-from dfs_core.store.packs import look_into
-from dfs_core.store.snapshot_arrivals import ArrivalNotes
+from dfs_core.store.deletion_hold_index import HELD_NAME, SnapshotRoot, read_roots
+from dfs_core.store.object_url import ObjectUrl
+from dfs_core.store.packs import open_packs_read_only
+from dfs_core.store.snapshot_arrivals import ArrivalFiles
 
 _CONCURRENT_REQUESTS = 16
 _READ_ATTEMPTS = 3
@@ -55,14 +55,14 @@ class VaultReader(Protocol):
         """Return for each of `addresses` whether the vault has the chunk."""
         ...
 
-    def arrivals(self) -> list[Root]:
+    def arrivals(self) -> list[SnapshotRoot]:
         """Return the roots of catalog snapshots with their arrival times, newest first.
 
         If the vault's record of arrivals is missing, all chunks are scanned, and their mtimes serve as arrival times.
         """
         ...
 
-    def look_through(self) -> Iterator[Root | None]:
+    def scan_for_roots(self) -> Iterator[SnapshotRoot | None]:
         """Scan all chunks and yield the snapshot roots, in any order.
 
         Yields None after every few chunks, so that the caller can throttle the scan.
@@ -70,17 +70,17 @@ class VaultReader(Protocol):
         ...
 
 
-def open_past(location: str | Path) -> VaultReader:
+def open_vault_reader(location: str | Path) -> VaultReader:
     """Open a reader for the vault at `location`, which is a data directory or the URL of a bucket.
 
     Raises StoreError if there are no chunks there, and ConfigError if the bucket's credentials are missing.
     """
     if isinstance(location, str) and "://" in location:
-        return BucketPast(ObjectPlace.parse(location))
-    return FolderPast(Path(location))
+        return BucketVaultReader(ObjectUrl.parse(location))
+    return DirectoryVaultReader(Path(location))
 
 
-class FolderPast:
+class DirectoryVaultReader:
     """The `VaultReader` for a vault's data directory."""
 
     def __init__(self, data_dir: Path) -> None:
@@ -88,13 +88,15 @@ class FolderPast:
         self._data_dir, self._chunks = data_dir, data_dir / "chunks"
         if not self._chunks.is_dir():
             raise StoreError(f"{data_dir} has no 'chunks' directory: specify the data directory of a vault")
-        with our_errors(data_dir):
-            self._packs = look_into(data_dir)
+        with translate_os_errors(data_dir):
+            self._packs = open_packs_read_only(data_dir)
 
     def _is_packed(self, address: Address) -> bool:
-        if not self._packs.place_of(address) and self._packs.are_others():  # a running vault has moved chunks
-            self._packs = look_into(self._data_dir)
-        return self._packs.place_of(address) is not None
+        if (
+            not self._packs.location_of(address) and self._packs.has_changed_on_disk()
+        ):  # a running vault has moved chunks
+            self._packs = open_packs_read_only(self._data_dir)
+        return self._packs.location_of(address) is not None
 
     def _read_packed(self, address: Address) -> bytes | None:
         """Read a chunk from its pack, retrying if it does not match its address. Returns None if it is not in a
@@ -108,7 +110,7 @@ class FolderPast:
                 data = self._packs.read(address)
             if data is not None and Address.of(data) == address:
                 break
-            self._packs = look_into(self._data_dir)  # damaged, or a running vault has just moved it
+            self._packs = open_packs_read_only(self._data_dir)  # damaged, or a running vault has just moved it
         return data
 
     def _path(self, address: Address) -> Path:
@@ -117,7 +119,7 @@ class FolderPast:
 
     def get(self, address: Address) -> bytes:
         path = self._path(address)
-        with our_errors(path):
+        with translate_os_errors(path):
             try:
                 data = read_small(path, SEALED_BYTES_MAX + 1)
             except OSError as error:
@@ -132,25 +134,25 @@ class FolderPast:
         return data
 
     def which(self, addresses: Sequence[Address]) -> list[bool]:
-        with our_errors(self._chunks):
+        with translate_os_errors(self._chunks):
             return [lexists(self._path(address)) or self._is_packed(address) for address in addresses]
 
-    def arrivals(self) -> list[Root]:
+    def arrivals(self) -> list[SnapshotRoot]:
         roots = self._recorded_roots()
-        if not roots or ArrivalNotes(self._data_dir).are_unfinished:
+        if not roots or ArrivalFiles(self._data_dir).are_unfinished:
             known = {root.address for root in roots}
-            roots += [root for root in self.look_through() if root and root.address not in known]
+            roots += [root for root in self.scan_for_roots() if root and root.address not in known]
         return sorted(roots, key=lambda root: root.age_s)
 
-    def _recorded_roots(self) -> list[Root]:
+    def _recorded_roots(self) -> list[SnapshotRoot]:
         """Return the snapshot roots recorded in `held.sqlite`, or an empty list if it cannot be read."""
-        with suppress(StoreError), our_errors(self._data_dir):
-            check_kind(self._data_dir / HELD_NAME)
+        with suppress(StoreError), translate_os_errors(self._data_dir):
+            check_file_type(self._data_dir / HELD_NAME)
             return read_roots(self._data_dir / HELD_NAME)
         # SQLite may need to create files next to the database, which this disk may not allow, so read a copy.
         with (
             suppress(StoreError, shutil.Error),
-            our_errors(self._data_dir),
+            translate_os_errors(self._data_dir),
             tempfile.TemporaryDirectory(prefix="dfs-past-") as name,
         ):
             for end in ("", "-wal"):
@@ -159,14 +161,14 @@ class FolderPast:
             return read_roots(Path(name, HELD_NAME))
         return []
 
-    def look_through(self) -> Iterator[Root | None]:
-        now, arrivals = SystemClock().wall(), ArrivalNotes(self._data_dir).read()
+    def scan_for_roots(self) -> Iterator[SnapshotRoot | None]:
+        now, arrivals = SystemClock().wall(), ArrivalFiles(self._data_dir).read()
 
-        def root(address: Address, size_bytes: int, stored_s: float) -> Root:
+        def root(address: Address, size_bytes: int, stored_s: float) -> SnapshotRoot:
             stored_s = arrivals[address].wall_s if address in arrivals else stored_s
-            return Root(address, size_bytes, max(0.0, now - stored_s), stored_s)
+            return SnapshotRoot(address, size_bytes, max(0.0, now - stored_s), stored_s)
 
-        with our_errors(self._chunks):
+        with translate_os_errors(self._chunks):
             for partition in sorted(os.listdir(self._chunks)):  # noqa: PTH208 - only names
                 for entry in os.scandir(self._chunks / partition) if len(partition) == 3 else ():
                     if len(entry.name) == 2 * Address.size and (info := _stat_if_root(entry)):
@@ -176,7 +178,7 @@ class FolderPast:
             while page := self._packs.in_order(after, _SCAN_PAGE_CHUNKS):
                 after = page[-1][0]
                 for _, address, size_bytes in page:
-                    location = self._packs.place_of(address)
+                    location = self._packs.location_of(address)
                     if location and self._start_of(address) == ROOT_MARKER:
                         yield root(
                             address, size_bytes, Path(location[0]).stat().st_mtime
@@ -188,19 +190,19 @@ class FolderPast:
         try:
             return self._packs.read(address, 0, len(ROOT_MARKER))
         except OSError as error:
-            pass_over(self._path(address), error)
+            skip_damaged_file(self._path(address), error)
             return None
 
 
-class BucketPast:
+class BucketVaultReader:
     """The `VaultReader` for a vault in object storage. Arrival times come from the service's clock."""
 
-    def __init__(self, url: ObjectPlace) -> None:
+    def __init__(self, url: ObjectUrl) -> None:
         """Connect to the bucket. Raises StoreError if it is unreachable or no node has claimed the location."""
         url.check_library()
-        from dfs_core.store.object_backend import connected, owner_of
+        from dfs_core.store.object_backend import open_client, owner_of
 
-        self._text, self._objects = url.text, connected(url)
+        self._text, self._objects = url.text, open_client(url)
         owner = owner_of(self._objects)
         if owner is None:
             raise StoreError(f"{url.text} contains no vault's chunks: check the URL")
@@ -226,19 +228,19 @@ class BucketPast:
                 size_bytes is not None for size_bytes in threads.map(self._objects.size_of, map(chunk_name, addresses))
             ]
 
-    def arrivals(self) -> list[Root]:
-        return sorted(filter(None, self.look_through()), key=lambda root: root.age_s)
+    def arrivals(self) -> list[SnapshotRoot]:
+        return sorted(filter(None, self.scan_for_roots()), key=lambda root: root.age_s)
 
-    def look_through(self) -> Iterator[Root | None]:
+    def scan_for_roots(self) -> Iterator[SnapshotRoot | None]:
         """Yield the snapshot roots recorded under snapshots/. If there are none, scan all chunks for roots."""
-        from dfs_core.store.object_backend import address_in, chunk_name, noted_roots
+        from dfs_core.store.object_backend import address_in, chunk_name, recorded_roots
 
         now, length, some = SystemClock().wall(), len(ROOT_MARKER), False
-        for address, stored_s in noted_roots(self._objects).items():
+        for address, stored_s in recorded_roots(self._objects).items():
             size_bytes = self._objects.size_of(chunk_name(address))
             if size_bytes is not None:
                 some = True
-                yield Root(address, size_bytes, max(0.0, now - stored_s), stored_s)
+                yield SnapshotRoot(address, size_bytes, max(0.0, now - stored_s), stored_s)
         if some:
             return
         with ThreadPoolExecutor(_CONCURRENT_REQUESTS) as threads:
@@ -248,7 +250,7 @@ class BucketPast:
                 for each, start in zip(chunks, starts, strict=True):
                     if start == ROOT_MARKER:
                         address = Address.parse(each.name.rpartition("/")[2])
-                        yield Root(address, each.size_bytes, max(0.0, now - each.stored_s), each.stored_s)
+                        yield SnapshotRoot(address, each.size_bytes, max(0.0, now - each.stored_s), each.stored_s)
                 yield None
 
     def _start_of(self, name: str, length: int) -> bytes | None:
@@ -263,5 +265,5 @@ def _stat_if_root(entry: os.DirEntry[str]) -> os.stat_result | None:
     try:
         return entry.stat() if read_small(entry.path, len(ROOT_MARKER)) == ROOT_MARKER else None
     except OSError as error:
-        pass_over(entry.path, error)
+        skip_damaged_file(entry.path, error)
         return None

@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from dfs_core.disk.errors import content_of
+from dfs_core.disk.errors import read_or_empty
 from dfs_core.errors import StoreError
 from dfs_core.limits import CONTROL_PATH_BYTES_MAX
 
@@ -54,7 +54,7 @@ def find_control_socket(data_dir: Path | str) -> Path:
     data_dir = Path(data_dir).absolute()
     pointer = data_dir / POINTER_NAME
     try:
-        text = content_of(pointer, CONTROL_PATH_BYTES_MAX + 1)
+        text = read_or_empty(pointer, CONTROL_PATH_BYTES_MAX + 1)
     except (FileNotFoundError, NotADirectoryError):
         return data_dir / SOCKET_NAME
     except OSError as error:

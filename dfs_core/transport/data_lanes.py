@@ -23,7 +23,7 @@ from typing import Any, NamedTuple, ParamSpec, TypeVar, cast
 
 import msgspec
 
-from dfs_core.clock import awake
+from dfs_core.clock import awake_timeout
 from dfs_core.crypto.record_layer import HEADER_BYTES, OVERHEAD_BYTES, RecordReader, RecordWriter, length_of
 from dfs_core.encoding.codec import CODECS
 from dfs_core.encoding.message import Done, Failed, Message
@@ -41,8 +41,8 @@ from dfs_core.errors import (
 from dfs_core.limits import (
     FRAME_BYTES_MAX,
     HELLO_TIMEOUT_S,
+    LANE_BACKOFF_S,
     LANE_IDLE_S,
-    LANE_REST_S,
     LANE_WAIT_S,
     LANES_MAX,
     LANES_PER_LINK,
@@ -50,10 +50,10 @@ from dfs_core.limits import (
     SEALED_BYTES_MAX,
     STREAM_STALL_S,
 )
-from dfs_core.transport.exchange import Asked, Buffer, Exchange, Handler, answer, failure
+from dfs_core.transport.exchange import BaseExchange, Buffer, Exchange, Handler, failure, run_handler
 from dfs_core.transport.link import Link
 from dfs_core.transport.roles import refusal
-from dfs_core.transport.sockets import give_way, readable
+from dfs_core.transport.sockets import mark_as_bulk, readable
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -98,7 +98,7 @@ class Lane:
         """Perform the handshake. Raises LaneLost if it fails, for example because the peer lacks the lane's secret."""
         await self._run(self._greet, self._token)
 
-    async def ask(self, request: Message, data: Buffer, *, timeout_s: float) -> Message:
+    async def send_request(self, request: Message, data: Buffer, *, timeout_s: float) -> Message:
         """Send a request followed by `data`, and return the reply.
 
         Raises LaneLost if the lane fails; the request may have been executed anyway. Otherwise behaves like
@@ -117,7 +117,7 @@ class Lane:
         self.link.lanes_received_bytes += len(data)
         return reply, data
 
-    async def request(self) -> msgspec.Struct:
+    async def next_request(self) -> msgspec.Struct:
         """Wait for the peer's next request and return it. No thread is occupied while waiting."""
         await readable(self._connection)
         self._connection.setblocking(True)  # some event loops change this
@@ -139,7 +139,7 @@ class Lane:
         with contextlib.suppress(OSError):
             self._connection.shutdown(socket.SHUT_RDWR)
 
-    def end(self) -> None:
+    def on_link_closed(self) -> None:
         """Abort the lane and cancel its running handler, because its link was closed."""
         self.drop()
         if self.handling is not None:
@@ -264,7 +264,7 @@ def _configure_socket(connection: socket.socket) -> None:
         return
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    give_way(connection)
+    mark_as_bulk(connection)
     for name, value in (
         ("TCP_KEEPIDLE", _DEAD_AFTER_S // 3),
         ("TCP_KEEPINTVL", _DEAD_AFTER_S // 3),
@@ -303,17 +303,17 @@ class _Lanes:
 
     def __init__(self) -> None:
         self.free: list[Lane] = []  # used as a stack, so that surplus lanes stay idle and get closed
-        self.lent = 0
+        self.in_use = 0
         self.dialling = False
-        self.rests_until = 0.0  # after a failure, no lane is dialled before this time
+        self.backoff_until = 0.0  # after a failure, no lane is dialled before this time
         self.waiting: deque[asyncio.Future[Lane | None]] = deque()
 
     @property
     def open(self) -> int:
         """The number of lanes, including the one being dialled."""
-        return len(self.free) + self.lent + self.dialling
+        return len(self.free) + self.in_use + self.dialling
 
-    def hand(self, lane: Lane | None) -> bool:
+    def wake_waiter(self, lane: Lane | None) -> bool:
         """Give `lane` to the first waiting request; None makes it use the link. Returns False if none is waiting."""
         while self.waiting:
             future = self.waiting.popleft()
@@ -336,7 +336,7 @@ class LanePool:
         self._tasks: set[asyncio.Task[None]] = set()
         self._threads = ThreadPoolExecutor(LANES_MAX, "lane")
 
-    async def take(self, link: Link) -> Lane | None:
+    async def acquire(self, link: Link) -> Lane | None:
         """Get a lane to the link's peer for one request, dialling or waiting if necessary. Call `release` afterwards.
 
         Returns None if no lane is available, in which case the caller uses the link.
@@ -351,18 +351,18 @@ class LanePool:
             self._spawn(lane.close())
         if self._may_dial(lanes):
             self._begin_dialling(link, lanes)
-        if not lanes.lent and not lanes.dialling:
+        if not lanes.in_use and not lanes.dialling:
             return None
         future: asyncio.Future[Lane | None] = asyncio.get_running_loop().create_future()
         lanes.waiting.append(future)
         try:
             # If this node dialled the link directly, a lane to the same address will open too, even if slowly.
-            will_open = lanes.lent or (link.dialled and link.via is None)
+            will_open = lanes.in_use or (link.dialled and link.via is None)
             await asyncio.wait([future], timeout=None if will_open else LANE_WAIT_S)
             return future.result() if future.done() else None
         except asyncio.CancelledError:
             if future.done() and not future.cancelled() and (given := future.result()) is not None:
-                self.give_back(given)  # it was assigned in the same iteration of the event loop
+                self.release(given)  # it was assigned in the same iteration of the event loop
             raise
         finally:
             future.cancel()
@@ -374,22 +374,22 @@ class LanePool:
             if not lanes.open and self._may_dial(lanes):
                 self._begin_dialling(link, lanes)
 
-    def give_back(self, lane: Lane) -> None:
+    def release(self, lane: Lane) -> None:
         """Return a lane to the pool after a request, or close it if it has failed."""
         lane.busy = False
         lanes = self._lanes.get(lane.link)
         if lanes is not None:
-            lanes.lent -= 1
+            lanes.in_use -= 1
             if not lane.lost:
                 self._add(lanes, lane)
                 return
             self._fail_waiters(lanes)
         self._spawn(lane.close())
 
-    def rest(self, link: Link) -> None:
+    def back_off(self, link: Link) -> None:
         """Pause dialling new lanes for this link, after one has failed."""
         if link in self._lanes:
-            self._lanes[link].rests_until = asyncio.get_running_loop().time() + LANE_REST_S
+            self._lanes[link].backoff_until = asyncio.get_running_loop().time() + LANE_BACKOFF_S
 
     async def close(self) -> None:
         """Close all lanes, waiting for their threads to finish."""
@@ -411,14 +411,14 @@ class LanePool:
         self._spawn(self._dial(link, lanes))
 
     def _mark_in_use(self, lanes: _Lanes, lane: Lane) -> Lane:
-        lanes.lent += 1
+        lanes.in_use += 1
         lane.busy = True
         return lane
 
     def _add(self, lanes: _Lanes, lane: Lane) -> None:
         self._mark_in_use(lanes, lane)
-        if not lanes.hand(lane):
-            lanes.lent -= 1
+        if not lanes.wake_waiter(lane):
+            lanes.in_use -= 1
             lane.busy = False
             lanes.free.append(lane)
 
@@ -427,7 +427,7 @@ class LanePool:
             not lanes.dialling
             and lanes.open < LANES_PER_LINK
             and sum(each.open for each in self._lanes.values()) < LANES_MAX
-            and asyncio.get_running_loop().time() >= lanes.rests_until
+            and asyncio.get_running_loop().time() >= lanes.backoff_until
         )
 
     async def _dial(self, link: Link, lanes: _Lanes) -> None:
@@ -440,7 +440,7 @@ class LanePool:
             await lane.open()
         except (DfsError, LaneLost) as error:
             _log.info("%s: cannot open a data connection: %s", link.name, error)
-            self.rest(link)
+            self.back_off(link)
             if lane is not None:
                 await lane.close()
         else:
@@ -454,7 +454,7 @@ class LanePool:
 
     def _fail_waiters(self, lanes: _Lanes) -> None:
         """If the link has no lane open or being dialled, make all waiting requests fall back to the link."""
-        while not lanes.open and lanes.hand(None):
+        while not lanes.open and lanes.wake_waiter(None):
             pass
 
     async def _close_idle_lanes(self, link: Link, lanes: _Lanes) -> None:
@@ -471,7 +471,7 @@ class LanePool:
         finally:
             ended.cancel()
             del self._lanes[link]
-            while lanes.hand(None):
+            while lanes.wake_waiter(None):
                 pass
             await asyncio.gather(*(lane.close() for lane in lanes.free))
 
@@ -481,7 +481,7 @@ class LanePool:
         task.add_done_callback(self._tasks.discard)
 
 
-class LaneExchange(Asked):
+class LaneExchange(BaseExchange):
     """A request that arrived over a lane, as its handler sees it.
 
     It implements the part of `Exchange` that chunk handlers use: `read_into`, `respond`, and a single `send` with all
@@ -522,14 +522,14 @@ class LaneExchange(Asked):
         except LaneLost as lost:
             raise PeerUnreachable(self.link.name, str(lost)) from lost
 
-    def answered(self) -> None:
+    def handler_returned(self) -> None:
         """Do nothing when the handler returns: on a lane, `complete` sends the reply."""
 
-    def failed(self, error: DfsError) -> None:
+    def handler_failed(self, error: DfsError) -> None:
         """Set the reply to the error that the handler raised."""
         self._reply = failure(error)
 
-    async def settle(self) -> None:
+    async def complete(self) -> None:
         """Discard request data that the handler did not read, and send the reply unless it was already sent.
 
         Raises LaneLost if the lane fails.
@@ -590,7 +590,7 @@ class LaneServer:
         self._offers[token] = _Offer(link, secret, now + HELLO_TIMEOUT_S)
         return LaneOffered(token, secret)
 
-    async def take(self, accepted: socket.socket) -> bool:
+    async def serve_if_lane(self, accepted: socket.socket) -> bool:
         """If the accepted connection starts with a valid lane token, serve it until it ends, close it and return True.
 
         Otherwise return False without consuming any of its bytes.
@@ -598,7 +598,7 @@ class LaneServer:
         if not self._offers:
             return False
         with contextlib.suppress(TimeoutError):
-            async with awake(HELLO_TIMEOUT_S):
+            async with awake_timeout(HELLO_TIMEOUT_S):
                 await readable(accepted)
         try:
             token = accepted.recv(TOKEN_BYTES, socket.MSG_PEEK)
@@ -613,7 +613,7 @@ class LaneServer:
         try:
             await lane.open()
             while True:
-                await self._serve(lane, await lane.request())
+                await self._serve(lane, await lane.next_request())
         except LaneLost as lost:
             _log.debug("%s: a data connection has ended: %s", lane.link.name, lost)
         finally:
@@ -629,9 +629,9 @@ class LaneServer:
             raise LaneLost("a request was not allowed on a lane")
         lane.busy = True
         exchange = LaneExchange(lane, request)
-        lane.handling = asyncio.get_running_loop().create_task(answer(cast("Exchange", exchange), self._handler))
+        lane.handling = asyncio.get_running_loop().create_task(run_handler(cast("Exchange", exchange), self._handler))
         await lane.handling
-        await exchange.settle()
+        await exchange.complete()
         lane.busy = False
 
     def close(self) -> None:

@@ -30,8 +30,8 @@ if TYPE_CHECKING:
 _log = logging.getLogger(__name__)
 SERVICE = "_dfs._tcp.local."
 TAG_BYTES = 8
-ASK_TIMEOUT_MS = 3000  # for resolving an announced name
-ASKING_MAX = 64  # names resolved concurrently
+RESOLVE_TIMEOUT_MS = 3000  # for resolving an announced name
+RESOLVING_MAX = 64  # names resolved concurrently
 _CLUSTER_TAG = "dfs v1 mdns tag of a cluster"
 _NODE_TAG = "dfs v1 mdns tag of a node"
 
@@ -68,9 +68,9 @@ def interfaces_of(listen: str) -> tuple[str, ...]:
 class Discovery:
     """Receives the mDNS announcements of dfs nodes, and publishes this node's. Call `start` once, and `close` later."""
 
-    def __init__(self, heard: Callable[[Announcement], None], *, interfaces: Sequence[str] = ()) -> None:
+    def __init__(self, on_announcement: Callable[[Announcement], None], *, interfaces: Sequence[str] = ()) -> None:
         """`on_announcement` is called on the event loop for each new or changed announcement, including this node's."""
-        self._on_announcement, self._interfaces = heard, list(interfaces)
+        self._on_announcement, self._interfaces = on_announcement, list(interfaces)
         self._zeroconf: AsyncZeroconf | None = None
         self._browser: AsyncServiceBrowser | None = None
         self._resolving: set[asyncio.Task[None]] = set()
@@ -127,7 +127,7 @@ class Discovery:
 
     def _changed(self, zeroconf: Any, service_type: str, name: str, state_change: Any) -> None:
         """Resolve a new or changed announcement in the background. zeroconf calls this on the event loop."""
-        if state_change.name == "Removed" or self._zeroconf is None or len(self._resolving) >= ASKING_MAX:
+        if state_change.name == "Removed" or self._zeroconf is None or len(self._resolving) >= RESOLVING_MAX:
             return
         task = asyncio.get_running_loop().create_task(self._resolve(name), name="mdns")
         self._resolving.add(task)
@@ -141,9 +141,9 @@ class Discovery:
             return
         try:
             info = AsyncServiceInfo(SERVICE, name)
-            if not await info.async_request(self._zeroconf.zeroconf, ASK_TIMEOUT_MS):
+            if not await info.async_request(self._zeroconf.zeroconf, RESOLVE_TIMEOUT_MS):
                 return
-            found = announcement_of(info.properties, info.parsed_addresses(), info.port)
+            found = parse_announcement(info.properties, info.parsed_addresses(), info.port)
         except (OSError, Error) as error:  # an invalid name, or the network is gone
             _log.debug("%s: %s", name, error)
             return
@@ -151,7 +151,7 @@ class Discovery:
             self._on_announcement(found)
 
 
-def announcement_of(
+def parse_announcement(
     properties: dict[bytes, bytes | None], addresses: Sequence[str], port: int | None
 ) -> Announcement | None:
     """Parse an mDNS record, keeping at most ADDRESSES_MAX IPv4 addresses. Returns None if it is invalid."""

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Self
 
 import msgspec
 
-from dfs_core.clock import awake
+from dfs_core.clock import awake_timeout
 from dfs_core.encoding.message import Done, Failed, Message
 from dfs_core.errors import Cancelled, DfsError, LocalProtocolError, PeerTimeout, RemoteProtocolError, from_wire
 from dfs_core.transport.protocol import OpenExchange
@@ -47,7 +47,7 @@ class Signal:
         await future
 
 
-class Asked:
+class BaseExchange:
     """The attributes that every exchange has, whether its request came over a link or over a lane."""
 
     def __init__(self, link: Link, request: msgspec.Struct) -> None:
@@ -56,7 +56,7 @@ class Asked:
         self.cancelled = asyncio.Event()
 
 
-class Exchange(Asked):
+class Exchange(BaseExchange):
     """One request with its reply and byte streams.
 
     The requester gets it from `Link.open`, and the responder's handler receives it as its argument. If the other side
@@ -117,10 +117,10 @@ class Exchange(Asked):
         """Abort the exchange, so that all calls on the other side raise `error`. Does nothing if it has ended."""
         self._abort(error)
 
-    def narrow(self, window: int) -> None:
+    def limit_window(self, window: int) -> None:
         """Limit the flow control window of both streams to `window` bytes. Both sides must call it before sending."""
-        self._open.incoming.narrow(window)
-        self._open.outgoing.narrow(window)
+        self._open.incoming.limit_window(window)
+        self._open.outgoing.limit_window(window)
 
     async def read(self, size_max: int) -> bytes:
         """Read 1 to `size_max` bytes from the other side's stream. Returns b"" at the end of the stream."""
@@ -160,12 +160,12 @@ class Exchange(Asked):
         Raises the peer's error if the reply is `Failed`, and PeerTimeout if no reply arrives within `timeout_s`.
         """
         try:
-            async with awake(timeout_s):
-                return await self.replied()
+            async with awake_timeout(timeout_s):
+                return await self.wait_reply()
         except TimeoutError:
             raise PeerTimeout(self.link.name, f"no answer within {timeout_s:g} s") from None
 
-    async def replied(self) -> Message:
+    async def wait_reply(self) -> Message:
         """Wait for the reply without a timeout and return it. Raises the peer's error if the reply is `Failed`."""
         while self._reply is None:
             self._check()
@@ -187,7 +187,7 @@ class Exchange(Asked):
             self._check()
             if self._open.over:
                 if isinstance(self._reply, Failed):
-                    await self.replied()
+                    await self.wait_reply()
                 return None
             await self._receiving.wait()
         message, size = self._interims.popleft()
@@ -220,44 +220,44 @@ class Exchange(Asked):
 
     # -- called by the link
 
-    def heard(self, reply: msgspec.Struct) -> None:
+    def on_reply(self, reply: msgspec.Struct) -> None:
         """Store the reply that arrived, and wake the tasks waiting for it."""
         self._reply = reply
         self._receiving.wake()
 
-    def heard_interim(self, message: msgspec.Struct, size: int) -> None:
+    def on_interim(self, message: msgspec.Struct, size: int) -> None:
         """Queue an interim message that arrived. Reading it returns `size` bytes of flow control credit."""
         self._interims.append((message, size))
         self._receiving.wake()
 
-    def may_read(self) -> None:
+    def on_readable(self) -> None:
         """Wake the reader, because the incoming stream has data or has ended."""
         self._reading.wake()
 
-    def may_write(self) -> None:
+    def on_writable(self) -> None:
         """Wake the writer, because its data was sent or more flow control credit arrived."""
         self._writing.wake()
 
-    def lost(self, error: DfsError) -> None:
+    def on_aborted(self, error: DfsError) -> None:
         """Fail the exchange with `error`, because the other side reset it or the link was lost."""
         if self._error is None:
             self._error = error
         self.cancelled.set()
-        self.over()
+        self.on_ended()
 
-    def over(self) -> None:
+    def on_ended(self) -> None:
         """Wake all waiting tasks, because the exchange has ended."""
         for signal in (self._reading, self._writing, self._receiving):
             signal.wake()
 
-    def answered(self) -> None:
+    def handler_returned(self) -> None:
         """Finish the exchange after its handler returned: reply with `Done` if it sent no reply, and end the stream."""
         if not self._open.over:
             if self._unsent_reply is None and not self._open.replied:
                 self._unsent_reply = Done()
             self._end_stream()
 
-    def failed(self, error: DfsError) -> None:
+    def handler_failed(self, error: DfsError) -> None:
         """Send the error that the handler raised to the requester: as the reply, or as a reset after a reply."""
         if self._open.replied:
             self._abort(error)
@@ -339,7 +339,7 @@ class Responder:
             self._log_refusal(message, reason)
         return not reason
 
-    def take(self, opened: OpenExchange, message: msgspec.Struct) -> Exchange | None:
+    def dispatch(self, opened: OpenExchange, message: msgspec.Struct) -> Exchange | None:
         """Start the handler for an incoming request. Returns its exchange, or None if the request was rejected."""
         reason = "this side accepts no requests" if self._handler is None else _refusal(self._link.role, message)
         if reason or self._handler is None:
@@ -350,7 +350,7 @@ class Responder:
             self._link.drop("it cancels requests faster than they can be stopped")
             return None
         exchange = Exchange(self._link, opened, message)
-        task = asyncio.get_running_loop().create_task(answer(exchange, self._handler))
+        task = asyncio.get_running_loop().create_task(run_handler(exchange, self._handler))
         self._tasks[exchange] = task
         task.add_done_callback(lambda _: self._tasks.pop(exchange, None))
         return exchange
@@ -372,19 +372,19 @@ class Responder:
             _log.warning("%s: refused: %s", self._link.address, reason)
 
 
-async def answer(exchange: Exchange, handler: Handler) -> None:
+async def run_handler(exchange: Exchange, handler: Handler) -> None:
     """Run the handler for a request, then finish the exchange with its result or its error."""
     try:
         await handler(exchange)
-        exchange.answered()
+        exchange.handler_returned()
     except DfsError as error:
-        exchange.failed(error)
+        exchange.handler_failed(error)
     except asyncio.CancelledError:
-        exchange.failed(Cancelled("the request was stopped"))
+        exchange.handler_failed(Cancelled("the request was stopped"))
         raise
     except Exception:  # noqa: BLE001 - the requester must get a reply even if the handler has a bug
         _log.exception("%s: %s failed", exchange.link.address, type(exchange.request).__name__)
-        exchange.failed(DfsError("an internal error; the node's log has the details"))
+        exchange.handler_failed(DfsError("an internal error; the node's log has the details"))
 
 
 def _refusal(role: str, message: msgspec.Struct) -> str:

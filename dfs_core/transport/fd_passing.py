@@ -24,9 +24,9 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dfs_core.clock import awake
+from dfs_core.clock import awake_timeout
 from dfs_core.errors import FileUnusable, InvalidInput
-from dfs_core.limits import HELLO_TIMEOUT_S, LENT_FILES_MAX
+from dfs_core.limits import HELLO_TIMEOUT_S, PASSED_FILES_MAX
 from dfs_core.model.chunking import split_zero_blocks
 from dfs_core.transport.sockets import readable
 
@@ -36,24 +36,24 @@ if TYPE_CHECKING:
 MARK = b"dfs-file"  # the first byte of a HELLO is 0
 _AREA_MARK = b"dfs-area"  # older clients also offer shared memory; if it is declined, they use the link
 TOKEN_BYTES = 16
-PLACE_BYTES = 8  # size of the file offset that follows the token
+OFFSET_BYTES = 8  # size of the file offset that follows the token
 THE_FILE = "the file"  # placeholder in error messages, since only the client knows the path
 _PROTOCOL = 2  # the first protocol version in which nodes accept descriptors
 _DESCRIPTORS_MAX = 253  # the kernel's limit per message; unexpected ones must be received to be closed
-LET_GO_S = 2.0  # time for the node to finish a read or write
+RELEASE_TIMEOUT_S = 2.0  # time for the node to finish a read or write
 
 
 # -- client
 
 
-def may_lend(link: Link) -> bool:
+def can_pass_file(link: Link) -> bool:
     """Return whether the link leads to a node on this machine that accepts file descriptors."""
     return link.role == "local" and link.hello.protocol_max >= _PROTOCOL and hasattr(os, "preadv")
 
 
 @contextlib.asynccontextmanager
-async def lent(
-    link: Link, descriptor: int, path: Path, kept: Callable[[], None] = lambda: None
+async def pass_file(
+    link: Link, descriptor: int, path: Path, on_not_released: Callable[[], None] = lambda: None
 ) -> AsyncIterator[bytes]:
     """Pass the open file `descriptor` to the node at the other end of `link`, for the duration of the block.
 
@@ -61,7 +61,7 @@ async def lent(
     messages. On exit this waits until the node has closed the file; if the node does not do so in time,
     `on_not_released` is called in a thread.
     """
-    if not may_lend(link):
+    if not can_pass_file(link):
         yield b""
         return
     loop = asyncio.get_running_loop()
@@ -69,7 +69,7 @@ async def lent(
         connection.setblocking(False)
         token = b""
         with contextlib.suppress(OSError):  # includes TimeoutError
-            async with awake(HELLO_TIMEOUT_S):
+            async with awake_timeout(HELLO_TIMEOUT_S):
                 await loop.sock_connect(connection, link.address)
                 socket.send_fds(connection, [MARK], [descriptor])
                 token = await loop.sock_recv(connection, TOKEN_BYTES)
@@ -83,10 +83,10 @@ async def lent(
             if token:
                 try:
                     connection.shutdown(socket.SHUT_WR)
-                    async with awake(LET_GO_S):
+                    async with awake_timeout(RELEASE_TIMEOUT_S):
                         await loop.sock_recv(connection, 1)
                 except TimeoutError:
-                    await asyncio.to_thread(kept)
+                    await asyncio.to_thread(on_not_released)
                 except OSError:  # the node has exited
                     pass
 
@@ -94,13 +94,13 @@ async def lent(
 # -- node
 
 
-async def is_lending(connection: socket.socket) -> bool:
+async def is_passing_file(connection: socket.socket) -> bool:
     """Return whether a new connection to the control socket passes a file descriptor instead of opening a link.
 
     Waits for the first bytes, without consuming them.
     """
     try:
-        async with awake(HELLO_TIMEOUT_S):
+        async with awake_timeout(HELLO_TIMEOUT_S):
             await readable(connection)
         return connection.recv(len(MARK), socket.MSG_PEEK) in (MARK, _AREA_MARK)
     except OSError:  # timed out or disconnected: treat it as a link, which reports the error
@@ -202,7 +202,7 @@ class PassedFiles:
         token = secrets.token_bytes(TOKEN_BYTES)
         self._waiting[token] = file
         try:
-            if len(self._waiting) <= LENT_FILES_MAX:
+            if len(self._waiting) <= PASSED_FILES_MAX:
                 await asyncio.to_thread(file.check)
                 await loop.sock_sendall(connection, token)
                 await loop.sock_recv(connection, 1)

@@ -30,7 +30,7 @@ _FRAME_BYTES_MIN = 1024
 _CREDIT_MAX = 2**31
 
 
-class HelloFacts(msgspec.Struct, frozen=True):
+class HelloFields(msgspec.Struct, frozen=True):
     """The fields of a node's HELLO that change over time, and so are collected again for each new link."""
 
     boot: int = 0  # the node's incarnation: a counter that increases at each start
@@ -70,7 +70,7 @@ class Hello(msgspec.Struct, frozen=True):
     @classmethod
     def of(
         cls,
-        fields: HelloFacts,
+        fields: HelloFields,
         *,
         cluster: bytes = b"",
         node: bytes = b"",
@@ -120,7 +120,7 @@ def decode_hello(payload: bytes | memoryview) -> Hello:
         raise RemoteProtocolError(f"not a HELLO: {error}") from error
 
 
-def agree(dialler: Hello, listener: Hello, *, dialled: bool) -> Terms:
+def negotiate(dialler: Hello, listener: Hello, *, dialled: bool) -> Terms:
     """Negotiate the terms of a link from both HELLOs. `dialled` is true if this side is the dialler.
 
     The codec is the first in the dialler's list that the listener also supports, so both sides choose the same one.

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dfs_core.clock import awake
+from dfs_core.clock import awake_timeout
 from dfs_core.encoding.codec import CODECS
 from dfs_core.encoding.message import Failed, Message
 from dfs_core.errors import (
@@ -32,7 +32,7 @@ from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S, PING_INTERVAL_S, SEND_QUEUE_
 from dfs_core.model.ids import NodeId
 from dfs_core.transport.exchange import Exchange, Handler, Responder, Signal
 from dfs_core.transport.hello import CODECS as CODEC_NAMES
-from dfs_core.transport.hello import Hello, HelloFacts
+from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.protocol import (
     LOCAL_TIMING,
     Connection,
@@ -134,7 +134,7 @@ class Link:
     @property
     def heard_at(self) -> float:
         """The event loop time at which bytes were last received."""
-        return self.connection.deadlines.heard_at
+        return self.connection.deadlines.received_at
 
     @property
     def sent_bytes(self) -> int:
@@ -165,10 +165,10 @@ class Link:
         peer's handler raised. After a timeout or a cancellation, the peer's handler is cancelled.
         """
         try:
-            async with awake(timeout_s):
+            async with awake_timeout(timeout_s):
                 exchange = await self._send_request(request, last=True)
                 try:
-                    return await exchange.replied()
+                    return await exchange.wait_reply()
                 except asyncio.CancelledError:
                     await exchange.reset(Cancelled("the requester stopped waiting"))
                     raise
@@ -183,7 +183,7 @@ class Link:
         `async with await link.open(...) as exchange:` takes care of that.
         """
         try:
-            async with awake(timeout_s):
+            async with awake_timeout(timeout_s):
                 return await self._send_request(request, last=last)
         except TimeoutError:
             raise PeerTimeout(self.name, f"too many requests have been waiting for {timeout_s:g} s") from None
@@ -242,7 +242,7 @@ class Link:
         self._judge = judge
         self.wire.start(transport, self.connection, on_events=self._on_events, on_closed=self._on_closed)
         try:
-            async with awake(timeout_s):
+            async with awake_timeout(timeout_s):
                 await self._opened
         except TimeoutError:
             self.drop(_NO_HELLO)
@@ -284,7 +284,7 @@ class Link:
             await waiting
             return
         try:
-            async with awake(stall_s):
+            async with awake_timeout(stall_s):
                 await waiting
         except TimeoutError:
             raise PeerTimeout(self.name, f"its stream made no progress for {stall_s:g} s") from None
@@ -299,20 +299,20 @@ class Link:
         for event in events:
             if isinstance(event, StreamMoved):
                 if event.exchange.owner is not None:
-                    event.exchange.owner.may_read()
+                    event.exchange.owner.on_readable()
             elif isinstance(event, StreamDrained | CreditReceived):
                 if event.exchange.owner is not None:
-                    event.exchange.owner.may_write()
+                    event.exchange.owner.on_writable()
             elif isinstance(event, OneWayReceived):
                 if self._notified is not None and self._responder.admits(event.message):
                     self._notified(self, event.message)
             elif isinstance(event, RequestReceived):
-                exchange = self._responder.take(event.exchange, event.message)
+                exchange = self._responder.dispatch(event.exchange, event.message)
                 if exchange is not None:
                     self._exchanges[exchange] = None
             elif isinstance(event, HelloReceived):
                 if self.connection.ours.purpose == "peer":
-                    self.wire.send_urgently()
+                    self.wire.set_low_latency()
                 if not self._opened.done():
                     self._opened.set_result(event.hello)
             elif isinstance(event, GoodbyeReceived):
@@ -326,18 +326,18 @@ class Link:
         self, exchange: Exchange, event: ReplyReceived | InterimReceived | ResetReceived | ExchangeOver
     ) -> None:
         if isinstance(event, ReplyReceived):
-            exchange.heard(event.message)
+            exchange.on_reply(event.message)
         elif isinstance(event, InterimReceived):
-            exchange.heard_interim(event.message, event.size)
+            exchange.on_interim(event.message, event.size)
         elif isinstance(event, ResetReceived):
-            exchange.lost(self._reset_error(event.message))
+            exchange.on_aborted(self._reset_error(event.message))
             self._responder.cancel(exchange)
         else:
             self._exchanges.pop(exchange, None)
             if event.lost:
-                exchange.lost(PeerUnreachable(self.name, self.wire.reason or "the connection was lost"))
+                exchange.on_aborted(PeerUnreachable(self.name, self.wire.reason or "the connection was lost"))
                 self._responder.cancel(exchange)
-            exchange.over()
+            exchange.on_ended()
             event.exchange.owner = None  # break the reference cycle, which would keep the request in memory
 
     def _reset_error(self, message: msgspec.Struct | None) -> DfsError:
@@ -350,11 +350,11 @@ class Link:
             return
         self.closed = True
         for exchange in list(self._exchanges):
-            exchange.lost(PeerUnreachable(self.name, reason))
+            exchange.on_aborted(PeerUnreachable(self.name, reason))
             self._responder.cancel(exchange)
         self._exchanges.clear()
         for lane in self.lanes:
-            lane.end()
+            lane.on_link_closed()
         self._may_send.wake()
         if not self._opened.done():
             self._opened.set_exception(PeerUnreachable(self.name, reason))
@@ -373,7 +373,7 @@ async def connect_local(
     The link is closed if the node responds to no ping for `silent_s`, which happens when its process is suspended.
     """
     transport, wire = await open_local(path, timeout_s=timeout_s)
-    hello = Hello.of(HelloFacts(), purpose="control", codecs=codecs)
+    hello = Hello.of(HelloFields(), purpose="control", codecs=codecs)
     link = Link(
         wire,
         hello,

@@ -23,16 +23,16 @@ from dfs_core import __version__
 from dfs_core.crypto.identity import Identity
 from dfs_core.encoding.message import Done
 from dfs_core.errors import PORT_IN_USE, InvalidInput, NotAllowed, PeerUnreachable, StoreError
-from dfs_core.limits import HELLO_TIMEOUT_S, LINKS_MAX, STRANGER_MESSAGE_BYTES_MAX, STRANGER_REQUESTS_MAX
+from dfs_core.limits import HELLO_TIMEOUT_S, JOINER_MESSAGE_BYTES_MAX, JOINER_REQUESTS_MAX, LINKS_MAX
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import split_host_port
 from dfs_core.transport.data_lanes import LaneServer
 from dfs_core.transport.exchange import Exchange, Handler
-from dfs_core.transport.fd_passing import PassedFiles, is_lending
-from dfs_core.transport.hello import Hello, HelloFacts
+from dfs_core.transport.fd_passing import PassedFiles, is_passing_file
+from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import Link, Notified, connect_tls
 from dfs_core.transport.protocol import LOCAL_TIMING, Timing
-from dfs_core.transport.relay import join_socket, socket_pair
+from dfs_core.transport.relay import bridge_socket, socket_pair
 from dfs_core.transport.roles import RECOVERY
 from dfs_core.transport.sockets import TLS_SHUTDOWN_S, Wire, peer_uid, tls_reason
 from dfs_core.transport.tls import Contexts, node_of
@@ -135,7 +135,7 @@ def check_tcp(host: str, port: int) -> None:
         bound.close()
 
 
-def why_no_listener(host: str, port: int, error: OSError) -> str:
+def describe_listen_error(host: str, port: int, error: OSError) -> str:
     """Return a message for the user that explains why listening on this address failed, and what to do."""
     address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
     match error.errno:
@@ -200,7 +200,7 @@ def address_of(connection: socket.socket) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Welcome:
+class LinkCallbacks:
     """The callbacks with which a `Network` sets up each of a node's links, whether accepted or dialled."""
 
     role: Callable[[NodeId], str | None]  # looks up a node's role in the member list; None if not listed
@@ -216,7 +216,7 @@ class Listener:
 
     def __init__(
         self,
-        callbacks: Welcome,
+        callbacks: LinkCallbacks,
         accepted: Callable[[Link], None],
         *,
         context: Callable[[], Awaitable[ssl.SSLContext]],
@@ -234,7 +234,7 @@ class Listener:
         try:
             sockets = await bind_tcp(host, port)
         except OSError as error:
-            raise StoreError(why_no_listener(host, port, error)) from error
+            raise StoreError(describe_listen_error(host, port, error)) from error
         self._acceptor.start(sockets)
         bound: int = sockets[0].getsockname()[1]
         return bound
@@ -249,7 +249,7 @@ class Listener:
 
     async def _greet(self, accepted: socket.socket, via: NodeId | None = None) -> Link | None:
         callbacks = self._callbacks
-        if callbacks.lanes is not None and await callbacks.lanes.take(accepted):
+        if callbacks.lanes is not None and await callbacks.lanes.serve_if_lane(accepted):
             return None
         loop = asyncio.get_running_loop()
         address = address_of(accepted) if via is None else f"relay {via.short}"
@@ -306,8 +306,8 @@ def _hello_for_joiners(hello: Hello) -> Hello:
         protocol_max=hello.protocol_max,
         node=hello.node,
         codecs=hello.codecs,
-        message_bytes_max=STRANGER_MESSAGE_BYTES_MAX,
-        requests_max=STRANGER_REQUESTS_MAX,
+        message_bytes_max=JOINER_MESSAGE_BYTES_MAX,
+        requests_max=JOINER_REQUESTS_MAX,
         version=hello.version,
     )
 
@@ -323,9 +323,11 @@ def _check_purpose(theirs: Hello, role: str) -> str:
 class ControlListener:
     """Accepts links on the control socket, a Unix socket for programs run by the node's own user."""
 
-    def __init__(self, handler: Handler, *, lent: PassedFiles | None = None, version: str = __version__) -> None:
+    def __init__(
+        self, handler: Handler, *, passed_files: PassedFiles | None = None, version: str = __version__
+    ) -> None:
         """All accepted links have the role `local`. `passed_files` receives the file descriptors that clients pass."""
-        self._handler, self._passed_files, self._version = handler, lent, version
+        self._handler, self._passed_files, self._version = handler, passed_files, version
         self._acceptor = Acceptor(self._greet, lambda link: None)
         self._path: Path | None = None
 
@@ -355,14 +357,14 @@ class ControlListener:
             raise PeerUnreachable("control socket", f"only user {os.getuid()} may connect, not user {uid}")
         with contextlib.ExitStack() as closing:
             closing.enter_context(accepted)
-            if await is_lending(accepted):
+            if await is_passing_file(accepted):
                 if self._passed_files is not None:
                     await self._passed_files.receive(accepted)
                 return None
             closing.pop_all()
         wire = Wire()
         transport, _ = await asyncio.get_running_loop().connect_accepted_socket(lambda: wire, accepted)
-        hello = Hello.of(HelloFacts(version=self._version), purpose="control")
+        hello = Hello.of(HelloFields(version=self._version), purpose="control")
         link = Link(
             wire,
             hello,
@@ -385,7 +387,7 @@ class Network(Protocol):
         """From now on, trust only peers that present one of these certificates."""
         ...
 
-    async def listen(self, host: str, port: int, callbacks: Welcome, accepted: Callable[[Link], None]) -> int:
+    async def listen(self, host: str, port: int, callbacks: LinkCallbacks, accepted: Callable[[Link], None]) -> int:
         """Start accepting links, passing each to `accepted`, and return the port.
 
         Raises StoreError if the address cannot be bound.
@@ -393,7 +395,7 @@ class Network(Protocol):
         ...
 
     async def dial(
-        self, address: str, callbacks: Welcome, *, expected: NodeId | None, role: Callable[[NodeId], str | None]
+        self, address: str, callbacks: LinkCallbacks, *, expected: NodeId | None, role: Callable[[NodeId], str | None]
     ) -> Link:
         """Open a link to the node `expected` at `address`, or to any node that `role` accepts if `expected` is None.
 
@@ -402,7 +404,7 @@ class Network(Protocol):
         ...
 
     async def dial_through(
-        self, tunnel: Exchange, callbacks: Welcome, *, expected: NodeId, role: Callable[[NodeId], str | None]
+        self, tunnel: Exchange, callbacks: LinkCallbacks, *, expected: NodeId, role: Callable[[NodeId], str | None]
     ) -> Link:
         """Open a link to the node `expected` over `tunnel`, an exchange whose streams a relay forwards.
 
@@ -431,7 +433,7 @@ class TlsNetwork:
         """Trust only peers that present one of these certificates, from the next handshake on."""
         self._contexts.trust(certificates)
 
-    async def listen(self, host: str, port: int, callbacks: Welcome, accepted: Callable[[Link], None]) -> int:
+    async def listen(self, host: str, port: int, callbacks: LinkCallbacks, accepted: Callable[[Link], None]) -> int:
         """Start accepting TLS links, passing each to `accepted`, and return the port."""
         listener = Listener(callbacks, accepted, context=self._contexts.server)
         bound = await listener.listen(host, port)
@@ -439,7 +441,7 @@ class TlsNetwork:
         return bound
 
     async def dial(
-        self, address: str, callbacks: Welcome, *, expected: NodeId | None, role: Callable[[NodeId], str | None]
+        self, address: str, callbacks: LinkCallbacks, *, expected: NodeId | None, role: Callable[[NodeId], str | None]
     ) -> Link:
         """Open a TLS link to `address` ("host:port"). Raises PeerUnreachable if that fails."""
         try:
@@ -449,7 +451,7 @@ class TlsNetwork:
         return await self._connect(host, port, callbacks, expected, role)
 
     async def dial_through(
-        self, tunnel: Exchange, callbacks: Welcome, *, expected: NodeId, role: Callable[[NodeId], str | None]
+        self, tunnel: Exchange, callbacks: LinkCallbacks, *, expected: NodeId, role: Callable[[NodeId], str | None]
     ) -> Link:
         """Open a TLS link to the node `expected` over `tunnel`, an exchange whose streams a relay forwards."""
         assert tunnel.link.peer is not None
@@ -459,7 +461,7 @@ class TlsNetwork:
         self,
         host: str,
         port: int,
-        callbacks: Welcome,
+        callbacks: LinkCallbacks,
         expected: NodeId | None,
         role: Callable[[NodeId], str | None],
         tunnel: Exchange | None = None,
@@ -483,7 +485,7 @@ class TlsNetwork:
     def socket_through(self, tunnel: Exchange) -> socket.socket:
         """Return a socket whose bytes are carried by the relay exchange `tunnel`."""
         near, far = socket_pair()
-        task = asyncio.get_running_loop().create_task(join_socket(tunnel, near, asked=False))
+        task = asyncio.get_running_loop().create_task(bridge_socket(tunnel, near, is_responder=False))
         self._tunnels.add(task)
         task.add_done_callback(self._tunnels.discard)
         return far
@@ -495,7 +497,7 @@ class TlsNetwork:
         near, far = socket_pair()
         self._listeners[0].take_relayed(far, tunnel.link.peer)
         await tunnel.respond(Done())
-        await join_socket(tunnel, near, asked=True)
+        await bridge_socket(tunnel, near, is_responder=True)
 
     async def close(self) -> None:
         """Close all relay tunnels, listeners and accepted links."""

@@ -26,24 +26,24 @@ from dfs_core.crypto.identity import node_id_of_certificate
 from dfs_core.encoding.message import Message
 from dfs_core.encoding.peer_messages import FetchChunk, FetchChunks, StoreChunk, StoreChunks
 from dfs_core.errors import DfsError, PeerUnreachable, RemoteProtocolError
-from dfs_core.limits import DIAL_BACKOFF_S_MAX, DIAL_BACKOFF_S_MIN, HELLO_TIMEOUT_S, RETURN_S
+from dfs_core.limits import DIAL_BACKOFF_S_MAX, DIAL_BACKOFF_S_MIN, HELLO_TIMEOUT_S, RECONNECT_WAIT_S
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.incarnation import REFUSED, REMOVED
 from dfs_core.model.liveness import Liveness, PeerState
 from dfs_core.model.member import Member, split_host_port
 from dfs_core.transport.data_lanes import Lane, LaneLost, LanePool, LaneServer
 from dfs_core.transport.exchange import Buffer, Handler
-from dfs_core.transport.hello import CODECS, Hello, HelloFacts
+from dfs_core.transport.hello import CODECS, Hello, HelloFields
 from dfs_core.transport.link import Link, Notified
-from dfs_core.transport.listener import Network, TlsNetwork, Welcome
-from dfs_core.transport.relay import RelayServer, open_way, relays
+from dfs_core.transport.listener import LinkCallbacks, Network, TlsNetwork
+from dfs_core.transport.relay import RelayServer, open_tunnel, supports_relay
 from dfs_core.transport.roles import RECOVERY
 from dfs_core.transport.sockets import open_socket
 
-DETOUR_AFTER_S = 2.0  # time without a link before looking for a relay: most lost peers soon come back
-DIRECT_AGAIN_S = 60.0  # between attempts to replace a relayed link with a direct one
-RELAYS_ASKED = 3  # members tried as relays before the next pause
-CARRIED = (StoreChunk, StoreChunks, FetchChunk, FetchChunks)  # sent over a lane if there is one
+RELAY_AFTER_S = 2.0  # time without a link before looking for a relay: most lost peers soon come back
+DIRECT_RETRY_S = 60.0  # between attempts to replace a relayed link with a direct one
+RELAYS_PER_ROUND = 3  # members tried as relays before the next pause
+LANE_REQUESTS = (StoreChunk, StoreChunks, FetchChunk, FetchChunks)  # sent over a lane if there is one
 
 
 async def send_bytes(link: Link, request: Message, data: Buffer, *, timeout_s: float) -> Message:
@@ -73,7 +73,7 @@ class DialResult(NamedTuple):
     failure: str = ""
 
 
-def stays(new: Link, old: Link, *, here: NodeId, there: NodeId) -> bool:
+def replaces_link(new: Link, old: Link, *, here: NodeId, there: NodeId) -> bool:
     """Return whether `new` should replace `old` as the link for new requests between the nodes `here` and `there`.
 
     Both nodes reach the same decision. A direct link beats a relayed one. Otherwise the link dialled by the smaller
@@ -141,7 +141,7 @@ class Peer:
         self.backoff = Backoff(random)
         self.nudge = asyncio.Event()  # wakes the dial loop when a link opens or closes, or the addresses change
         self.dialling: asyncio.Task[None] | None = None
-        self.detouring: asyncio.Task[None] | None = None  # the task that looks for a relay
+        self.relay_search: asyncio.Task[None] | None = None  # the task that looks for a relay
         self._liveness = Liveness(now)
         self._lost_at = now  # a new peer is expected to connect soon, as after a lost link
 
@@ -168,14 +168,14 @@ class Peer:
         """Return the remaining seconds of the peer's ban, or 0.0 if it is not banned."""
         return max(0.0, self.banned_until - now)
 
-    def heard(self, at: float) -> None:
+    def record_activity(self, at: float) -> None:
         """Record that data was received from the peer at time `at`."""
-        self._liveness.heard(at)
+        self._liveness.record_message(at)
 
     def lost(self, now: float) -> None:
         """Record that the last link to the peer was closed."""
         self._lost_at = now
-        self._liveness.lost()
+        self._liveness.record_link_lost()
 
     def up(self, now: float) -> bool:
         """Return whether the peer has a link and has sent data recently."""
@@ -187,9 +187,9 @@ class Peer:
         That is so while it still has a link, or for RECONNECT_WAIT_S after it was disconnected or added. The time
         counts from when this node noticed the loss, since this node may have been suspended itself.
         """
-        return not self.up(now) and (self.link is not None or now - self._lost_at < RETURN_S)
+        return not self.up(now) and (self.link is not None or now - self._lost_at < RECONNECT_WAIT_S)
 
-    def expect(self, now: float) -> None:
+    def expect_reconnect(self, now: float) -> None:
         """Redial the peer immediately and expect it back soon, because this node has regained network connectivity."""
         self._lost_at = now
         self.backoff.reset()
@@ -198,7 +198,7 @@ class Peer:
     def state(self, now: float) -> PeerState:
         """Return the peer's liveness state, judged by when data last arrived from it."""
         for link in self.links:
-            self._liveness.heard(link.heard_at)
+            self._liveness.record_message(link.heard_at)
         return self._liveness.at(now, 0.0 if self.link is None else self.link.slow_s)
 
     def silent_s(self, now: float) -> float:
@@ -217,7 +217,7 @@ class Peer:
         state, link = self.state(now), self.link
         return PeerLink(
             state=state.value,
-            seen_s=self._liveness.silent_s(now) if self._liveness.was_heard else -1,
+            seen_s=self._liveness.silent_s(now) if self._liveness.was_seen else -1,
             rtt_s=-1 if link is None or link.rtt_s is None else link.rtt_s,
             sent_bytes=link.sent_bytes if link else 0,
             received_bytes=link.received_bytes if link else 0,
@@ -249,14 +249,14 @@ class Mesh:
         *,
         here: NodeId,
         cluster: ClusterId,
-        local_hello: Callable[[], HelloFacts],
+        local_hello: Callable[[], HelloFields],
         handler: Handler,
         notified: Notified,
         clock: Clock,
         random: Random,
         connected: Callable[[NodeId, str], None],
         lost: Callable[[NodeId, str], None],
-        addresses_heard: Callable[[NodeId, bytes], None] | None = None,
+        on_address_record: Callable[[NodeId, bytes], None] | None = None,
         judge: Callable[[NodeId, Hello], str] = lambda node, hello: "",
         codecs: tuple[str, ...] = CODECS,
         network: Network,
@@ -269,7 +269,7 @@ class Mesh:
         """
         self._here, self._cluster, self._local_hello = here, cluster, local_hello
         self._clock, self._random = clock, random
-        self._connected, self._lost, self._on_address_record = connected, lost, addresses_heard
+        self._connected, self._lost, self._on_address_record = connected, lost, on_address_record
         self._codecs, self._judge = codecs, judge
         self._removed: dict[NodeId, Member] = {}
         self._members: dict[NodeId, Member] = {}
@@ -288,7 +288,7 @@ class Mesh:
             self.lanes = LanePool(self._connect_lane)
             handler = self._lane_server.handle
         handler = RelayServer(handler, here, self.link, network.take_relayed).handle
-        self._callbacks = Welcome(
+        self._callbacks = LinkCallbacks(
             self._role_including_removed, self._hello, handler, notified, self._check_hello, self._lane_server
         )
 
@@ -474,7 +474,7 @@ class Mesh:
         """
         async with self._lane(node, request) as lane:
             if lane is not None:
-                return await lane.ask(request, data, timeout_s=timeout_s)
+                return await lane.send_request(request, data, timeout_s=timeout_s)
         return await send_bytes(self._live(node), request, data, timeout_s=timeout_s)
 
     def queued_bytes(self, node: NodeId) -> int:
@@ -518,16 +518,16 @@ class Mesh:
         LaneLost is suppressed, so that the caller continues after the block and retries over the link.
         """
         link = self._live(node)
-        lane = await self.lanes.take(link) if self.lanes is not None and isinstance(request, CARRIED) else None
+        lane = await self.lanes.acquire(link) if self.lanes is not None and isinstance(request, LANE_REQUESTS) else None
         try:
             yield lane
         except LaneLost as lost:
             _log.info("%s: a data connection broke: %s", link.name, lost)
             if self.lanes is not None:
-                self.lanes.rest(link)
+                self.lanes.back_off(link)
         finally:
             if self.lanes is not None and lane is not None:
-                self.lanes.give_back(lane)
+                self.lanes.release(lane)
 
     def _live(self, node: NodeId) -> Link:
         link = self.link(node)
@@ -551,14 +551,14 @@ class Mesh:
         if link.via is not None:
             if relay is None or link.peer is None:
                 raise PeerUnreachable(link.name, "the node that relays to it is unreachable")
-            return self._network.socket_through(await open_way(relay, link.peer))
+            return self._network.socket_through(await open_tunnel(relay, link.peer))
         addresses = self._listens_at(link)
         if not addresses:
             raise PeerUnreachable(link.name, "it has no known address")
         host, port = split_host_port(addresses[0])
         return await open_socket(host, port, name=link.name, timeout_s=HELLO_TIMEOUT_S)
 
-    def detours(self) -> dict[NodeId, NodeId]:
+    def relayed_peers(self) -> dict[NodeId, NodeId]:
         """Map each member that this node reaches through a relay to the member that relays."""
         found = {node: peer.link for node, peer in self._peers.items()}
         return {node: link.via for node, link in found.items() if link is not None and link.via is not None}
@@ -584,35 +584,35 @@ class Mesh:
                 peer.error = BANNED
                 await self._wait_for_nudge(banned_s, peer.nudge)
                 continue
-            if not peer.links and (peer.detouring is None or peer.detouring.done()):
-                peer.detouring = self._spawn(self._find_relay(peer), f"detour {peer.node!r}")
+            if not peer.links and (peer.relay_search is None or peer.relay_search.done()):
+                peer.relay_search = self._spawn(self._find_relay(peer), f"detour {peer.node!r}")
             if await self._dial_any(peer):
                 continue
-            await self._wait_for_nudge(DIRECT_AGAIN_S if peer.links else peer.backoff.next_s(), peer.nudge)
+            await self._wait_for_nudge(DIRECT_RETRY_S if peer.links else peer.backoff.next_s(), peer.nudge)
 
     async def _find_relay(self, peer: Peer) -> None:
         """While there is no link to `peer`, try to reach it through other members as relays."""
         backoff, last = Backoff(self._random), NodeId(bytes(NodeId.size))
-        await self._clock.sleep(DETOUR_AFTER_S)
+        await self._clock.sleep(RELAY_AFTER_S)
         while not peer.links and not peer.banned_s(self._clock.now()):
             candidates = [
-                node for node in sorted(self.alive()) if (link := self.link(node)) is not None and relays(link)
+                node for node in sorted(self.alive()) if (link := self.link(node)) is not None and supports_relay(link)
             ]
             chosen = [*(node for node in candidates if node > last), *(node for node in candidates if node <= last)][
-                :RELAYS_ASKED
+                :RELAYS_PER_ROUND
             ]
             for relay in chosen:
                 last = relay
                 if await self._dial_through(relay, peer):
                     return
-            await self._clock.sleep(DETOUR_AFTER_S + backoff.next_s())
+            await self._clock.sleep(RELAY_AFTER_S + backoff.next_s())
 
     async def _dial_through(self, relay: NodeId, peer: Peer) -> bool:
         relay_link = self.link(relay)
         if relay_link is None or peer.links:
             return bool(peer.links)
         try:
-            exchange = await open_way(relay_link, peer.node)
+            exchange = await open_tunnel(relay_link, peer.node)
             link = await self._network.dial_through(exchange, self._callbacks, expected=peer.node, role=self._role)
         except DfsError as error:
             _log.debug("%s: not reachable through the relay %s: %s", peer.node, relay.short, error)
@@ -736,8 +736,8 @@ class Mesh:
         first = not peer.links
         if not any(each.links for each in self._peers.values()):
             for each in self._peers.values():
-                each.expect(self._clock.now())
-        if peer.link is not None and not stays(link, peer.link, here=self._here, there=peer.node):
+                each.expect_reconnect(self._clock.now())
+        if peer.link is not None and not replaces_link(link, peer.link, here=self._here, there=peer.node):
             peer.links.append(link)
             self._retire(link)
         else:
@@ -745,7 +745,7 @@ class Mesh:
                 self._retire(old)
             peer.links.insert(0, link)
         peer.error = ""
-        peer.heard(self._clock.now())
+        peer.record_activity(self._clock.now())
         peer.backoff.reset()
         peer.nudge.set()
         self._spawn(self._watch(peer, link), f"watch {peer.node!r}")
@@ -764,7 +764,7 @@ class Mesh:
         peer.links.remove(link)
         if not peer.links:
             peer.error = reason
-            peer.heard(link.heard_at)
+            peer.record_activity(link.heard_at)
             peer.lost(self._clock.now())
             peer.nudge.set()
             self._lost(peer.node, reason)
@@ -783,7 +783,7 @@ class Mesh:
             link.drop("another connection to the same node is in use")
 
     def _remove_peer(self, peer: Peer) -> None:
-        for task in (peer.dialling, peer.detouring):
+        for task in (peer.dialling, peer.relay_search):
             if task is not None:
                 task.cancel()
         for link in list(peer.links):

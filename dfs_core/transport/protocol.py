@@ -44,8 +44,8 @@ from dfs_core.encoding.frame import (
 )
 from dfs_core.errors import HelloRefused, LocalProtocolError, ProtocolError, RemoteProtocolError
 from dfs_core.limits import FRAME_TIMEOUT_S, HELLO_TIMEOUT_S, LINK_SILENT_S, PING_INTERVAL_S, STREAM_STALL_S
-from dfs_core.model.round_trips import RoundTrips, patience
-from dfs_core.transport.hello import Hello, Terms, agree, decode_hello, encode_hello
+from dfs_core.model.round_trips import RoundTrips, timeout_factor
+from dfs_core.transport.hello import Hello, Terms, decode_hello, encode_hello, negotiate
 from dfs_core.transport.streams import Inbox, Incoming, Outgoing
 
 
@@ -68,7 +68,7 @@ class Input(Enum):
     LOST = auto()
 
 
-MOVES: dict[tuple[State, Input], State] = {
+TRANSITIONS: dict[tuple[State, Input], State] = {
     (State.GREETING, Input.HELLO): State.OPEN,
     (State.GREETING, Input.GOODBYE): State.CLOSED,
     (State.GREETING, Input.CLOSE): State.CLOSING,
@@ -81,10 +81,10 @@ MOVES: dict[tuple[State, Input], State] = {
 """All allowed transitions; anything else is a protocol error. docs/protocol.md shows them."""
 
 
-def move(state: State, happened: Input) -> State:
+def next_state(state: State, happened: Input) -> State:
     """Return the connection state that follows an input. Raises RemoteProtocolError if the input is not allowed."""
     try:
-        return MOVES[state, happened]
+        return TRANSITIONS[state, happened]
     except KeyError:
         raise RemoteProtocolError(f"{happened.name} is not allowed while {state.name}") from None
 
@@ -370,7 +370,7 @@ class Deadlines:
     """
 
     def __init__(self, timing: Timing, now: float) -> None:
-        self.heard_at = now
+        self.received_at = now
         self.trips = RoundTrips()
         self._timing = timing
         self._hello_due: float | None = now + timing.hello_s
@@ -381,27 +381,27 @@ class Deadlines:
         self._pings_count = 0
         self._unanswered: dict[bytes, float] = {}  # when each ping was sent, oldest first
 
-    def heard(self, now: float, *, mid_frame: bool, completed: bool) -> None:
+    def on_received(self, now: float, *, mid_frame: bool, completed: bool) -> None:
         """Update the deadlines after bytes were received.
 
         `completed` is true if they completed a frame, and `mid_frame` if the last frame is still incomplete.
         """
-        self.heard_at, self._suspended_s = now, 0.0
+        self.received_at, self._suspended_s = now, 0.0
         self._checked_at = now
         if not mid_frame or self._timing.frame_s is None:
             self._frame_due = None
         elif self._frame_due is None or completed:
             self._frame_due = now + self._timing.frame_s
 
-    def greeted(self) -> None:
+    def on_hello(self) -> None:
         """Record that the peer's HELLO arrived. From now on the silence timeout applies instead."""
         self._hello_due = None
 
-    def ponged(self, token: bytes, now: float) -> None:
+    def on_pong(self, token: bytes, now: float) -> None:
         """Record the round trip time for a received PONG. It is ignored unless it matches a recent ping."""
         sent_at = self._unanswered.pop(token, None)
         if sent_at is not None:
-            self.trips.took(max(0.0, now - sent_at))
+            self.trips.record(max(0.0, now - sent_at))
 
     def next(self) -> float | None:
         """Return the time of the next deadline or ping, or None if there is none."""
@@ -420,7 +420,7 @@ class Deadlines:
         if self._frame_due is not None and now >= self._frame_due:
             return f"a frame took longer than {self._timing.frame_s:g} s"
         if self._hello_due is None and self._timing.ping_s is not None and now >= self._silent_due:
-            return f"no response for {now - self.heard_at - self._suspended_s:.0f} s"
+            return f"no response for {now - self.received_at - self._suspended_s:.0f} s"
         return ""
 
     def ping(self, now: float) -> bytes | None:
@@ -442,15 +442,15 @@ class Deadlines:
 
         It is at least as long as the current frame has been arriving, since that frame delays the next message.
         """
-        began = self.heard_at if self._frame_due is None else self._frame_due - (self._timing.frame_s or 0.0)
-        return max(self.trips.slow_s, self.heard_at - began)
+        began = self.received_at if self._frame_due is None else self._frame_due - (self._timing.frame_s or 0.0)
+        return max(self.trips.slow_s, self.received_at - began)
 
     @property
     def _silent_due(self) -> float:
-        return self.heard_at + self._suspended_s + self._timing.silent_s * patience(self.trips.slow_s)
+        return self.received_at + self._suspended_s + self._timing.silent_s * timeout_factor(self.trips.slow_s)
 
     def _next_ping(self, ping_s: float) -> float:
-        return min(max(self.heard_at, self._pinged_at) + ping_s, self._pinged_at + _RTT_EVERY * ping_s)
+        return min(max(self.received_at, self._pinged_at) + ping_s, self._pinged_at + _RTT_EVERY * ping_s)
 
     def _extend_deadlines(self, suspended_s: float) -> None:
         self._suspended_s += suspended_s
@@ -521,11 +521,11 @@ class Connection:
             prefix = "it is not a dfs node: " if self.state is State.GREETING else ""
             raise self._protocol_error(f"{prefix}{error}") from error
         completed = self._inbox.frames_count != count
-        self.deadlines.heard(now, mid_frame=self._inbox.mid_frame, completed=completed)
+        self.deadlines.on_received(now, mid_frame=self._inbox.mid_frame, completed=completed)
 
     def receive_eof(self) -> None:
         """Handle the end of the peer's data by closing the connection and ending all exchanges."""
-        self.state = move(self.state, Input.LOST)
+        self.state = next_state(self.state, Input.LOST)
         self._end_all()
 
     def events(self) -> list[Event]:
@@ -643,7 +643,7 @@ class Connection:
     def send_goodbye(self, reason: str) -> None:
         """Queue a GOODBYE after all queued messages, and end all open exchanges immediately. Idempotent."""
         if self.state in (State.GREETING, State.OPEN):
-            self.state = move(self.state, Input.CLOSE)
+            self.state = next_state(self.state, Input.CLOSE)
             self._outbox.drop_streams()
             payload = reason.encode("utf-8", "replace")[:GOODBYE_BYTES_MAX]
             self._outbox.add_message(encode_frame(Kind.GOODBYE, payload))
@@ -659,10 +659,10 @@ class Connection:
 
     # -- received frames (`streams.FrameSink`)
 
-    def header_came(self, header: Header) -> Incoming | None:
+    def on_header(self, header: Header) -> Incoming | None:
         """Validate a frame's header. For a DATA frame of an open exchange, return the stream that receives it."""
         kind = header.kind
-        move(self.state, _INPUTS.get(kind, Input.FRAME))  # only a check; the complete frame changes the state
+        next_state(self.state, _INPUTS.get(kind, Input.FRAME))  # only a check; the complete frame changes the state
         if kind == Kind.MESSAGE and header.size > self.ours.message_bytes_max:
             raise RemoteProtocolError(f"a message of {header.size} bytes exceeds {self.ours.message_bytes_max}")
         if kind != Kind.DATA:
@@ -677,7 +677,7 @@ class Connection:
         exchange.incoming.begin_frame(header.size, last=bool(header.flags & END))
         return exchange.incoming
 
-    def data_landed(self, header: Header, *, whole: bool, moved: bool) -> None:
+    def on_data(self, header: Header, *, whole: bool, moved: bool) -> None:
         """Handle received payload of a DATA frame.
 
         `whole` is true if the frame is now complete, and `moved` if the stream's reader can continue.
@@ -691,7 +691,7 @@ class Connection:
         if moved:
             self._events.append(StreamMoved(exchange))
 
-    def frame_came(self, header: Header, payload: memoryview) -> None:
+    def on_frame(self, header: Header, payload: memoryview) -> None:
         """Handle a complete received frame of any kind except DATA."""
         kind = header.kind
         if kind == Kind.MESSAGE:
@@ -701,7 +701,7 @@ class Connection:
         elif kind == Kind.PING:
             self._outbox.add_pong(encode_frame(Kind.PONG, bytes(payload)))
         elif kind == Kind.PONG:
-            self.deadlines.ponged(bytes(payload), self._now)
+            self.deadlines.on_pong(bytes(payload), self._now)
         elif kind == Kind.RESET:
             exchange = self.exchanges.find(header.id)
             if exchange is not None:
@@ -711,22 +711,22 @@ class Connection:
         elif kind == Kind.HELLO:
             self._on_hello(payload)
         else:
-            self.state = move(self.state, Input.GOODBYE)
+            self.state = next_state(self.state, Input.GOODBYE)
             self._inbox.stop()
             self._events.append(GoodbyeReceived(bytes(payload).decode("utf-8", "replace")))
             self._end_all()
 
     def _on_hello(self, payload: memoryview) -> None:
         theirs = decode_hello(payload)
-        self.state = move(self.state, Input.HELLO)
+        self.state = next_state(self.state, Input.HELLO)
         dialler, listener = (self.ours, theirs) if self._dialled else (theirs, self.ours)
         if not self._dialled:
             self.ours = listener = msgspec.structs.replace(self.ours, purpose=theirs.purpose)
-        terms = agree(dialler, listener, dialled=self._dialled)
+        terms = negotiate(dialler, listener, dialled=self._dialled)
         if reason := self._judge(theirs):
             raise HelloRefused(reason)
         self.hello, self._terms, self._codec = theirs, terms, self._codecs[terms.codec]
-        self.deadlines.greeted()
+        self.deadlines.on_hello()
         if not self._dialled:
             self._outbox.add_message(encode_frame(Kind.HELLO, encode_hello(self.ours)))
         self._events.append(HelloReceived(theirs, terms))
@@ -745,7 +745,7 @@ class Connection:
         if not exchange.ours:
             raise RemoteProtocolError("it sent a reply to its own request")
         if flag == MessageFlag.INTERIM:
-            exchange.incoming.message_came(header.size)
+            exchange.incoming.message_received(header.size)
             self._events.append(InterimReceived(exchange, self._decode(payload), header.size))
             return
         if exchange.replied:

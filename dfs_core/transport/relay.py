@@ -31,19 +31,19 @@ _BUFFER_BYTES = 32 * KIB  # kernel buffer at each end of a tunnel; small, since 
 _log = logging.getLogger(__name__)
 
 
-def relays(link: Link) -> bool:
+def supports_relay(link: Link) -> bool:
     """Return whether `link` is direct and open, and its peer's protocol version supports relaying."""
     return link.via is None and not link.ended and link.hello.protocol_max >= _PROTOCOL
 
 
-async def open_way(link: Link, node: NodeId) -> Exchange:
+async def open_tunnel(link: Link, node: NodeId) -> Exchange:
     """Open a tunnel to `node` through the peer of `link`. The streams of the returned exchange carry the bytes.
 
     Raises PeerUnreachable if the peer cannot reach `node` either, NotAllowed if it already relays too many connections,
     and PeerTimeout if it does not reply in time.
     """
     exchange = await link.open(Relay(node.digest), timeout_s=HELLO_TIMEOUT_S)
-    exchange.narrow(RELAY_WINDOW_BYTES)
+    exchange.limit_window(RELAY_WINDOW_BYTES)
     try:
         await exchange.reply(timeout_s=HELLO_TIMEOUT_S)
     except BaseException:
@@ -75,23 +75,23 @@ class RelayServer:
         if not isinstance(request, Relay):
             await self._handler(exchange)
         elif request.node == self._here.digest:
-            exchange.narrow(RELAY_WINDOW_BYTES)
+            exchange.limit_window(RELAY_WINDOW_BYTES)
             await self._accept(exchange)
         else:
             await self._forward(exchange, NodeId(request.node))
 
     async def _forward(self, exchange: Exchange, node: NodeId) -> None:
         requester, link = exchange.link.peer, self._link_to(node)
-        if link is None or not relays(link):
+        if link is None or not supports_relay(link):
             raise PeerUnreachable(str(node), "the relay has no direct connection to it, or it is too old for relaying")
         if self._relayed.total() >= RELAYS_MAX or self._relayed[requester] >= RELAYS_PER_MEMBER:
             raise NotAllowed("too many relayed connections are open")
         self._relayed[requester] += 1
         try:
-            async with await open_way(link, node) as onward:
-                exchange.narrow(RELAY_WINDOW_BYTES)
+            async with await open_tunnel(link, node) as onward:
+                exchange.limit_window(RELAY_WINDOW_BYTES)
                 await exchange.respond(Done())
-                await both(_copy(exchange, onward), _copy(onward, exchange))
+                await run_both_directions(_copy(exchange, onward), _copy(onward, exchange))
         finally:
             self._relayed[requester] -= 1
 
@@ -111,7 +111,7 @@ def socket_pair() -> tuple[socket.socket, socket.socket]:
     return near, far
 
 
-async def join_socket(exchange: Exchange, near: socket.socket, *, asked: bool) -> None:
+async def bridge_socket(exchange: Exchange, near: socket.socket, *, is_responder: bool) -> None:
     """Copy bytes in both directions between the streams of `exchange` and a socket until they end, then close it.
 
     `is_responder` is true if this side received the exchange's request.
@@ -129,14 +129,16 @@ async def join_socket(exchange: Exchange, near: socket.socket, *, asked: bool) -
         await exchange.finish()
 
     try:
-        await (both(arriving(), leaving()) if asked else both(leaving(), arriving()))
+        await (
+            run_both_directions(arriving(), leaving()) if is_responder else run_both_directions(leaving(), arriving())
+        )
     except (DfsError, OSError) as error:
         _log.debug("%s: a relayed connection has ended: %s", exchange.link.name, error)
     finally:
         near.close()
 
 
-async def both(forward: Coroutine[Any, Any, None], back: Coroutine[Any, Any, None]) -> None:
+async def run_both_directions(forward: Coroutine[Any, Any, None], back: Coroutine[Any, Any, None]) -> None:
     """Run the two copy loops of a tunnel concurrently: `forward` from the requester, `back` from the responder.
 
     This returns when `back` finishes, since that ends the exchange and nothing more can arrive for `forward`. If either

@@ -20,8 +20,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from dfs_core.advice import RUN_AS, advised
-from dfs_core.clock import awake
+from dfs_core.advice import RUN_AS, with_advice
+from dfs_core.clock import awake_timeout
 from dfs_core.encoding.frame import HEADER_BYTES
 from dfs_core.errors import NodeNotRunning, NotAllowed, PeerUnreachable, RemoteProtocolError
 from dfs_core.limits import ADDRESSES_MAX, HELLO_BYTES_MAX, SEND_QUEUE_BYTES_MAX
@@ -32,7 +32,7 @@ _WRITE_BYTES = 512 * 1024  # taken from the connection per write
 
 # Replaces both limits on links between nodes, and also limits unsent data in the kernel. It is small because a
 # heartbeat queues behind whatever is buffered.
-AHEAD_BYTES = 32 * 1024
+PEER_BUFFER_BYTES = 32 * 1024
 _JOIN_BYTES_MAX = 4096  # smaller pieces are joined into one write, and so into one TLS record
 FLUSH_S = 2.0  # time to send a GOODBYE
 
@@ -89,11 +89,11 @@ class Wire(asyncio.BufferedProtocol):
         self.pump()
         self._arm()
 
-    def send_urgently(self) -> None:
+    def set_low_latency(self) -> None:
         """Tune the socket for low latency, so that messages between nodes overtake the chunk data on lanes."""
         if self._transport is not None:
-            self._write_bytes = AHEAD_BYTES
-            self._transport.set_write_buffer_limits(high=AHEAD_BYTES)
+            self._write_bytes = PEER_BUFFER_BYTES
+            self._transport.set_write_buffer_limits(high=PEER_BUFFER_BYTES)
             _prioritise(self._transport.get_extra_info("socket"))
 
     # -- called by asyncio
@@ -257,13 +257,13 @@ def _prioritise(connection: socket.socket | None) -> None:
     if connection is None or connection.family == socket.AF_UNIX:
         return
     _set_dscp(connection, _INTERACTIVE)
-    _set(connection, "TCP_NOTSENT_LOWAT", AHEAD_BYTES)
+    _set(connection, "TCP_NOTSENT_LOWAT", PEER_BUFFER_BYTES)
     if sys.platform == "linux":
         with contextlib.suppress(OSError):
             connection.setsockopt(socket.IPPROTO_TCP, _THIN_LINEAR_TIMEOUTS, 1)
 
 
-def give_way(connection: socket.socket) -> None:
+def mark_as_bulk(connection: socket.socket) -> None:
     """Mark a socket's packets as bulk traffic (DSCP), so that routers and the kernel send other packets first."""
     _set_dscp(connection, _BULK)
 
@@ -357,17 +357,17 @@ async def open_local(path: Path | str, *, timeout_s: float) -> tuple[asyncio.Tra
     """
     wire = Wire()
     try:
-        async with awake(timeout_s):
+        async with awake_timeout(timeout_s):
             connected = await _connect_unix(str(path))
             if (uid := peer_uid(connected)) != os.getuid():  # files created by root would get in that user's way
                 connected.close()
                 user = user_name(uid)
-                raise PeerUnreachable("the node", advised(f"it runs as {user}, not as root", RUN_AS(user=user)))
+                raise PeerUnreachable("the node", with_advice(f"it runs as {user}, not as root", RUN_AS(user=user)))
             transport, _ = await asyncio.get_running_loop().create_unix_connection(lambda: wire, sock=connected)
     except PermissionError as error:
         owner = owner_of(path)
         raise NotAllowed(
-            advised(f"{path} belongs to {owner}, and only that user may control the node", RUN_AS(user=owner))
+            with_advice(f"{path} belongs to {owner}, and only that user may control the node", RUN_AS(user=owner))
         ) from error
     except (OSError, TimeoutError) as error:
         raise NodeNotRunning(str(path)) from error
@@ -403,7 +403,7 @@ async def open_tls(
     for address in await _resolve(host, port, name):
         wire = Wire()
         try:
-            async with awake(timeout_s):
+            async with awake_timeout(timeout_s):
                 transport, _ = await asyncio.get_running_loop().create_connection(
                     lambda wire=wire: wire,  # type: ignore[misc]
                     address,
@@ -437,7 +437,7 @@ async def start_tls(
     """
     wire = Wire()
     try:
-        async with awake(timeout_s):
+        async with awake_timeout(timeout_s):
             transport, _ = await asyncio.get_running_loop().create_unix_connection(
                 lambda: wire,
                 sock=connected,
@@ -460,7 +460,7 @@ async def open_socket(host: str, port: int, *, name: str, timeout_s: float) -> s
         connection = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM)
         connection.setblocking(False)
         try:
-            async with awake(timeout_s):
+            async with awake_timeout(timeout_s):
                 await asyncio.get_running_loop().sock_connect(connection, (address, port))
         except OSError as error:  # includes TimeoutError
             connection.close()
@@ -478,7 +478,7 @@ async def _resolve(host: str, port: int, name: str) -> list[str]:
     with contextlib.suppress(ValueError):
         return [str(ipaddress.ip_address(host))]  # skip the thread pool, which slow lookups may occupy
     try:
-        async with awake(RESOLVE_TIMEOUT_S):
+        async with awake_timeout(RESOLVE_TIMEOUT_S):
             found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
     except TimeoutError as error:
         raise PeerUnreachable(name, f"no name server answers for {host}") from error

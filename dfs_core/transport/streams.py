@@ -50,7 +50,7 @@ class Outgoing:
             return False
         return self.credit > 0 if self._pending is not None else self._finishing
 
-    def narrow(self, window: int) -> None:
+    def limit_window(self, window: int) -> None:
         """Limit the data that is sent but not yet read by the peer to `window` bytes."""
         self.credit = min(self.credit, window)
 
@@ -117,7 +117,7 @@ class Incoming:
         self.credit -= size
         self.ending = last
 
-    def lend(self, remaining: int) -> memoryview:
+    def receive_buffer(self, remaining: int) -> memoryview:
         """Return a non-empty buffer for the next bytes of the current frame, of which `remaining` are still missing."""
         target = self._target
         if target is not None and self._filled < len(target):
@@ -126,7 +126,7 @@ class Incoming:
             self._spill, self._spilled = memoryview(bytearray(remaining)), 0
         return self._spill[self._spilled :]
 
-    def landed(self, size: int) -> bool:
+    def received(self, size: int) -> bool:
         """Record that `size` bytes were written to `receive_buffer()`. Return whether a waiting reader can continue."""
         target = self._target
         if target is not None and self._filled < len(target):
@@ -203,7 +203,7 @@ class Incoming:
         self._target = None
         return self._filled
 
-    def narrow(self, window: int) -> None:
+    def limit_window(self, window: int) -> None:
         """Limit unread data to `window` bytes. The sender must set the same limit before it sends data."""
         self.credit, self._window = min(self.credit, window), min(self._window, window)
 
@@ -220,7 +220,7 @@ class Incoming:
 
     # -- interim messages, which use the credit of the stream
 
-    def message_came(self, size: int) -> None:
+    def message_received(self, size: int) -> None:
         """Charge an interim message of `size` bytes to the stream's credit.
 
         The message may overdraw the credit. Raises RemoteProtocolError if no credit was left at all.
@@ -242,15 +242,15 @@ _SMALL_BYTES_MAX = BUFFER_BYTES - HEADER_BYTES
 class FrameSink(Protocol):
     """The callbacks to which an `Inbox` delivers frames. If one of them raises, the inbox is unusable afterwards."""
 
-    def header_came(self, header: Header) -> Incoming | None:
+    def on_header(self, header: Header) -> Incoming | None:
         """Validate a header before its payload arrives. For DATA, return the target stream, or None to discard it."""
         ...
 
-    def frame_came(self, header: Header, payload: memoryview) -> None:
+    def on_frame(self, header: Header, payload: memoryview) -> None:
         """Handle a complete frame of any kind except DATA. The payload is valid only during the call."""
         ...
 
-    def data_landed(self, header: Header, *, whole: bool, moved: bool) -> None:
+    def on_data(self, header: Header, *, whole: bool, moved: bool) -> None:
         """Handle received payload of a DATA frame.
 
         `whole` is true if the frame is now complete, and `moved` if the stream's reader can continue.
@@ -286,7 +286,7 @@ class Inbox:
         """Return a non-empty buffer to receive the next bytes into."""
         if self._header is not None and self._start == self._end:
             if self._stream is not None:
-                return self._stream.lend(self._remaining)
+                return self._stream.receive_buffer(self._remaining)
             if self._message is not None:
                 return self._message[-self._remaining :]
         return self._view[self._end :]
@@ -333,11 +333,11 @@ class Inbox:
         self._start += header.size
         self._header = None
         self.frames_count += 1
-        self._sink.frame_came(header, payload)
+        self._sink.on_frame(header, payload)
         return True
 
     def _begin(self, header: Header) -> None:
-        self._stream = self._sink.header_came(header)
+        self._stream = self._sink.on_header(header)
         self._header, self._remaining = header, header.size
         if header.kind == Kind.DATA and header.size == 0:
             self._complete_data(header, moved=False)
@@ -354,7 +354,7 @@ class Inbox:
             if self._remaining == 0:
                 self._complete_data(header, moved=False)
             return True
-        target = self._stream.lend(self._remaining)
+        target = self._stream.receive_buffer(self._remaining)
         size = min(size, len(target))
         target[:size] = self._view[self._start : self._start + size]
         self._start += size
@@ -362,19 +362,19 @@ class Inbox:
         return True
 
     def _on_stream_data(self, header: Header, stream: Incoming, size: int) -> None:
-        moved = stream.landed(size)
+        moved = stream.received(size)
         self._remaining -= size
         if self._remaining == 0:
             self._complete_data(header, moved=moved)
         else:
-            self._sink.data_landed(header, whole=False, moved=moved)
+            self._sink.on_data(header, whole=False, moved=moved)
 
     def _complete_data(self, header: Header, *, moved: bool) -> None:
         if self._stream is not None:
             moved = self._stream.end_frame() or moved
         self._header = self._stream = None
         self.frames_count += 1
-        self._sink.data_landed(header, whole=True, moved=moved)
+        self._sink.on_data(header, whole=True, moved=moved)
 
     def _step_message(self, header: Header, message: memoryview, available: int) -> bool:
         if available == 0:
@@ -391,4 +391,4 @@ class Inbox:
     def _complete_message(self, header: Header, message: memoryview) -> None:
         self._header = self._message = None
         self.frames_count += 1
-        self._sink.frame_came(header, message)
+        self._sink.on_frame(header, message)

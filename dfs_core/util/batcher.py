@@ -24,16 +24,16 @@ class Batcher(Generic[Request, Response]):
         self,
         handler: Callable[[Sequence[Request]], Awaitable[Sequence[Response | Exception]]],
         *,
-        at_once: int = 1,
-        questions_max: int = 1024,
+        concurrency: int = 1,
+        batch_size_max: int = 1024,
     ) -> None:
         """Allow up to `concurrency` concurrent calls of `handler`, each with at most `batch_size_max` requests."""
-        self._handler, self._concurrency, self._batch_size_max = handler, at_once, questions_max
+        self._handler, self._concurrency, self._batch_size_max = handler, concurrency, batch_size_max
         self._waiting: list[tuple[Request, asyncio.Future[Response]]] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self._task_starting = False  # a new task has not taken its batch yet
 
-    async def ask(self, request: Request) -> Response:
+    async def submit(self, request: Request) -> Response:
         """Submit one request and return its response, which always comes from a handler call that starts afterwards."""
         future: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
         self._waiting.append((request, future))

@@ -13,17 +13,17 @@ from typing import Any
 from dfs_core.util.format import escaped
 
 
-class LogLines(logging.Formatter):
+class LogFormatter(logging.Formatter):
     """A log formatter that escapes control characters, including line breaks.
 
     `rewrite` is a hook that transforms the text of each record. It runs before escaping, so it may insert untrusted
     text.
     """
 
-    named: Callable[[str], str] = staticmethod(str)
+    rewrite: Callable[[str], str] = staticmethod(str)
 
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - named by `logging`
-        return escaped(self.named(super().formatMessage(record)))
+        return escaped(self.rewrite(super().formatMessage(record)))
 
     def formatException(self, ei: Any) -> str:  # noqa: N802
         """Format a traceback with every line indented, so that text in an exception cannot pass for a log record."""
@@ -33,4 +33,4 @@ class LogLines(logging.Formatter):
         return self._indented(super().formatStack(stack_info))
 
     def _indented(self, text: str) -> str:
-        return "\n".join(f"  {escaped(self.named(line))}" for line in text.splitlines())
+        return "\n".join(f"  {escaped(self.rewrite(line))}" for line in text.splitlines())

@@ -30,7 +30,7 @@ def use_one_heap() -> None:
 
 
 @contextmanager
-def returning_memory() -> Iterator[None]:
+def trim_memory_when_idle() -> Iterator[None]:
     """While the block runs, return free heap memory to the system whenever the process goes from busy to idle."""
     returning = asyncio.create_task(_return_memory(), name="return-memory")
     try:

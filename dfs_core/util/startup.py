@@ -36,12 +36,12 @@ def prepare() -> None:
         _use_locale_encoding_for_terminals()
 
 
-def importing() -> None:
+def begin_imports() -> None:
     """Make Python's garbage collector run rarely until `end_imports`, since imported objects are never freed."""
     gc.set_threshold(_IMPORT_GC_THRESHOLD, 10, 10)
 
 
-def all_imported() -> None:
+def end_imports() -> None:
     """Restore Python's normal garbage collection, exempting the imported objects from it.
 
     Does nothing unless `begin_imports` was called.

@@ -19,14 +19,14 @@ from dfs_tui.peers.actions import allow, ban
 from dfs_tui.peers.state import PeerLink, peer_links
 from dfs_tui.widgets import format as fmt
 
-NODES_LEAST = 3
+NODES_MIN = 3
 SECONDS_DEFAULT = 30
-SECONDS_LEAST, SECONDS_MOST = 10, 3600
+SECONDS_MIN, SECONDS_MAX = 10, 3600
 CUTS, FREEZES = 0.3, 0.3  # fractions of the rounds that cut a connection or freeze a node
 _UNITS = {"": 1, "s": 1, "m": 60, "h": 3600}
 
 
-class NoPlan(Exception):
+class ChaosError(Exception):
     """A chaos run is not possible. The message explains why."""
 
 
@@ -51,13 +51,13 @@ class Plan(msgspec.Struct, frozen=True):
     seed: int
     steps: tuple[Step, ...]
 
-    def of(self, action: str) -> list[Step]:
+    def steps_of(self, action: str) -> list[Step]:
         """Return the steps whose action is `action`."""
         return [step for step in self.steps if step.action == action]
 
-    def listed(self, action: str, limit: int = 4) -> str:
+    def describe_steps(self, action: str, limit: int = 4) -> str:
         """Describe the steps whose action is `action` in one line, listing at most `limit` of them."""
-        steps = self.of(action)
+        steps = self.steps_of(action)
         each = (
             f"{step.node}{f' from {step.other}' * bool(step.other)} after {step.at_s:.0f} s" for step in steps[:limit]
         )
@@ -70,8 +70,8 @@ def plan(nodes: Sequence[str], seconds: float, seed: int) -> Plan:
     At most a minority of the nodes is down at any time, and all are started again before the next round. Raises
     ChaosError if there are too few nodes.
     """
-    if len(nodes) < NODES_LEAST:
-        raise NoPlan(f"it needs {NODES_LEAST} running local nodes; press a to add one, S to start one")
+    if len(nodes) < NODES_MIN:
+        raise ChaosError(f"it needs {NODES_MIN} running local nodes; press a to add one, S to start one")
     rng = random.Random(seed)
     max_down = (len(nodes) - 1) // 2
     steps: list[Step] = []
@@ -93,22 +93,22 @@ def plan(nodes: Sequence[str], seconds: float, seed: int) -> Plan:
     return Plan(seconds, seed, tuple(steps))
 
 
-def seconds_of(text: str) -> int:
+def parse_duration(text: str) -> int:
     """Convert 30, 30s, 2m or 1h to seconds. Raises ChaosError if the text is invalid or the duration out of range."""
     found = re.fullmatch(r"([0-9]{1,6})([smh]?)", text.strip().casefold())
     seconds = int(found[1]) * _UNITS[found[2]] if found is not None else -1
-    if not SECONDS_LEAST <= seconds <= SECONDS_MOST:
-        raise NoPlan(f"the duration must be {SECONDS_LEAST}s to {SECONDS_MOST // 3600}h, like 30s or 2m; not '{text}'")
+    if not SECONDS_MIN <= seconds <= SECONDS_MAX:
+        raise ChaosError(f"the duration must be {SECONDS_MIN}s to {SECONDS_MAX // 3600}h, like 30s or 2m; not '{text}'")
     return seconds
 
 
-def words(chaos_plan: Plan) -> list[str]:
+def describe_plan(chaos_plan: Plan) -> list[str]:
     """Return the paragraphs that describe a chaos plan in the confirmation dialog."""
-    cuts, frozen = chaos_plan.listed("cut"), chaos_plan.listed("freeze")
+    cuts, frozen = chaos_plan.describe_steps("cut"), chaos_plan.describe_steps("freeze")
     return [
         f"For {chaos_plan.seconds:.0f} s, nodes of this machine are killed, as in a crash (SIGKILL), and started "
         "again some seconds later:",
-        f"{chaos_plan.listed('kill', 8)}.",
+        f"{chaos_plan.describe_steps('kill', 8)}.",
         *((f"Connections are cut for some seconds (a ban): {cuts}.",) if cuts else ()),
         *((f"A node is frozen for some seconds (SIGSTOP): {frozen}.",) if frozen else ()),
         "",
@@ -129,30 +129,30 @@ class Chaos(Controller):
         self._killed: list[str] = []  # killed by the plan and not started again yet
         self._cut: list[tuple[PeerLink, float]] = []  # each with the time at which its ban expires
 
-    def obey(self, arguments: tuple[str, ...]) -> None:
+    def run_command(self, arguments: tuple[str, ...]) -> None:
         """Handle `:chaos [30s] [SEED]` or `:chaos stop`. A run starts only after the user confirms it."""
         if arguments == ("stop",):
             self._stop_chaos()
             return
         try:
             chaos_plan = self._make_plan(arguments)
-        except NoPlan as error:
-            self.say(f"No chaos: {error}", Level.WARNING)
+        except ChaosError as error:
+            self.show_message(f"No chaos: {error}", Level.WARNING)
             return
-        self.confirm("Chaos?", words(chaos_plan), ("c", "Do it", lambda: self._begin(chaos_plan)), danger=True)
+        self.confirm("Chaos?", describe_plan(chaos_plan), ("c", "Do it", lambda: self._begin(chaos_plan)), danger=True)
 
     def _make_plan(self, arguments: tuple[str, ...]) -> Plan:
         if self.app.read_only:
-            raise NoPlan("this dashboard was opened with --read-only")
+            raise ChaosError("this dashboard was opened with --read-only")
         if not self.bridge.view.can_run_nodes:
-            raise NoPlan("it works only on clusters whose nodes run on this machine")
+            raise ChaosError("it works only on clusters whose nodes run on this machine")
         if self._plan is not None:
-            raise NoPlan("it is already running; ':chaos stop' ends it")
+            raise ChaosError("it is already running; ':chaos stop' ends it")
         duration, seed = (*arguments, "", "")[:2]
         if seed and not seed.isdecimal():
-            raise NoPlan(f"the seed must be a number, not '{seed}'")
+            raise ChaosError(f"the seed must be a number, not '{seed}'")
         running = [row.id for row in node_rows(self.bridge.view) if row.local and row.node and row.state not in GONE]
-        seconds = seconds_of(duration) if duration else SECONDS_DEFAULT
+        seconds = parse_duration(duration) if duration else SECONDS_DEFAULT
         return plan(running, seconds, int(seed) if seed else int(self.bridge.wall()) % 10_000)
 
     def _begin(self, chaos_plan: Plan) -> None:
@@ -167,7 +167,9 @@ class Chaos(Controller):
             await bridge.clock.sleep(max(began + step.at_s - bridge.now(), 0.0))
             await self._run_step(step)
         self._plan = None
-        planned = ", ".join(fmt.plural(len(found), w) for w in ("kill", "freeze", "cut") if (found := chaos_plan.of(w)))
+        planned = ", ".join(
+            fmt.plural(len(found), w) for w in ("kill", "freeze", "cut") if (found := chaos_plan.steps_of(w))
+        )
         bridge.note(Level.INFO, f"Chaos is over ({planned} planned), every node runs again")
 
     async def _run_step(self, step: Step) -> None:
@@ -213,7 +215,7 @@ class Chaos(Controller):
 
     def _stop_chaos(self) -> None:
         if self._plan is None:
-            self.say("There is no chaos to stop.", Level.WARNING)
+            self.show_message("There is no chaos to stop.", Level.WARNING)
             return
         self.bridge.note(Level.INFO, "Chaos is stopped; killed nodes start again, cut connections are restored")
         self.run(self.end(), "calm", "nodes")

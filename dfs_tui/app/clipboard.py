@@ -15,15 +15,15 @@ from dfs_tui.nodes.state import NodeRow
 from dfs_tui.peers.state import PeerLink
 from dfs_tui.transfers.state import Transfer
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Item
+from dfs_tui.widgets.cells import MenuItem
 
 Copyable = AccessEntry | ActivityEntry | Gateway | KeyEntry | LogLine | NodeRow | PeerLink | Transfer
 
 
-def items_of(row: Copyable | None, local_path: str = "") -> list[Item]:
+def items_of(row: Copyable | None, local_path: str = "") -> list[MenuItem]:
     """Return a menu item for each non-empty value of `row`. `local_path` is where the row's key was downloaded to."""
     found = _texts_of(row, local_path) if row is not None else []
-    return [Item(text, key, label, fmt.clip_middle(text, 44, "...")) for key, label, text in found if text]
+    return [MenuItem(text, key, label, fmt.clip_middle(text, 44, "...")) for key, label, text in found if text]
 
 
 def _texts_of(row: Copyable, local_path: str) -> list[tuple[str, str, str]]:

@@ -13,12 +13,12 @@ from functools import partial
 from dfs_core.client import NodeStatus
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster import local_fs
-from dfs_tui.cluster.connect import DEMO, ask_regularly, reach, source_at
+from dfs_tui.cluster.connect import DEMO, check_reachable, poll_status, source_at
 from dfs_tui.cluster.controller import Answer, Controller
 from dfs_tui.cluster.source import Source, SourceError
 from dfs_tui.cluster.state import Connection, KnownCluster
 from dfs_tui.cluster.types import Level
-from dfs_tui.keymap import RECONNECTING, UNCONNECTED, over
+from dfs_tui.keymap import RECONNECTING, UNCONNECTED, overlay
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.confirm_dialogs import ConfirmDialog
 from dfs_tui.widgets.path_dialogs import ask_address
@@ -33,10 +33,10 @@ class Clusters(Controller):
     def prepare(self) -> None:
         self.known: dict[str, Callable[[], Source]] = {}
         self.operator_folder = ""  # directory of the certificate for remote nodes; empty for the default
-        self.nodes_afterwards = ""  # "leave" or "stop" the nodes that were started here; empty to ask the user
-        self.leaving = ""  # shown in the message line while the dashboard quits
-        self.left: list[Source] = []  # sources of earlier clusters that have nodes started by this dashboard
-        self.places: dict[str, str] = {}  # location of each known cluster by label; defaults to the label
+        self.nodes_on_exit = ""  # "leave" or "stop" the nodes that were started here; empty to ask the user
+        self.quit_message = ""  # shown in the message line while the dashboard quits
+        self.earlier_sources: list[Source] = []  # sources of earlier clusters that have nodes started by this dashboard
+        self.locations: dict[str, str] = {}  # location of each known cluster by label; defaults to the label
         self._statuses: dict[str, NodeStatus | str] = {}  # latest status or error message, by label
         self._shown = ""
         self._closed = False
@@ -47,11 +47,11 @@ class Clusters(Controller):
         return self._shown or next(iter(self.known), "")
 
     @property
-    def place(self) -> str:
+    def location(self) -> str:
         """The location (address or path) of the cluster on screen."""
-        return self.places.get(self.shown, self.shown)
+        return self.locations.get(self.shown, self.shown)
 
-    async def reach(self, name: str) -> bool:
+    async def switch_by_name(self, name: str) -> bool:
         """Switch to the cluster labelled `name`, or to the only one whose label contains `name`.
 
         Shows a warning and returns False if there is no unique match or the current cluster cannot be left now.
@@ -59,7 +59,7 @@ class Clusters(Controller):
         found = [label for label in self.known if label == name] or [label for label in self.known if name in label]
         if len(found) != 1:
             which = f"Which one: {', '.join(found)}?" if found else "w lists the known clusters, :attach adds others."
-            self.say(f"There is no cluster {name} here. {which}", Level.WARNING)
+            self.show_message(f"There is no cluster {name} here. {which}", Level.WARNING)
             return False
         if found[0] != self.shown:
             if self._must_stay():
@@ -71,10 +71,10 @@ class Clusters(Controller):
 
     def listed(self) -> list[KnownCluster]:
         """Return all known clusters, each with its latest status."""
-        statuses = {**self._statuses, self.shown: self.bridge.view.said}
+        statuses = {**self._statuses, self.shown: self.bridge.view.status_or_error}
         return [KnownCluster(label, statuses.get(label), shown=label == self.shown) for label in self.known]
 
-    def look(self, *, on_screen: bool) -> None:
+    def poll_others(self, *, on_screen: bool) -> None:
         """Start polling the status of the other clusters if the Clusters view is `on_screen`; otherwise stop
         polling.
         """
@@ -83,8 +83,8 @@ class Clusters(Controller):
             return
         for label in self.known:
             if label != self.shown:
-                location = self.places.get(label, label)
-                polling = ask_regularly(
+                location = self.locations.get(label, label)
+                polling = poll_status(
                     location, self.operator_folder, self.bridge.clock, partial(self._set_status, label)
                 )
                 self.run(polling, "look", "looks")
@@ -94,7 +94,7 @@ class Clusters(Controller):
         self.app.draw_soon()
 
     @property
-    def following(self) -> str:
+    def next_label(self) -> str:
         """The label of the cluster that follows the current one in the list, wrapping around at the end."""
         labels = list(self.known)
         return labels[(labels.index(self.shown) + 1) % len(labels)] if self.shown in self.known else ""
@@ -114,10 +114,12 @@ class Clusters(Controller):
 
     def _must_stay(self) -> bool:
         """Return True, and show the reason, if running transfers or key changes prevent leaving the current cluster."""
-        if self.bridge.own.carrying:
-            self.say("Transfers to this cluster are still running: wait, or cancel them first.", Level.WARNING)
-        elif self.bridge.steps.changing:
-            self.say(f"{self.bridge.steps.changing} Wait for it before you leave this cluster.", Level.WARNING)
+        if self.bridge.own_transfers.unfinished:
+            self.show_message("Transfers to this cluster are still running: wait, or cancel them first.", Level.WARNING)
+        elif self.bridge.steps.busy_message:
+            self.show_message(
+                f"{self.bridge.steps.busy_message} Wait for it before you leave this cluster.", Level.WARNING
+            )
         else:
             return False
         return True
@@ -132,11 +134,11 @@ class Clusters(Controller):
             return
         if self._must_stay():
             return
-        self.say(f"Connecting to {location} ...")
+        self.show_message(f"Connecting to {location} ...")
         try:
-            await reach(location, self.operator_folder)
+            await check_reachable(location, self.operator_folder)
         except SourceError as error:
-            self.say(f"Not attached: {error}", Level.ERROR)
+            self.show_message(f"Not attached: {error}", Level.ERROR)
             return
         self.known[location] = partial(source_at, self.bridge.clock, location, self.operator_folder)
         if instead_of:
@@ -149,39 +151,39 @@ class Clusters(Controller):
         """Switch to the cluster `label`. Nodes that this dashboard started keep running; quitting asks about them."""
         await self.app.chaos.end()
         if self.bridge.source.started_here:
-            self.left.append(self.bridge.source)
+            self.earlier_sources.append(self.bridge.source)
         self.app.workers.cancel_group(self.app, "watch")
         before = self.bridge
         self.app.bridge = Bridge(self.known[label](), before.clock, read_only=self.app.read_only)
         self.bridge.refresh_now = before.refresh_now
-        self.bridge.keys.arrange(before.keys.order, before.wall())
+        self.bridge.keys.set_order(before.keys.order, before.wall())
         self.bridge.folders.flat, self.bridge.folders.order = before.folders.flat, before.folders.order
         back = " w goes back." if self.shown != label and self.shown in self.known else ""
         self._shown = label
         if self.app.view_name == "clusters":
-            self.look(on_screen=True)
+            self.poll_others(on_screen=True)
         self.app.watch_source()
-        self.say(f"Switched to {label}.{back}")
+        self.show_message(f"Switched to {label}.{back}")
         await before.close(stop_nodes=False)
 
     # -- while an attached cluster is unreachable
 
-    def keys_over(self, below: str) -> str:
+    def key_context_for(self, below: str) -> str:
         """Return the key binding context for the view `below`, with the reconnect bindings on top while
         disconnected.
         """
         view = self.bridge.view
         if view.connection is Connection.FAILED and not view.opened:
-            return over(UNCONNECTED, below)
+            return overlay(UNCONNECTED, below)
         if view.connection is not Connection.LOST or not view.attached:
             return below
         link = view.next_try()
-        return over(RECONNECTING if link is None or link.retry_at >= 0 else UNCONNECTED, below)
+        return overlay(RECONNECTING if link is None or link.retry_at >= 0 else UNCONNECTED, below)
 
     def do_try_now(self) -> None:
         if self.bridge.view.opened:
             self.bridge.source.refresh()
-            self.say("Trying now ...")
+            self.show_message("Trying now ...")
         elif self.shown in self.known:  # its source has ended, for example because there was no node
             self.run(self.switch(self.shown), "switch", "switch", exclusive=True)
 
@@ -189,13 +191,13 @@ class Clusters(Controller):
         if self.app.lists.back_out():  # escape first clears a filter or marks
             return
         self.bridge.source.refresh(dial=False)
-        self.say("Stopped trying: r tries again, e edits the address.")
+        self.show_message("Stopped trying: r tries again, e edits the address.")
 
     def do_edit_place(self) -> None:
         link = self.bridge.view.next_try()
         why = link.reason if link is not None else self.bridge.view.failure
         location = self.bridge.view.attached or self.shown
-        dialog = ask_address(location, why, local_fs.list_folder, self.glyphs)
+        dialog = ask_address(location, why, local_fs.list_directory, self.glyphs)
         self.ask(dialog, self._use_location)
 
     def _use_location(self, location: str) -> None:
@@ -207,27 +209,27 @@ class Clusters(Controller):
     # -- quitting
 
     def do_quit(self) -> None:
-        if self.leaving:
+        if self.quit_message:
             self.app.exit()  # on the second request, quit without waiting
             return
         if isinstance(self.app.screen, ConfirmDialog):
             return
-        running_transfers = self.bridge.own.carrying
+        running_transfers = self.bridge.own_transfers.unfinished
         nodes = self._nodes_to_stop()
         text: list[str] = []  # paragraphs, each preceded by a blank line
         if unstored := self.app.transfers.unstored:
-            whose = fmt.named([path.name for path in unstored])
+            whose = fmt.join_names([path.name for path in unstored])
             kept = "They are kept until this machine restarts; the path is printed on exit."
             text += ["", f"Your changes to {whose} are not stored. {kept}"]
         if running_transfers:
-            again = "" if self.place == DEMO else " Repeating an upload sends only what is missing."
+            again = "" if self.location == DEMO else " Repeating an upload sends only what is missing."
             text += ["", f"{fmt.plural(running_transfers, 'transfer')} will be cancelled.{again}"]
-        if self.bridge.steps.changing:
+        if self.bridge.steps.busy_message:
             half = "it may stay half done, and z cannot undo it later: only the history of each key can."
             text += ["", f"Keys are still being changed. If you quit now, {half}"]
         stop = partial(self._leave, stop_nodes=True)
-        answers: list[Answer] = [("q", "Quit", stop if nodes and self.nodes_afterwards == "stop" else self._leave)]
-        if nodes and not self.nodes_afterwards:
+        answers: list[Answer] = [("q", "Quit", stop if nodes and self.nodes_on_exit == "stop" else self._leave)]
+        if nodes and not self.nodes_on_exit:
             verb = "was" if len(nodes) == 1 else "were"
             if self.bridge.view.connection is Connection.OPENING:
                 verb = "is being" if len(nodes) == 1 else "are being"
@@ -245,24 +247,24 @@ class Clusters(Controller):
         ones.
         """
         here = self.bridge.source
-        before = [name for source in self.left if source is not here for name in source.started_here]
+        before = [name for source in self.earlier_sources if source is not here for name in source.started_here]
         return [*here.started_here, *(f"{name} of another cluster" for name in before)]
 
     def _finish_first(self) -> None:
-        self.leaving = "Quitting when the transfers are done; q quits now and cancels them ..."
+        self.quit_message = "Quitting when the transfers are done; q quits now and cancels them ..."
         self.app.draw()
         self.run(self._finish(), "finish", "leave")
 
     async def _finish(self) -> None:
         """Wait for the transfers to finish, then run the quit action again."""
-        await self.bridge.own.finished()
-        self.leaving = ""
+        await self.bridge.own_transfers.finished()
+        self.quit_message = ""
         self.do_quit()
 
     def _leave(self, *, stop_nodes: bool = False) -> None:
-        self.leaving = "Stopping the nodes ..." if stop_nodes else "Quitting ..."
+        self.quit_message = "Stopping the nodes ..." if stop_nodes else "Quitting ..."
         if not stop_nodes and self.bridge.view.connection is Connection.OPENING and self._nodes_to_stop():
-            self.leaving = "Quitting when the nodes have started; q quits now and stops them ..."
+            self.quit_message = "Quitting when the nodes have started; q quits now and stops them ..."
         self.app.draw()
         self.run(self._close(stop_nodes=stop_nodes), "leave", "leave")
 
@@ -278,16 +280,16 @@ class Clusters(Controller):
         if stop_nodes:
             self.app.workers.cancel_group(self.app, "nodes")  # do not wait for a node that is still being created
         await self.bridge.close(stop_nodes=stop_nodes)
-        for source in self.left:
+        for source in self.earlier_sources:
             with contextlib.suppress(SourceError):  # the screen is closing, so the error cannot be shown
                 await source.close(stop_nodes=stop_nodes)
 
-    async def settle(self, *, seen: bool) -> None:
+    async def close_after_exit(self, *, seen: bool) -> None:
         """Close all sources if the app exited without the quit dialog, for example after a signal or a crash.
 
         `seen` is true if the user can still read a message about running nodes. If not, the nodes that this dashboard
         started are stopped. --detached and --owned override this.
         """
         if not self._closed:
-            stop = self.nodes_afterwards == "stop" or not (self.nodes_afterwards or seen)
+            stop = self.nodes_on_exit == "stop" or not (self.nodes_on_exit or seen)
             await self._close_sources(stop_nodes=stop)

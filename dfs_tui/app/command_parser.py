@@ -21,10 +21,10 @@ from dfs_core.client.excludes import Excluded
 from dfs_core.client.summary_text import survival
 from dfs_core.util.format import shell_word
 from dfs_tui.keymap import VIEW_NAMES
-from dfs_tui.nodes.new_node_form import OPTIONS, read_words
-from dfs_tui.repair.state import EVERY, WORKER_ACTIONS, parse_worker_request
-from dfs_tui.transfers.drop_handler import DROPS
-from dfs_tui.transfers.state import NAMES
+from dfs_tui.nodes.new_node_form import OPTIONS, parse_add_arguments
+from dfs_tui.repair.state import ALL_WORKERS, WORKER_ACTIONS, parse_worker_request
+from dfs_tui.transfers.drop_handler import DROP_MODES
+from dfs_tui.transfers.state import TAB_NAMES
 from dfs_tui.widgets.path_completion import COMPLETIONS_MAX, CommandCompletion, split
 
 Actions = Literal["action", "worker", "link"]  # kinds with several words, each completed separately
@@ -33,63 +33,63 @@ Kind = (
 )
 
 
-class Verb(msgspec.Struct, frozen=True):
+class CommandSpec(msgspec.Struct, frozen=True):
     """The definition of a command. `takes` is the kind of its arguments, and `min_args` how many it requires."""
 
     name: str
     usage: str
     text: str
     takes: Kind = ""
-    least: int = 0
+    min_args: int = 0
 
 
-VERBS: tuple[Verb, ...] = (  # descriptions have at most 40 characters, to fit 80 columns
-    Verb("store", "store [PATH ...] [--exclude '*.tmp'] [as DIR/]", "store files or folders", "path"),
-    Verb("retrieve", "retrieve [KEY] [to PATH] [--if-exists skip]", "download a key, or all of photos/*", "key"),
-    Verb("open", "open", "open the last retrieved file"),
-    Verb("rm", "rm [KEY]", "delete a key, or all of photos/*", "key"),
-    Verb("mv", "mv [KEY] to KEY", "rename or move a key or a folder", "key", 2),
-    Verb("cp", "cp [KEY] to KEY", "copy a key or a folder to another name", "key", 2),
-    Verb("copies", "copies KEY N", "set the copies of a folder or file", "key", 2),
-    Verb("drop", "drop [ask|instant]", "ask before storing a dropped file or not", "drop"),
-    Verb("history", "history [KEY]", "list the versions of a key", "key"),
-    Verb("keys", "keys [/FILTER] [@CLUSTER]", "list the keys, optionally filtered", "words"),
-    Verb("logs", "logs [/FILTER] [@CLUSTER]", "show the log; filter: word, node, !word", "words"),
-    Verb("up", "up [N]", "run N nodes on this machine", "words"),
-    Verb("node", "node ACTION [NODE ...]", "add, start, stop, kill, drain, rm, ...", "action", 1),
-    Verb("at", "at TIME", "show the keys as of 2d ago, or a date", "words", 1),
-    Verb("trash", "trash", "show keys deleted in the last 30 days"),
-    Verb("sort", "sort COLUMN", "sort the keys", "sort", 1),
-    Verb("theme", "theme NAME", "change the colour theme", "theme", 1),
-    Verb("cluster", "cluster [LABEL]", "show the overview, or switch clusters", "cluster"),
-    Verb("chaos", "chaos [30s] [SEED]", "kill nodes as a test; 'stop' ends it", "words"),
-    Verb("attach", "attach PLACE", "open HOST:PORT, a path or the demo", "place", 1),
-    Verb("nodes", "nodes [/FILTER]", "list the nodes, optionally filtered"),
-    Verb("peers", "peers [ACTION FROM TO]", "connections: ban, allow, disconnect", "link"),
-    Verb("transfers", "transfers [TAB] [/FILTER]", "transfers: active, queued, done, failed", "tab"),
-    Verb("repair", "repair [rate 80M]", "show repair, or limit its rate (0: none)", "limit"),
-    Verb("workers", "workers [ACTION WORKER [NODE]]", "pause, resume or throttle workers", "worker"),
-    Verb("scrub", "scrub [NODE]", "check all chunks for damage now", "node"),
-    Verb("recovery", "recovery", "show and confirm the recovery sheet"),
-    Verb("collect", "collect", "run garbage collection now"),
-    Verb("free", "free", "free up space: see what can be deleted"),
-    Verb("verify", "verify [KEY]", "check every copy of a key for damage", "key"),
-    Verb("demo", "demo", "open a temporary cluster of five nodes"),
-    Verb("timeline", "timeline [/FILTER]", "show events since a node went offline"),
-    Verb("activity", "activity [/FILTER]", "list your actions in this dashboard"),
-    Verb("folders", "folders [/FILTER]", "list the synced folders"),
-    Verb("gateways", "gateways [/FILTER]", "list S3 gateways and access keys"),
-    Verb("clusters", "clusters [/FILTER]", "list all clusters; enter opens one"),
-    Verb("freeze", "freeze", "freeze the screen, or resume"),
-    Verb("copy", "copy", "copy the selected row, or a part of it"),
-    Verb("undo", "undo", "undo the last deletion, move or copy"),
-    Verb("redo", "redo", "redo what was undone"),
-    Verb("guide", "guide", "restart the first-minute guide"),
-    Verb("help", "help", "list all key bindings"),
-    Verb("quit", "quit", "quit the dashboard"),
+COMMANDS: tuple[CommandSpec, ...] = (  # descriptions have at most 40 characters, to fit 80 columns
+    CommandSpec("store", "store [PATH ...] [--exclude '*.tmp'] [as DIR/]", "store files or folders", "path"),
+    CommandSpec("retrieve", "retrieve [KEY] [to PATH] [--if-exists skip]", "download a key, or all of photos/*", "key"),
+    CommandSpec("open", "open", "open the last retrieved file"),
+    CommandSpec("rm", "rm [KEY]", "delete a key, or all of photos/*", "key"),
+    CommandSpec("mv", "mv [KEY] to KEY", "rename or move a key or a folder", "key", 2),
+    CommandSpec("cp", "cp [KEY] to KEY", "copy a key or a folder to another name", "key", 2),
+    CommandSpec("copies", "copies KEY N", "set the copies of a folder or file", "key", 2),
+    CommandSpec("drop", "drop [ask|instant]", "ask before storing a dropped file or not", "drop"),
+    CommandSpec("history", "history [KEY]", "list the versions of a key", "key"),
+    CommandSpec("keys", "keys [/FILTER] [@CLUSTER]", "list the keys, optionally filtered", "words"),
+    CommandSpec("logs", "logs [/FILTER] [@CLUSTER]", "show the log; filter: word, node, !word", "words"),
+    CommandSpec("up", "up [N]", "run N nodes on this machine", "words"),
+    CommandSpec("node", "node ACTION [NODE ...]", "add, start, stop, kill, drain, rm, ...", "action", 1),
+    CommandSpec("at", "at TIME", "show the keys as of 2d ago, or a date", "words", 1),
+    CommandSpec("trash", "trash", "show keys deleted in the last 30 days"),
+    CommandSpec("sort", "sort COLUMN", "sort the keys", "sort", 1),
+    CommandSpec("theme", "theme NAME", "change the colour theme", "theme", 1),
+    CommandSpec("cluster", "cluster [LABEL]", "show the overview, or switch clusters", "cluster"),
+    CommandSpec("chaos", "chaos [30s] [SEED]", "kill nodes as a test; 'stop' ends it", "words"),
+    CommandSpec("attach", "attach PLACE", "open HOST:PORT, a path or the demo", "place", 1),
+    CommandSpec("nodes", "nodes [/FILTER]", "list the nodes, optionally filtered"),
+    CommandSpec("peers", "peers [ACTION FROM TO]", "connections: ban, allow, disconnect", "link"),
+    CommandSpec("transfers", "transfers [TAB] [/FILTER]", "transfers: active, queued, done, failed", "tab"),
+    CommandSpec("repair", "repair [rate 80M]", "show repair, or limit its rate (0: none)", "limit"),
+    CommandSpec("workers", "workers [ACTION WORKER [NODE]]", "pause, resume or throttle workers", "worker"),
+    CommandSpec("scrub", "scrub [NODE]", "check all chunks for damage now", "node"),
+    CommandSpec("recovery", "recovery", "show and confirm the recovery sheet"),
+    CommandSpec("collect", "collect", "run garbage collection now"),
+    CommandSpec("free", "free", "free up space: see what can be deleted"),
+    CommandSpec("verify", "verify [KEY]", "check every copy of a key for damage", "key"),
+    CommandSpec("demo", "demo", "open a temporary cluster of five nodes"),
+    CommandSpec("timeline", "timeline [/FILTER]", "show events since a node went offline"),
+    CommandSpec("activity", "activity [/FILTER]", "list your actions in this dashboard"),
+    CommandSpec("folders", "folders [/FILTER]", "list the synced folders"),
+    CommandSpec("gateways", "gateways [/FILTER]", "list S3 gateways and access keys"),
+    CommandSpec("clusters", "clusters [/FILTER]", "list all clusters; enter opens one"),
+    CommandSpec("freeze", "freeze", "freeze the screen, or resume"),
+    CommandSpec("copy", "copy", "copy the selected row, or a part of it"),
+    CommandSpec("undo", "undo", "undo the last deletion, move or copy"),
+    CommandSpec("redo", "redo", "redo what was undone"),
+    CommandSpec("guide", "guide", "restart the first-minute guide"),
+    CommandSpec("help", "help", "list all key bindings"),
+    CommandSpec("quit", "quit", "quit the dashboard"),
 )
-BY_NAME: Mapping[str, Verb] = {spec.name: spec for spec in VERBS}
-SHORT: Mapping[str, str] = {
+BY_NAME: Mapping[str, CommandSpec] = {spec.name: spec for spec in COMMANDS}
+ALIASES: Mapping[str, str] = {
     "q": "quit", "put": "store", "get": "retrieve", "delete": "rm", "remove": "rm", "home": "cluster", "log": "logs",
     "filter": "keys", "connect": "attach", "cop": "copy",
 }  # fmt: skip
@@ -114,7 +114,7 @@ FILE_EXISTS_CHOICES: Mapping[str, IfExists] = {  # the values of --if-exists in 
     "replace": IfExists.REPLACE,
     "overwrite": IfExists.REPLACE,
 }
-AS_ABOVE = "--default"
+INHERIT_COPIES = "--default"
 COPIES_OFFERED = 4
 LINK_ACTIONS = ("disconnect", "ban", "allow")
 
@@ -126,7 +126,7 @@ class InvalidCommand(Exception):
 class Command(msgspec.Struct, frozen=True):
     """A parsed command."""
 
-    verb: Verb
+    spec: CommandSpec
     words: tuple[str, ...]
     rest: str  # the arguments as they were typed
     cluster: str = ""  # label of the cluster; empty for the cluster on screen
@@ -135,7 +135,7 @@ class Command(msgspec.Struct, frozen=True):
     @property
     def line(self) -> str:
         filtered = f"/{self.filter}" if self.filter else ""
-        parts = (self.verb.name, self.rest, filtered, f"@{self.cluster}" if self.cluster else "")
+        parts = (self.spec.name, self.rest, filtered, f"@{self.cluster}" if self.cluster else "")
         return " ".join(part for part in parts if part)
 
     def without_exclusions(self) -> tuple[Command, Excluded]:
@@ -148,7 +148,7 @@ class Command(msgspec.Struct, frozen=True):
         left = tuple(word for word in words if word != EXCLUDE_CACHES)
         return replace(self, words=left), Excluded(tuple(patterns), caches=len(left) < len(words))
 
-    def parted(self, by: str) -> tuple[tuple[str, ...], str]:
+    def split_at(self, by: str) -> tuple[tuple[str, ...], str]:
         """Split the arguments at the keyword `by`, such as "as" in `a.txt b.txt as photos/`.
 
         Returns the words before it and the word after it, or all words and "" if `by` is not the second to last word.
@@ -172,17 +172,17 @@ class CompletionSources(msgspec.Struct, frozen=True):
     nodes: Sequence[str] = ()
     themes: Sequence[str] = ()
     clusters: Sequence[str] = ()
-    places: Sequence[str] = ()  # addresses of clusters
+    locations: Sequence[str] = ()  # addresses of clusters
     sorts: Sequence[str] = ()
     workers: Sequence[str] = ()
 
 
-def understood(text: str) -> Command:
+def parse_command(text: str) -> Command:
     """Parse a command line, with or without the leading colon. Raises InvalidCommand if it is not valid."""
     line = text.strip().removeprefix(":").strip()
     name, _, rest = line.partition(" ")
     name, rest = name.casefold(), rest.strip()
-    spec = BY_NAME.get(SHORT.get(name, name))
+    spec = BY_NAME.get(ALIASES.get(name, name))
     if spec is None:
         near = [each for each in BY_NAME if name and each.startswith(name)]
         if len(near) != 1:
@@ -194,7 +194,7 @@ def understood(text: str) -> Command:
     rest, cluster = _without_cluster(rest) if spec.name in VIEW_NAMES else (rest, "")
     rest, filtered = _without_filter(spec, rest) if spec.name in VIEW_NAMES else (rest, "")
     words = split(rest)
-    if len(words) < spec.least:
+    if len(words) < spec.min_args:
         raise InvalidCommand(f"{spec.name} needs more arguments: {spec.usage}")
     if words and words[-1] in _NEEDS_MORE.get(spec.name, ()):
         raise InvalidCommand(f"What follows '{words[-1]}'? {spec.usage}")
@@ -205,15 +205,17 @@ def understood(text: str) -> Command:
     elif spec.name == "node":
         if words[0] not in NODE_ACTIONS:
             raise InvalidCommand(f"The actions on a node are {', '.join(NODE_ACTIONS)}; not '{words[0]}'.")
-        if words[0] == "add" and isinstance(parsed := read_words(words[1:]), str):
+        if words[0] == "add" and isinstance(parsed := parse_add_arguments(words[1:]), str):
             raise InvalidCommand(parsed)
     elif spec.name in ("mv", "cp"):
         if "to" not in words:
             raise InvalidCommand(f"Write 'to' before the new name: {spec.usage}")
         new = len(words) - words[::-1].index("to")
         words = (*words[:new], " ".join(words[new:]))
-    elif spec.name == "copies" and words[-1] != AS_ABOVE and not re.fullmatch("[1-9][0-9]?", words[-1]):
-        raise InvalidCommand(f"How many copies? {spec.usage}, or {AS_ABOVE} to inherit the parent folder's number.")
+    elif spec.name == "copies" and words[-1] != INHERIT_COPIES and not re.fullmatch("[1-9][0-9]?", words[-1]):
+        raise InvalidCommand(
+            f"How many copies? {spec.usage}, or {INHERIT_COPIES} to inherit the parent folder's number."
+        )
     elif spec.name == "workers" and words:
         request = parse_worker_request(words)
         if isinstance(request, str):
@@ -241,7 +243,7 @@ def _without_cluster(rest: str) -> tuple[str, str]:
     return before.strip(), label
 
 
-def _without_filter(spec: Verb, rest: str) -> tuple[str, str]:
+def _without_filter(spec: CommandSpec, rest: str) -> tuple[str, str]:
     """Split `rest` into the arguments and the view's filter, which follows a `/`.
 
     For a command that takes no arguments or only free text, all of `rest` is the filter.
@@ -252,13 +254,13 @@ def _without_filter(spec: Verb, rest: str) -> tuple[str, str]:
     return (before.strip(), filtered.strip()) if slash else (rest, "")
 
 
-def offers(text: str, sources: CompletionSources) -> list[CommandCompletion]:
+def completions(text: str, sources: CompletionSources) -> list[CommandCompletion]:
     """Return the completions of a partly typed command line, best first and at most COMPLETIONS_MAX."""
     line = text.lstrip().removeprefix(":").lstrip()
     name, blank, rest = line.partition(" ")
     if not blank:
-        return [CommandCompletion(spec.name, spec.text, spec.usage) for spec in VERBS if spec.name.startswith(name)]
-    spec = BY_NAME.get(SHORT.get(name, name))
+        return [CommandCompletion(spec.name, spec.text, spec.usage) for spec in COMMANDS if spec.name.startswith(name)]
+    spec = BY_NAME.get(ALIASES.get(name, name))
     if spec is None:
         return []
     before, at, label = rest.rpartition("@")
@@ -279,9 +281,9 @@ def offers(text: str, sources: CompletionSources) -> list[CommandCompletion]:
         "theme": sources.themes,
         "sort": sources.sorts,
         "cluster": sources.clusters,
-        "place": sources.places,
-        "tab": NAMES,
-        "drop": DROPS,
+        "place": sources.locations,
+        "tab": TAB_NAMES,
+        "drop": DROP_MODES,
         "limit": ("rate 80M", "rate 0"),
     }
     return _matching_completions(values.get(spec.takes, ()), rest, spec.name, quoted=spec.takes == "key")
@@ -291,7 +293,7 @@ def _copies_completions(rest: str) -> list[CommandCompletion]:
     """Return completions for the number in `copies KEY N`, each with a description of what that number survives."""
     before, _, typed = rest.rpartition(" ")
     descriptions = {str(number): survival(number) for number in range(1, COPIES_OFFERED + 1)}
-    descriptions[AS_ABOVE] = "as many as the parent folder"
+    descriptions[INHERIT_COPIES] = "as many as the parent folder"
     return [
         CommandCompletion(f"copies {before} {word}", text)
         for word, text in descriptions.items()
@@ -314,7 +316,7 @@ def _next_words(kind: Actions, words: list[str], typed: str, sources: Completion
         case "worker", []:
             return WORKER_ACTIONS
         case "worker", [_]:
-            return [*sources.workers, EVERY]
+            return [*sources.workers, ALL_WORKERS]
         case "link", []:
             return LINK_ACTIONS
         case ("worker", ["pace", _, _] | ["pause" | "resume", _]) | ("link", [_] | [_, _]):
@@ -344,7 +346,7 @@ def _matching_completions(
     return [CommandCompletion(f"{before} {shell_word(value) if quoted else value}") for value in found]
 
 
-def common(found: Sequence[CommandCompletion]) -> str:
+def common_prefix(found: Sequence[CommandCompletion]) -> str:
     """Return the common prefix of all completions, which the tab key inserts."""
     if not found:
         return ""

@@ -16,7 +16,7 @@ from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.widgets import Input
 
-from dfs_tui.app.command_parser import InvalidCommand, common, understood
+from dfs_tui.app.command_parser import InvalidCommand, common_prefix, parse_command
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, cell
 from dfs_tui.widgets.dialog import Dialog
@@ -136,7 +136,7 @@ class PromptDialog(Dialog[str]):
     def action_complete(self) -> None:
         """Insert the common prefix of all completions, or the selected completion if that prefix adds nothing."""
         plain = [offer for offer in self._shown if not offer.line.startswith("!")]
-        fill = common(plain)
+        fill = common_prefix(plain)
         if len(plain) == 1:
             fill = plain[0].line + ("" if plain[0].line.rstrip("'").endswith("/") else " ")  # a folder may continue
         elif len(fill) <= len(self._field.value.strip()) and self._chosen and self._table.cursor_id:
@@ -181,7 +181,7 @@ class PromptDialog(Dialog[str]):
             self.dismiss(line.partition(" ")[0])
             return
         try:
-            understood(line)
+            parse_command(line)
         except InvalidCommand as error:
             if line.strip() != self._field.value.strip():
                 self._rejected = (f"{line} ", str(error))

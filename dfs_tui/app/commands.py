@@ -13,16 +13,16 @@ from dfs_tui.app import command_parser
 from dfs_tui.app.command_parser import Command, CompletionSources, InvalidCommand, is_pattern, matching_keys
 from dfs_tui.app.saved_state import COMMANDS_MAX
 from dfs_tui.cluster import local_fs
-from dfs_tui.cluster.controller import BEGUN, Controller
+from dfs_tui.cluster.controller import TASK_ORIGIN, Controller
 from dfs_tui.cluster.types import Level, NewNode, address_of
 from dfs_tui.files.state import COLUMNS, Order
-from dfs_tui.keymap import VIEW_NAMES, in_view, shown_keys, where
+from dfs_tui.keymap import VIEW_NAMES, describe_scope, in_view, shown_keys
 from dfs_tui.logs.activity import CannotRepeat, activity_lines, repeating_command
-from dfs_tui.nodes.new_node_form import read_words
+from dfs_tui.nodes.new_node_form import parse_add_arguments
 from dfs_tui.nodes.state import node_rows
 from dfs_tui.repair.state import worker_rows
-from dfs_tui.transfers.state import NAMES
-from dfs_tui.widgets.path_completion import CommandCompletion, expand, path_offers, split_path, typed_path
+from dfs_tui.transfers.state import TAB_NAMES
+from dfs_tui.widgets.path_completion import CommandCompletion, expand, path_completions, split_path, typed_path
 from dfs_tui.widgets.text_dialog import TextDialog
 
 if TYPE_CHECKING:
@@ -48,7 +48,7 @@ class Commands(Controller):
             "Find an action" if palette else "Command",
             self._completer(palette=palette),
             self.glyphs,
-            past=self.app.preferences.remembered.commands,
+            past=self.app.preferences.saved_state.commands,
             palette=palette,
             paths=self._paths,
             line=line,
@@ -60,7 +60,7 @@ class Commands(Controller):
         """Return a function that completes a command line from current data, since keys change while the user types."""
         return lambda text: [
             *(self._actions(text) if palette else ()),
-            *command_parser.offers(text, self._completion_sources()),
+            *command_parser.completions(text, self._completion_sources()),
         ]
 
     async def _paths(self, line: str) -> Sequence[CommandCompletion]:
@@ -68,7 +68,7 @@ class Commands(Controller):
         typed = typed_path(line)
         if typed is None:
             return ()
-        return path_offers(typed, await local_fs.list_folder(split_path(typed.text)[1]))
+        return path_completions(typed, await local_fs.list_directory(split_path(typed.text)[1]))
 
     def _completion_sources(self) -> CompletionSources:
         rows = node_rows(self.bridge.view)
@@ -79,12 +79,12 @@ class Commands(Controller):
             clusters=list(self.app.clusters.known),
             sorts=COLUMNS,
             workers=sorted({worker.name for _, worker in worker_rows(self.bridge.view).values()}),
-            places=self._locations(),
+            locations=self._locations(),
         )
 
     def _locations(self) -> list[str]:
         """Return the completions for `attach`: known clusters, earlier locations, this cluster's nodes and "demo"."""
-        past = self.app.preferences.remembered.commands
+        past = self.app.preferences.saved_state.commands
         attached_before = [line.removeprefix("attach ") for line in past if line.startswith("attach ")]
         newest = self.bridge.view.freshest
         nodes = [address_of(peer) for peer in newest.report.peers] if newest is not None else []
@@ -93,14 +93,14 @@ class Commands(Controller):
 
     def _actions(self, text: str) -> list[CommandCompletion]:
         """Return the available actions whose description contains every word of `text`, those of other views last."""
-        words, view = text.casefold().split(), self.app.keys_view
+        words, view = text.casefold().split(), self.app.key_context
         here: list[CommandCompletion] = []
         elsewhere: list[CommandCompletion] = []
         for action in self.app.settings.table.actions:
             searchable = f"{action.label} {action.text} {action.group}"
-            if self.app.offers(action.id) and all(word in searchable.casefold() for word in words):
+            if self.app.is_available(action.id) and all(word in searchable.casefold() for word in words):
                 shown, possible = f"{shown_keys(action):<13} {action.label}", in_view(action, view)
-                does = action.text if possible else f"{where(action)}: {action.text}"
+                does = action.text if possible else f"{describe_scope(action)}: {action.text}"
                 offer = CommandCompletion(f"!{action.id} {action.label}", does, shown)
                 (here if possible else elsewhere).append(offer)
         return [*here, *elsewhere]
@@ -110,26 +110,26 @@ class Commands(Controller):
 
         A command is added to the history either way.
         """
-        command = command_parser.understood(line) if not line.startswith("!") else None
+        command = command_parser.parse_command(line) if not line.startswith("!") else None
         if command is not None:
-            kept = [each for each in self.app.preferences.remembered.commands if each != command.line]
+            kept = [each for each in self.app.preferences.saved_state.commands if each != command.line]
             self.app.preferences.change(commands=(*kept, command.line)[-COMMANDS_MAX:])
         if bridge is not self.bridge:
-            self._say_changed()
+            self._report_cluster_changed()
         elif command is not None:
-            self.run(self.obey(command), "command", "command")
+            self.run(self.execute(command), "command", "command")
         else:
             self.app.perform(line[1:])
 
-    async def obey(self, command: Command) -> None:
+    async def execute(self, command: Command) -> None:
         """Run a parsed command, after switching to its cluster if it names one."""
-        name, words = command.verb.name, command.words
+        name, words = command.spec.name, command.words
         if command.cluster:
-            if not await self.app.clusters.reach(command.cluster):
+            if not await self.app.clusters.switch_by_name(command.cluster):
                 return
-            if origin := BEGUN.get():
+            if origin := TASK_ORIGIN.get():
                 # The command itself requested the switch, so its dialogs may open
-                BEGUN.set(origin._replace(bridge=self.bridge))
+                TASK_ORIGIN.set(origin._replace(bridge=self.bridge))
         match name:
             case "node":
                 self._run_node_command(words)
@@ -140,13 +140,13 @@ class Commands(Controller):
             case "retrieve":
                 self._run_retrieve_command(command)
             case "mv" | "cp":
-                keys, target = command.parted("to")
+                keys, target = command.split_at("to")
                 if target and self._choose_keys(" ".join(keys), keys):
-                    self.app.keys.transfer_to(target, moves=name == "mv")
+                    self.app.keys.move_or_copy(target, moves=name == "mv")
             case "copies":
                 *path, number = words
-                copies = 0 if number == command_parser.AS_ABOVE else int(number)
-                if self.app.offers("copies"):
+                copies = 0 if number == command_parser.INHERIT_COPIES else int(number)
+                if self.app.is_available("copies"):
                     await self.app.keys.choose_copies(" ".join(path).rstrip("/"), copies)
                 else:
                     self.app.perform("copies")
@@ -154,14 +154,14 @@ class Commands(Controller):
                 if self._choose_keys(" ".join(words), words):
                     self.app.perform(_ACTIONS.get(name, name))
             case "cluster" if words:
-                await self.app.clusters.reach(" ".join(words))
+                await self.app.clusters.switch_by_name(" ".join(words))
             case "at":
                 self._show_keys_at(" ".join(words))
             case "trash":
                 self.app.enter("keys")
                 self.app.perform("trash")
             case "peers" if words:
-                self.app.links.obey_command(words)
+                self.app.links.run_command(words)
             case "workers" if not words:
                 self.app.enter("repair")
             case _ if name in VIEW_NAMES:
@@ -171,7 +171,7 @@ class Commands(Controller):
                     self._show_transfers_tab(words[0])
             case "store":
                 command, excluded = command.without_exclusions()
-                paths, folder = command.parted("as")
+                paths, folder = command.split_at("as")
                 self.app.transfers.open_store([expand(path) for path in paths], folder, excluded)
             case "open":
                 self.app.transfers.open_retrieved()
@@ -184,9 +184,9 @@ class Commands(Controller):
             case "theme":
                 self.app.preferences.set_theme(command.words[0])
             case "chaos":
-                self.app.chaos.obey(command.words)
+                self.app.chaos.run_command(command.words)
             case "workers" | "scrub" | "collect" | "free":
-                self.app.repair.obey_worker_command(name, command.words)
+                self.app.repair.run_worker_command(name, command.words)
             case "guide":
                 self.app.preferences.begin_guide()
             case _:
@@ -206,9 +206,9 @@ class Commands(Controller):
             found = [wanted]  # the folder itself
         if not found:
             what = "No key matches" if is_pattern(wanted) else "There is no key"
-            self.say(f"{what} {wanted}", Level.WARNING)
+            self.show_message(f"{what} {wanted}", Level.WARNING)
             return False
-        self.bridge.marks.drop()
+        self.bridge.marks.reset()
         self.app.lists.filter_by("")
         if wanted not in entries:
             self.bridge.marks.mark(found)
@@ -217,7 +217,7 @@ class Commands(Controller):
 
     def _run_retrieve_command(self, command: Command) -> None:
         command, if_exists = command.without_if_exists()
-        words, destination = command.parted("to")
+        words, destination = command.split_at("to")
         if self._choose_keys(" ".join(words), words):
             if destination or if_exists is not IfExists.NUMBER:
                 self.app.transfers.retrieve_to(destination, if_exists)
@@ -225,33 +225,33 @@ class Commands(Controller):
                 self.app.perform("retrieve")
 
     def _show_transfers_tab(self, tab: str) -> None:
-        if tab not in NAMES:
-            self.say(f"The tabs of Transfers are {', '.join(NAMES)}; not '{tab}'.", Level.WARNING)
+        if tab not in TAB_NAMES:
+            self.show_message(f"The tabs of Transfers are {', '.join(TAB_NAMES)}; not '{tab}'.", Level.WARNING)
             return
         self.app.transfers.show_tab(tab)
 
     def _show_keys_at(self, when: str) -> None:
-        at_s = local_fs.read_moment(when)
+        at_s = local_fs.parse_point_in_time(when)
         if isinstance(at_s, str):
-            self.say(at_s, Level.WARNING)
+            self.show_message(at_s, Level.WARNING)
             return
         self.app.enter("keys")
-        self.app.folders.look_back(at_s)
+        self.app.folders.show_as_of(at_s)
 
     def _run_node_command(self, words: tuple[str, ...]) -> None:
         what, *names = words
         action = command_parser.NODE_ACTIONS[what]
         self.app.enter("nodes")
         if what == "add":
-            new = read_words(names)
+            new = parse_add_arguments(names)
             assert isinstance(new, NewNode)  # checked by the parser
             self.app.perform("add") if self.app.read_only else self.app.nodes.open_add(new)
             return
         if names and not self._choose_nodes(names):
             return
-        if what in ("drain", "undrain") and self.app.offers(action):
+        if what in ("drain", "undrain") and self.app.is_available(action):
             self.app.nodes.ask_drain(self.app.nodes.selected(), undo=what == "undrain")
-        elif self.app.offers(action):
+        elif self.app.is_available(action):
             self.app.do(action)
         else:
             self.app.perform(action)
@@ -264,9 +264,9 @@ class Commands(Controller):
         marks, table = self.bridge.row_marks["nodes"], self.app.pane.main_table()
         for name in names:
             if name not in rows or not table.select(rows[name]):
-                self.say(f"There is no node {name}", Level.WARNING)
+                self.show_message(f"There is no node {name}", Level.WARNING)
                 return False
-        marks.drop()
+        marks.reset()
         if len(names) > 1:
             marks.mark(rows[name] for name in names)
         self.app.draw()
@@ -274,7 +274,7 @@ class Commands(Controller):
 
     def _sort_by(self, column: str) -> None:
         if column not in COLUMNS:
-            self.say(f"Keys can be sorted by {', '.join(COLUMNS)}.", Level.WARNING)
+            self.show_message(f"Keys can be sorted by {', '.join(COLUMNS)}.", Level.WARNING)
             return
         self.app.lists.sort_keys(Order(column))
 
@@ -285,7 +285,7 @@ class Commands(Controller):
         if row not in self.bridge.activity.entries:
             return
         lines = activity_lines(self.bridge.activity.entries[row], self.app.size.width - 12)
-        dialog = TextDialog("Action", lines, self.glyphs, again="" if self.app.read_only else "r repeats it")
+        dialog = TextDialog("Action", lines, self.glyphs, reload_hint="" if self.app.read_only else "r repeats it")
         self.ask(dialog, lambda _: self._repeat(row))
 
     def do_again(self) -> None:
@@ -294,17 +294,17 @@ class Commands(Controller):
     def _repeat(self, row: str) -> None:
         entry = self.bridge.activity.entries.get(row)
         if entry is None:
-            self.say("No action is selected.", Level.WARNING)
+            self.show_message("No action is selected.", Level.WARNING)
             return
         if self.app.read_only:
-            self.say("This dashboard was opened with --read-only.", Level.WARNING)
+            self.show_message("This dashboard was opened with --read-only.", Level.WARNING)
             return
         try:
-            command = command_parser.understood(repeating_command(entry))
+            command = command_parser.parse_command(repeating_command(entry))
         except (CannotRepeat, InvalidCommand) as error:
-            self.say(str(error), Level.WARNING)
+            self.show_message(str(error), Level.WARNING)
             return
-        if command.verb.name == "repair" and not command.words:
+        if command.spec.name == "repair" and not command.words:
             self.app.do("repair_now")
             return
-        self.run(self.obey(command), "again", "command")
+        self.run(self.execute(command), "again", "command")

@@ -17,7 +17,16 @@ from typing import Any
 from dfs_core.util.format import shell_word
 from dfs_tui.files.folders import FOLDER_COLUMNS
 from dfs_tui.files.render import KEY_COLUMNS
-from dfs_tui.keymap import ACTIONS, OWN_COMMANDS, USUAL, VIEW_NAMES, Action, KeyTable, key_of, shown_keys
+from dfs_tui.keymap import (
+    ACTIONS,
+    DEFAULT_KEY_TABLE,
+    USER_COMMANDS,
+    VIEW_NAMES,
+    Action,
+    KeyTable,
+    parse_key,
+    shown_keys,
+)
 from dfs_tui.logs.activity import ACTIVITY_COLUMNS
 from dfs_tui.nodes.render import NODE_COLUMNS, NODE_COLUMNS_WIDE
 from dfs_tui.peers.render import PEER_COLUMNS
@@ -39,7 +48,7 @@ _CHOICES = {  # for each setting, its name in error messages and its allowed val
     "view": ("view", ("", *VIEW_NAMES)),
     "pictures": ("image protocol", ("auto", "blocks", "kitty", "iterm2", "sixel")),
 }
-OWN = "own_"  # the action id of a user command is this prefix followed by the command's number
+USER_ACTION_PREFIX = "own_"  # the action id of a user command is this prefix followed by the command's number
 PLACEHOLDERS = ("key", "node", "cluster", "answer")
 _PLACEHOLDER = re.compile(rf"\{{({'|'.join(PLACEHOLDERS)})\}}")
 # Programs that pass their arguments to a shell. Values are shell-quoted for them, which is safe only outside of other
@@ -56,7 +65,7 @@ _QUOTING = re.compile(r"['\"`\\#]|<<|\$\{")
 
 
 @dataclass(frozen=True, slots=True)
-class OwnCommand:
+class UserCommand:
     """A command defined in the user's settings. `run` is the program and its arguments, with placeholders.
 
     If `question` is set, the user must confirm it first. If `prompt` is set, the user is asked for a text, which
@@ -75,7 +84,7 @@ class OwnCommand:
         """Return whether the command's arguments or its question use the placeholder, such as "key" for `{key}`."""
         return any(f"{{{placeholder}}}" in text for text in (*self.run, self.question))
 
-    def words(self, values: Mapping[str, str]) -> list[str]:
+    def build_argv(self, values: Mapping[str, str]) -> list[str]:
         """Return the program and its arguments with `values` substituted. A value is never split into several
         arguments.
 
@@ -87,7 +96,7 @@ class OwnCommand:
                 if name != "answer" and values[name] and not _HARMLESS.fullmatch(values[name]):
                     why = "could be read as a command there: make it an argument of its own, or use sh -c"
                     raise ValueError(f"{values[name]!r} {why}")
-            words.append(filled_in(word, values, shell_word if at in shell else str))
+            words.append(fill_placeholders(word, values, shell_word if at in shell else str))
         return words
 
     def _is_plain(self, word: str) -> bool:
@@ -97,7 +106,7 @@ class OwnCommand:
         return not to_host and not _LONG_TEXT.search(_PLACEHOLDER.sub("", word))
 
 
-def filled_in(text: str, values: Mapping[str, str], quote: Callable[[str], str] = str) -> str:
+def fill_placeholders(text: str, values: Mapping[str, str], quote: Callable[[str], str] = str) -> str:
     """Return `text` with each placeholder replaced by its entry in `values`, passed through `quote`."""
     return _PLACEHOLDER.sub(lambda found: quote(values[found[1]]), text)
 
@@ -128,8 +137,8 @@ class Settings:
     pictures: str = "auto"
     clusters: Mapping[str, str] = field(default_factory=dict)
     columns: Mapping[tuple[str, ...], tuple[str, ...]] = field(default_factory=dict)
-    table: KeyTable = USUAL
-    commands: Mapping[str, OwnCommand] = field(default_factory=dict)
+    table: KeyTable = DEFAULT_KEY_TABLE
+    commands: Mapping[str, UserCommand] = field(default_factory=dict)
     mistakes: tuple[str, ...] = ()
 
     def arranged(self, columns: Sequence[Column]) -> tuple[Column, ...]:
@@ -142,7 +151,7 @@ class Settings:
 TomlPath = tuple[str | int, ...]
 
 
-def lines_of(text: str) -> dict[TomlPath, int]:
+def line_numbers(text: str) -> dict[TomlPath, int]:
     """Return the line number of each TOML table and value by its path, such as ("commands", 0, "run").
 
     Only entries that start a line below their table's header are found; inline tables are not searched.
@@ -169,20 +178,22 @@ class _Reader:
         self._lines: dict[TomlPath, int] | None = None
         self.mistakes: list[tuple[int, str]] = []
 
-    def wrong(self, path: TomlPath, why: str) -> None:
+    def add_error(self, path: TomlPath, why: str) -> None:
         if self._lines is None:
-            self._lines = lines_of(self._text)
+            self._lines = line_numbers(self._text)
         while path and path not in self._lines:
             path = path[:-1]
         self.mistakes.append((self._lines.get(path, 1), why))
 
-    def known(self, given: object, path: TomlPath, names: Sequence[str] | None, what: str) -> Iterator[tuple[str, Any]]:
+    def known_entries(
+        self, given: object, path: TomlPath, names: Sequence[str] | None, what: str
+    ) -> Iterator[tuple[str, Any]]:
         """Yield the entries of the table `given` whose names are in `names`, and record an error for each other entry.
 
         If `names` is None, every name is accepted. `what` is the noun for an entry in error messages.
         """
         if not isinstance(given, dict):
-            self.wrong(path, f"{path[-1]} must be a table")
+            self.add_error(path, f"{path[-1]} must be a table")
             return
         for name, value in given.items():
             if names is None or name in names:
@@ -191,18 +202,20 @@ class _Reader:
             from difflib import get_close_matches  # imported here, because only errors need it
 
             near = get_close_matches(name, names, 1)
-            self.wrong((*path, name), f"there is no {what} {name!r}{f'; did you mean {near[0]!r}?' if near else ''}")
+            self.add_error(
+                (*path, name), f"there is no {what} {name!r}{f'; did you mean {near[0]!r}?' if near else ''}"
+            )
 
-    def value(self, value: object, path: TomlPath, like: object) -> bool:
+    def check_type(self, value: object, path: TomlPath, like: object) -> bool:
         """Return whether `value` has the same type as `like`, and record an error if not."""
         kinds = {str: "a string in quotes", bool: "true or false", list: "a list of strings"}
         right = type(value) is type(like) and (not isinstance(value, list) or all(isinstance(v, str) for v in value))
         if not right:
-            self.wrong(path, f"{path[-1]} must be {kinds[type(like)]}")
+            self.add_error(path, f"{path[-1]} must be {kinds[type(like)]}")
         return right
 
 
-def understood(text: str) -> Settings:
+def parse_settings(text: str) -> Settings:
     """Parse the TOML text of a settings file. Errors are returned in `Settings.mistakes`, not raised."""
     import tomllib  # imported here, because most users have no settings file
 
@@ -214,22 +227,22 @@ def understood(text: str) -> Settings:
         return Settings(mistakes=(f"line {line}: {why}; all settings have their defaults",))
     reader = _Reader(text)
     names = ("view", "mouse", "pictures", "clusters", "columns", "keys", "commands")
-    tables = dict(reader.known(given, (), names, "setting"))
+    tables = dict(reader.known_entries(given, (), names, "setting"))
     simple: dict[str, Any] = {}
-    if "mouse" in tables and reader.value(tables["mouse"], ("mouse",), True):
+    if "mouse" in tables and reader.check_type(tables["mouse"], ("mouse",), True):
         simple["mouse"] = tables["mouse"]
     for name, (what, choices) in _CHOICES.items():
         value = tables.get(name, choices[0])
-        if reader.value(value, (name,), "") and value in choices:
+        if reader.check_type(value, (name,), "") and value in choices:
             simple[name] = value
         elif isinstance(value, str):
-            reader.wrong((name,), f"there is no {what} {value!r}; there are {', '.join(filter(None, choices))}")
+            reader.add_error((name,), f"there is no {what} {value!r}; there are {', '.join(filter(None, choices))}")
     places: dict[str, str] = {}
-    for name, place in reader.known(tables.get("clusters", {}), ("clusters",), None, ""):
-        if reader.value(place, ("clusters", name), "") and place.strip():
+    for name, place in reader.known_entries(tables.get("clusters", {}), ("clusters",), None, ""):
+        if reader.check_type(place, ("clusters", name), "") and place.strip():
             places[name] = place
         elif isinstance(place, str):
-            reader.wrong(("clusters", name), f"{name} needs HOST:PORT, a data directory or a control socket")
+            reader.add_error(("clusters", name), f"{name} needs HOST:PORT, a data directory or a control socket")
     commands = dict(_commands(reader, tables.get("commands", [])))
     found = Settings(
         **simple,
@@ -242,43 +255,43 @@ def understood(text: str) -> Settings:
 
 
 def _columns(reader: _Reader, given: object) -> Iterator[tuple[tuple[str, ...], tuple[str, ...]]]:
-    for name, wanted in reader.known(given, ("columns",), tuple(LISTS), "list"):
+    for name, wanted in reader.known_entries(given, ("columns",), tuple(LISTS), "list"):
         usual = tuple(column.name for column in LISTS[name])
         path = ("columns", name)
-        if not reader.value(wanted, path, []):
+        if not reader.check_type(wanted, path, []):
             continue
         for unknown in [each for each in wanted if each not in usual]:
-            reader.wrong(path, f"{name} has no column {unknown!r}; it has {', '.join(usual)}")
+            reader.add_error(path, f"{name} has no column {unknown!r}; it has {', '.join(usual)}")
         if kept := tuple(dict.fromkeys(each for each in wanted if each in usual)):
             yield usual, kept
 
 
-def _commands(reader: _Reader, given: object) -> Iterator[tuple[str, OwnCommand]]:
+def _commands(reader: _Reader, given: object) -> Iterator[tuple[str, UserCommand]]:
     if not isinstance(given, list) or not all(isinstance(each, dict) for each in given):
-        reader.wrong(("commands",), "each command begins with [[commands]]")
+        reader.add_error(("commands",), "each command begins with [[commands]]")
         return
     like = {"name": "", "run": "", "key": "", "views": [], "prompt": "", "question": "", "terminal": True}
     for number, each in enumerate(given):
         path: TomlPath = ("commands", number)
         values: dict[str, Any] = {}
-        for name, value in reader.known(each, path, tuple(like), "setting of a command"):
-            if reader.value(value, (*path, name), [] if name == "run" and isinstance(value, list) else like[name]):
+        for name, value in reader.known_entries(each, path, tuple(like), "setting of a command"):
+            if reader.check_type(value, (*path, name), [] if name == "run" and isinstance(value, list) else like[name]):
                 values[name] = tuple(value) if isinstance(value, list) else value
         try:
             run = values.get("run", "")
             values["run"] = run if isinstance(run, tuple) else tuple(shlex.split(run))
         except ValueError as error:
-            reader.wrong((*path, "run"), f"{str(error).lower()} in 'run'")
+            reader.add_error((*path, "run"), f"{str(error).lower()} in 'run'")
             continue
         if not values.get("name") or not values["run"]:
-            reader.wrong(path, "a command needs both 'name' and 'run'")
+            reader.add_error(path, "a command needs both 'name' and 'run'")
             continue
         if why := _unsafe(values["run"]):
-            reader.wrong((*path, "run"), why)
+            reader.add_error((*path, "run"), why)
             continue
         for unknown in [view for view in values.get("views", ()) if view not in VIEW_NAMES]:
-            reader.wrong((*path, "views"), f"there is no view {unknown!r}; there are {', '.join(VIEW_NAMES)}")
-        yield f"{OWN}{number + 1}", OwnCommand(**values)
+            reader.add_error((*path, "views"), f"there is no view {unknown!r}; there are {', '.join(VIEW_NAMES)}")
+        yield f"{USER_ACTION_PREFIX}{number + 1}", UserCommand(**values)
 
 
 def _unsafe(words: Sequence[str]) -> str:
@@ -291,19 +304,21 @@ def _unsafe(words: Sequence[str]) -> str:
     return ""
 
 
-def _key_table(reader: _Reader, given: object, commands: Mapping[str, OwnCommand]) -> KeyTable:
+def _key_table(reader: _Reader, given: object, commands: Mapping[str, UserCommand]) -> KeyTable:
     """Build the key table from the defaults, the [keys] table `given` and the user's commands.
 
     A key that the user binds is removed from the action that has it by default.
     """
     user_actions = [
-        Action(name, "", each.name, " ".join(each.run), each.views or ("keys",) * each.needs("key"), 15, OWN_COMMANDS)
+        Action(name, "", each.name, " ".join(each.run), each.views or ("keys",) * each.needs("key"), 15, USER_COMMANDS)
         for name, each in commands.items()
     ]
     every = {action.id: action for action in (*ACTIONS, *user_actions)}
-    paths: dict[str, TomlPath] = {name: ("commands", int(name.removeprefix(OWN)) - 1, "key") for name in commands}
+    paths: dict[str, TomlPath] = {
+        name: ("commands", int(name.removeprefix(USER_ACTION_PREFIX)) - 1, "key") for name in commands
+    }
     wanted = [(name, each.key) for name, each in commands.items()]
-    wanted += reader.known(given, ("keys",), tuple(action.id for action in ACTIONS), "action")
+    wanted += reader.known_entries(given, ("keys",), tuple(action.id for action in ACTIONS), "action")
     chosen: dict[str, list[str]] = {}
 
     def conflicting_action(action: Action, key: str) -> str:
@@ -314,15 +329,15 @@ def _key_table(reader: _Reader, given: object, commands: Mapping[str, OwnCommand
 
     for name, written in wanted:
         path = paths.get(name, ("keys", name))
-        if not reader.value(written, path, ""):
+        if not reader.check_type(written, path, ""):
             continue
         keys: list[str] = []
         for each in written.split():
-            key = key_of(each)
+            key = parse_key(each)
             if not key:
-                reader.wrong(path, f"there is no key {each!r}; keys are written like a, A, /, f5, ctrl+a")
+                reader.add_error(path, f"there is no key {each!r}; keys are written like a, A, /, f5, ctrl+a")
             elif other := conflicting_action(every[name], key):
-                reader.wrong(path, f"{each} is already bound to {every[other].label}")
+                reader.add_error(path, f"{each} is already bound to {every[other].label}")
             else:
                 keys.append(key)
         chosen[name] = keys
@@ -335,7 +350,7 @@ def _key_table(reader: _Reader, given: object, commands: Mapping[str, OwnCommand
     )
 
 
-def printed() -> str:
+def default_settings_text() -> str:
     """Return the text of a settings file with all defaults, for --print-settings."""
     lines = [
         "# Settings of dfs-tui. A line that is left out has its default.",

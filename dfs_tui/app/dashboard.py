@@ -31,33 +31,44 @@ from dfs_tui.app.list_actions import Lists
 from dfs_tui.app.preferences import THEMES, Preferences
 from dfs_tui.app.status_bars import Status
 from dfs_tui.app.view_model import ViewModel
-from dfs_tui.app.view_switcher import FIRST, Views
+from dfs_tui.app.view_switcher import HOME_VIEW, Views
 from dfs_tui.cluster.controller import Controller
 from dfs_tui.cluster.events import SourceFailed
 from dfs_tui.cluster.pane import Pane
 from dfs_tui.cluster.state import Connection
 from dfs_tui.cluster.types import Level
-from dfs_tui.files.actions import Keys
+from dfs_tui.files.actions import KeyActions
 from dfs_tui.files.folders import PARENT
-from dfs_tui.files.navigation import Folders
+from dfs_tui.files.navigation import FolderNavigation
 from dfs_tui.files.view import KeysPane
-from dfs_tui.gateways.actions import Access
+from dfs_tui.gateways.actions import AccessPoller
 from dfs_tui.gateways.view import GatewaysPane
-from dfs_tui.keymap import BESIDE, BOARD, MACHINE, PAST, SIDE_VIEWS, USUAL, VIEWS, WITHIN, in_view, where
-from dfs_tui.local_pane.actions import Sides
-from dfs_tui.local_pane.copy import Copying
-from dfs_tui.logs.actions import Logs
+from dfs_tui.keymap import (
+    BASE_VIEW,
+    BOARD,
+    DEFAULT_KEY_TABLE,
+    MACHINE,
+    PAST,
+    SIDE_VIEWS,
+    TWO_PANES,
+    VIEWS,
+    describe_scope,
+    in_view,
+)
+from dfs_tui.local_pane.actions import LocalPaneActions
+from dfs_tui.local_pane.copy import PaneCopy
+from dfs_tui.logs.actions import LogActions
 from dfs_tui.logs.view import ActivityPane, LogsPane, TimelinePane
-from dfs_tui.nodes.actions import Nodes
+from dfs_tui.nodes.actions import NodeActions
 from dfs_tui.nodes.view import NodesPane
-from dfs_tui.peers.actions import Links
+from dfs_tui.peers.actions import PeerActions
 from dfs_tui.peers.view import PeersPane
-from dfs_tui.repair.actions import Repair
+from dfs_tui.repair.actions import RepairActions
 from dfs_tui.repair.view import RepairPane
 from dfs_tui.sync.actions import SyncedFolders
 from dfs_tui.sync.view import SyncedPane
-from dfs_tui.transfers.actions import Transfers
-from dfs_tui.transfers.drop_handler import Drops
+from dfs_tui.transfers.actions import TransferActions
+from dfs_tui.transfers.drop_handler import DropHandler
 from dfs_tui.transfers.view import TransfersPane
 from dfs_tui.widgets.cells import Glyphs
 from dfs_tui.widgets.color_palette import NearestColours
@@ -66,7 +77,7 @@ from dfs_tui.widgets.fields import DropInput, FilterLine
 from dfs_tui.widgets.messages import ActionRequested, CursorMoved, FilterTyped, HeadingClicked, RowChosen
 from dfs_tui.widgets.screen import MainScreen
 from dfs_tui.widgets.screen_diff import ScreenDiff
-from dfs_tui.widgets.table import MOVING
+from dfs_tui.widgets.table import NAVIGATION_KEYS
 from dfs_tui.widgets.text_lines import Hints, Lines, Tabs
 
 W = TypeVar("W", bound=Widget)
@@ -92,7 +103,7 @@ class DfsApp(App[None]):
     BINDINGS: ClassVar[list[BindingType]] = [
         # Only the ctrl shortcuts for quitting also work in text fields and dialogs.
         Binding(key, f"press('{key}')", show=False, priority=key in ("ctrl+q", "ctrl+c"))
-        for key in USUAL.keys
+        for key in DEFAULT_KEY_TABLE.keys
     ]
 
     def __init__(self, bridge: Bridge, glyphs: Glyphs) -> None:
@@ -101,36 +112,36 @@ class DfsApp(App[None]):
         if self.console.color_system == "256":
             self._filters.append(NearestColours())
         self.screen_diff = ScreenDiff()
-        self.clear_pictures: Callable[[], None] = lambda: None  # clears images drawn with a terminal graphics protocol
+        self.clear_images: Callable[[], None] = lambda: None  # clears images drawn with a terminal graphics protocol
         self.bridge = bridge
         self.glyphs = glyphs
         self.read_only = False
         self.takes_mouse = True
         self.key_at = 0.0  # when the last key was pressed (monotonic)
-        self.deaf_until = 0.0  # keys pressed before this time were not meant for the dialog that just opened
+        self.ignore_keys_until = 0.0  # keys pressed before this time were not meant for the dialog that just opened
         self._drawn_second = 0
         self._last_event_at = 0.0  # when the last event arrived (monotonic)
         self.status = Status(self)
         self.views = Views(self)
         self.lists = Lists(self)
-        self.keys = Keys(self)
-        self.folders = Folders(self)
-        self.transfers = Transfers(self)
-        self.drops = Drops(self)
-        self.sides = Sides(self)
-        self.copying = Copying(self)
-        self.nodes = Nodes(self)
-        self.links = Links(self)
-        self.repair = Repair(self)
-        self.logs = Logs(self)
-        self.access = Access(self)
+        self.keys = KeyActions(self)
+        self.folders = FolderNavigation(self)
+        self.transfers = TransferActions(self)
+        self.drops = DropHandler(self)
+        self.local_pane = LocalPaneActions(self)
+        self.pane_copy = PaneCopy(self)
+        self.nodes = NodeActions(self)
+        self.links = PeerActions(self)
+        self.repair = RepairActions(self)
+        self.logs = LogActions(self)
+        self.access = AccessPoller(self)
         self.synced = SyncedFolders(self)
         self.chaos = Chaos(self)
         self.clusters = Clusters(self)
         self.commands = Commands(self)
         self.preferences = Preferences(self)
         self.settings = Settings()
-        self.parts = [part for part in vars(self).values() if isinstance(part, Controller)]
+        self.controllers = [part for part in vars(self).values() if isinstance(part, Controller)]
         for theme in THEMES:
             self.register_theme(theme)
         self.theme = "ansi-dark" if self.no_color else THEMES[0].name  # Textual's own filter would still send greys
@@ -138,7 +149,7 @@ class DfsApp(App[None]):
     def configure(self, settings: Settings) -> None:
         """Apply the user's settings. Call this before the app runs."""
         self.settings = settings
-        for key in set(settings.table.keys) - set(USUAL.keys):
+        for key in set(settings.table.keys) - set(DEFAULT_KEY_TABLE.keys):
             self.bind(key, f"press('{key}')", show=False)
 
     # -- layout
@@ -154,7 +165,7 @@ class DfsApp(App[None]):
     def compose(self) -> ComposeResult:
         yield Lines("headline")
         yield Tabs(VIEWS, SIDE_VIEWS)
-        with ContentSwitcher(initial=FIRST, id="views"):
+        with ContentSwitcher(initial=HOME_VIEW, id="views"):
             for make in PANES:
                 yield make()
         yield Lines("dock")
@@ -170,8 +181,8 @@ class DfsApp(App[None]):
     def on_mount(self) -> None:
         self.app_resume_signal.subscribe(self, lambda _: self.screen.refresh())  # the terminal was cleared
         self.bridge.refresh_now = self.refresh_now
-        if directory := self.preferences.remembered.place:
-            self.transfers.run(self.transfers.restore_downloads(directory), "place", "place")
+        if directory := self.preferences.saved_state.place:
+            self.transfers.run(self.transfers.restore_download_dir(directory), "place", "place")
         self.call_after_refresh(self.preferences.apply)
         self.set_class(self.glyphs.box == "ascii", "-ascii")
         self.enter(self.views.wanted)
@@ -184,7 +195,7 @@ class DfsApp(App[None]):
 
     def on_resize(self, event: events.Resize) -> None:
         width, height = event.size
-        self.screen_diff.forget((width, height))
+        self.screen_diff.invalidate((width, height))
         tiny = width < WIDTH_MIN or height < HEIGHT_MIN
         self.screen_stack[0].set_class(tiny, "-tiny")
         if tiny:
@@ -193,7 +204,7 @@ class DfsApp(App[None]):
         self.call_after_refresh(self.draw)
         self.draw_soon()  # some widgets were drawn before they had their new width
 
-    def main(self, kind: type[W], selector: str) -> W:
+    def main_widget(self, kind: type[W], selector: str) -> W:
         """Return the widget of the main screen that matches `selector`, even while a dialog is open."""
         return self.screen_stack[0].query_one(selector, kind)
 
@@ -207,38 +218,38 @@ class DfsApp(App[None]):
     @property
     def view_name(self) -> str:
         """The name of the view on screen."""
-        return self.main(ContentSwitcher, "#views").current or "cluster"
+        return self.main_widget(ContentSwitcher, "#views").current or "cluster"
 
     @property
     def pane(self) -> Pane:
         """The pane on screen."""
-        return self.main(Pane, f"#{self.view_name}")
+        return self.main_widget(Pane, f"#{self.view_name}")
 
     @property
     def list_name(self) -> str:
         """The name of the view on screen, or MACHINE if the local file pane of the Keys view has the focus."""
         view = self.view_name
-        on_machine = view == "keys" and self.pane.main_table() is self.sides.table
+        on_machine = view == "keys" and self.pane.main_table() is self.local_pane.table
         return MACHINE if on_machine else view
 
     @property
-    def keys_view(self) -> str:
+    def key_context(self) -> str:
         """The context that selects the active key bindings: the view, or a mode such as BOARD, PAST or RECONNECTING."""
         view = self.list_name
-        if view == WITHIN[PAST] and self.bridge.past is not None:
+        if view == BASE_VIEW[PAST] and self.bridge.past is not None:
             view = PAST
-        elif view == WITHIN[BESIDE] and self.sides.shown:
-            view = BESIDE
-        elif view == WITHIN[BOARD] and self.bridge.picture(self.glyphs).incident is not None:
+        elif view == BASE_VIEW[TWO_PANES] and self.local_pane.shown:
+            view = TWO_PANES
+        elif view == BASE_VIEW[BOARD] and self.bridge.view_model(self.glyphs).incident is not None:
             view = BOARD
-        return self.clusters.keys_over(view)
+        return self.clusters.key_context_for(view)
 
     def enter(self, view: str, row: str = "") -> None:
         """Switch to `view` and move the cursor to the row with the id `row`, if one is given."""
         if view == "clusters":
-            row = row or self.clusters.following
+            row = row or self.clusters.next_label
         if "clusters" in (view, self.view_name):
-            self.clusters.look(on_screen=view == "clusters")
+            self.clusters.poll_others(on_screen=view == "clusters")
         self.views.enter(view, row)
         if view == "keys":
             self.keys.inspect_soon()
@@ -251,30 +262,30 @@ class DfsApp(App[None]):
         While the app is idle, most ticks redraw only the headline with its clock.
         """
         second, now = int(self.bridge.wall()), self.bridge.now()
-        if self.bridge.waiting or self.status.notices.waiting or self._drawn_second < 0:
+        if self.bridge.has_urgent_events or self.status.notices.waiting or self._drawn_second < 0:
             self._last_event_at = now
         elif second == self._drawn_second:
             return
         elif second % IDLE_REDRAW_S and now - max(self._last_event_at, self.key_at) > QUIET_S and self.is_drawn:
             self._drawn_second = second
-            self.status.draw_top(self.picture())
+            self.status.draw_top(self.view_model())
             return
         self.pump()
 
     def pump(self) -> None:
         """Apply new events, redraw what changed, and run the controllers' periodic work."""
-        self.keys.settle_places()
+        self.keys.apply_new_locations()
         changed = self.bridge.pump()
-        news = self.status.notices.take(self.bridge.take_notices(), self.bridge.now())
+        news = self.status.notices.add(self.bridge.take_notices(), self.bridge.now())
         if changed or news or int(self.bridge.wall()) != self._drawn_second:  # ages are drawn once a second
             self._drawn_second = int(self.bridge.wall())
             self.draw()
         self.preferences.save_changes()
         self.keys.inspect_when_due()
-        self.access.ask_when_due()
-        self.synced.look_when_due()
-        self.sides.read_when_due()
-        self.preferences.follow_guide()
+        self.access.poll_when_due()
+        self.synced.poll_when_due()
+        self.local_pane.reload_when_due()
+        self.preferences.advance_guide()
 
     def refresh_now(self) -> None:
         """Schedule `pump` to run right after the current callback, so that an urgent event is shown immediately."""
@@ -295,7 +306,7 @@ class DfsApp(App[None]):
             return
         self.status.dock(self.view_name)
         self._dim_stale()
-        view_model = self.picture()
+        view_model = self.view_model()
         if not self.status.draw_top(view_model):
             self.draw_soon()
             return
@@ -306,12 +317,12 @@ class DfsApp(App[None]):
         """Dim the last known data while no node responds, and show its age in the box titles."""
         stale = self.bridge.view.connection in (Connection.LOST, Connection.FAILED)
         self.main_screen.set_class(stale and not self.no_color, "-stale")
-        self.pane.say_state(self.bridge.picture(self.glyphs))
+        self.pane.show_staleness(self.bridge.view_model(self.glyphs))
 
-    def picture(self) -> ViewModel:
+    def view_model(self) -> ViewModel:
         """Return the view model for the next frame: the bridge's data plus the state of the app."""
         return replace(
-            self.bridge.picture(self.glyphs),
+            self.bridge.view_model(self.glyphs),
             changeable=not self.read_only,
             guided=self.preferences.guided,
             clusters=self.clusters.listed() if self.view_name == "clusters" else (),
@@ -320,7 +331,7 @@ class DfsApp(App[None]):
     def export_screenshot(self, *, title: str | None = None, simplify: bool = False) -> str:
         """Return an SVG screenshot, after hiding any secrets in the open dialog."""
         if isinstance(self.screen, Dialog):
-            self.screen.conceal()
+            self.screen.hide_secrets()
         return super().export_screenshot(title=title, simplify=simplify)
 
     # -- actions
@@ -329,13 +340,13 @@ class DfsApp(App[None]):
         """Repaint the whole screen, for when another program has written to the terminal or the terminal has
         changed.
         """
-        self.screen_diff.forget()
-        self.clear_pictures()
+        self.screen_diff.invalidate()
+        self.clear_images()
         self.screen.refresh()
 
     def action_press(self, key: str) -> None:
         """Run the action that is bound to `key` in the current view, if there is one."""
-        if (action := self.settings.table.action_for(key, self.keys_view)) is not None:
+        if (action := self.settings.table.action_for(key, self.key_context)) is not None:
             self.perform(action.id)
 
     def perform(self, action: str) -> None:
@@ -346,24 +357,24 @@ class DfsApp(App[None]):
             return
         known = self.settings.table.by_id[action]
         if refusal := self._refusal(action):
-            self.status.say(refusal, Level.WARNING)
-        elif self.keys_view == MACHINE and "keys" in known.views and MACHINE not in known.views:
-            self.status.say(f"{known.label} works on files in the cluster: tab switches there.", Level.WARNING)
-        elif not in_view(known, self.keys_view):
-            self.status.say(f"{known.label} works {where(known, ' and ')}.", Level.WARNING)
+            self.status.show_message(refusal, Level.WARNING)
+        elif self.key_context == MACHINE and "keys" in known.views and MACHINE not in known.views:
+            self.status.show_message(f"{known.label} works on files in the cluster: tab switches there.", Level.WARNING)
+        elif not in_view(known, self.key_context):
+            self.status.show_message(f"{known.label} works {describe_scope(known, ' and ')}.", Level.WARNING)
         else:
             self.do(action)
 
     def do(self, action: str) -> None:
         """Run the action with the id `action` without checking that it is available in the current view."""
         if user_command := self.settings.commands.get(action):
-            from dfs_tui.app.user_commands import OwnCommands  # imported here, because most users define none
+            from dfs_tui.app.user_commands import UserCommands  # imported here, because most users define none
 
-            OwnCommands(self).begin(user_command)
+            UserCommands(self).begin(user_command)
         else:
-            next(act for part in self.parts if (act := getattr(part, f"do_{action}", None)) is not None)()
+            next(act for part in self.controllers if (act := getattr(part, f"do_{action}", None)) is not None)()
 
-    def offers(self, action: str) -> bool:
+    def is_available(self, action: str) -> bool:
         """Return whether this dashboard can run the action at all, in any view. --read-only disables many actions."""
         return not self._refusal(action)
 
@@ -384,9 +395,9 @@ class DfsApp(App[None]):
         """
         if not isinstance(event, events.Key) or event.is_forwarded:
             await super().on_event(event)
-        elif self.return_code is None and event.time >= self.deaf_until:
+        elif self.return_code is None and event.time >= self.ignore_keys_until:
             self.key_at = event.time
-            if not await self.drops.take_key(event):
+            if not await self.drops.handle_key(event):
                 await super().on_event(event)
 
     async def handle_key(self, event: events.Key) -> None:
@@ -395,17 +406,17 @@ class DfsApp(App[None]):
 
     def on_key(self, event: events.Key) -> None:
         """Show a hint if a printable key has no binding. Bound keys also pass through here, and are left alone."""
-        known = event.key in MOVING or event.key in self.settings.table.keys
+        known = event.key in NAVIGATION_KEYS or event.key in self.settings.table.keys
         if event.is_printable and not known and len(self.screen_stack) == 1:
-            self.status.say(f"{event.character} does nothing here; ? lists all shortcuts.", Level.WARNING)
+            self.status.show_message(f"{event.character} does nothing here; ? lists all shortcuts.", Level.WARNING)
 
     def on_paste(self, event: events.Paste) -> None:
         """Treat text that is pasted outside of an input field as the possible paths of dropped files."""
         event.stop()
-        self.drops.take_paste(event.text)
+        self.drops.handle_paste(event.text)
 
     def on_drop_input_pasted(self, message: DropInput.Pasted) -> None:
-        self.drops.take_text(message.text, message.field)
+        self.drops.handle_text(message.text, message.field)
 
     async def on_delivery_complete(self, event: events.DeliveryComplete) -> None:
         await self.transfers.end_delivery(event.key)
@@ -430,7 +441,7 @@ class DfsApp(App[None]):
             self.lists.end_filter_line()
 
     def on_filter_typed(self, message: FilterTyped) -> None:
-        self.lists.take_filter(message.text, closed=message.closed)
+        self.lists.apply_typed_filter(message.text, closed=message.closed)
 
     def on_heading_clicked(self, message: HeadingClicked) -> None:
         self.lists.sort_by_heading(message.table, message.column)
@@ -439,10 +450,10 @@ class DfsApp(App[None]):
         """Handle enter on a table row by opening the view or dialog with its details."""
         match message.table:
             case "home-nodes":
-                self.nodes.edit_unmade(message.row)
+                self.nodes.edit_failed_node(message.row)
                 self.enter("nodes", message.row)
             case "nodes":
-                self.nodes.edit_unmade(message.row)
+                self.nodes.edit_failed_node(message.row)
             case "home-transfers":
                 self.enter("transfers", message.row)
             case "home-log":
@@ -462,14 +473,14 @@ class DfsApp(App[None]):
             case "keys" if message.row == PARENT:
                 self.folders.leave()
             case "machine":
-                self.sides.choose(message.row)
+                self.local_pane.choose(message.row)
             case "logs":
                 self.perform("record")
             case "transfers":
                 known = self.bridge.transfers.get(message.row)
                 self.perform("open" if known is not None and known.path else "transfer_detail")
             case "keys" | "peers":
-                self.views.set_detail_size(0 if self.views.room > 0 else 1)
+                self.views.set_detail_size(0 if self.views.detail_size > 0 else 1)
 
     def on_worker_state_changed(self, event: Worker.StateChanged) -> None:
         """Log a failed worker by its name and exception type. The exception's text is left out: it may hold secrets."""

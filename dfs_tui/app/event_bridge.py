@@ -13,17 +13,17 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from typing import TypeVar
 
-from dfs_tui.app.view_model import KNOWN, ClusterData, Sample, ViewModel
+from dfs_tui.app.view_model import DATA_FIELDS, ClusterData, Sample, ViewModel
 from dfs_tui.cluster import events
 from dfs_tui.cluster.source import Clock, Source, SourceError
 from dfs_tui.cluster.state import reduce
 from dfs_tui.cluster.trends import copy_counts, key_counts
 from dfs_tui.cluster.types import Level
-from dfs_tui.files.tasks import FileWork
-from dfs_tui.files.undo import Steps
+from dfs_tui.files.tasks import FileOperations
+from dfs_tui.files.undo import UndoStack
 from dfs_tui.keymap import MACHINE
 from dfs_tui.nodes.state import node_counts
-from dfs_tui.transfers.state import after, link_gone, summarise
+from dfs_tui.transfers.state import apply_event, fail_lost_transfers, summarise
 from dfs_tui.transfers.tasks import OwnTransfers
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Glyphs
@@ -44,7 +44,7 @@ class RunningAction:
     action fails, `error_prefix` is put in front of the error message.
     """
 
-    said = outcome = trouble = ""
+    message = outcome = error_prefix = ""
     level = Level.INFO
     failed = False
 
@@ -76,9 +76,9 @@ class Bridge(ClusterData):
         self._serial = 0  # number of the last Activity entry
         self.refresh_now: Callable[[], None] = lambda: None  # draw now instead of at the next pump
         self.tap: Callable[[events.SourceEvent], None] | None = None  # receives every event as well (the recorder)
-        self.files = FileWork(self)
-        self.steps = Steps(self)
-        self.own = OwnTransfers(self)
+        self.files = FileOperations(self)
+        self.steps = UndoStack(self)
+        self.own_transfers = OwnTransfers(self)
         nodes = Marks()  # shared with the home screen
         self.row_marks = {"keys": self.marks, "transfers": Marks(), "repair": Marks(), "peers": Marks()}
         self.row_marks[MACHINE] = Marks()
@@ -115,7 +115,7 @@ class Bridge(ClusterData):
         self.receive(events.ActivityEnded(name, outcome, failed))
 
     @contextmanager
-    def doing(self, line: str, trouble: str, again: str = "") -> Iterator[RunningAction]:
+    def track_action(self, line: str, error_prefix: str, again: str = "") -> Iterator[RunningAction]:
         """Track the user action in the `with` block as an Activity entry, and report its result.
 
         A SourceError from the block is caught and logged after `error_prefix`, which states what was not done. See
@@ -123,23 +123,23 @@ class Bridge(ClusterData):
         """
         name = self.begin(line, again)
         action = RunningAction(lambda text: self.receive(events.ActivityAdvanced(name, text)))
-        action.trouble = trouble
+        action.error_prefix = error_prefix
         try:
             yield action
         except SourceError as error:
             action.failed = True
-            self.note(Level.ERROR, f"{action.trouble}: {error}")
+            self.note(Level.ERROR, f"{action.error_prefix}: {error}")
             self.end(name, str(error), failed=True)
         except CancelledError:
             self.end(name, "cancelled", failed=True)
             raise
         else:
-            if action.said:
-                self.note(action.level, action.said)
-            self.end(name, action.outcome or action.said, failed=action.failed)
+            if action.message:
+                self.note(action.level, action.message)
+            self.end(name, action.outcome or action.message, failed=action.failed)
 
     @staticmethod
-    async def answer(call: Awaitable[R]) -> R | str:
+    async def result_or_error(call: Awaitable[R]) -> R | str:
         """Await `call` and return its result, or the error message if it raises SourceError."""
         try:
             return await call
@@ -162,7 +162,7 @@ class Bridge(ClusterData):
         return self._frozen_at is not None
 
     @property
-    def waiting(self) -> bool:
+    def has_urgent_events(self) -> bool:
         """True if any queued event should be applied at the next tick. Routine reports can wait while all is well."""
         return any(self._needs_redraw(event) for _, event in self._pending)
 
@@ -216,10 +216,10 @@ class Bridge(ClusterData):
             elif isinstance(event, events.ActivityEvent):
                 activity.append(event)
             elif isinstance(event, events.TransferEvent):
-                transfers = after(transfers, event, at)
+                transfers = apply_event(transfers, event, at)
             else:
                 if isinstance(event, (events.LinkLost, events.LinkDropped)):
-                    transfers = link_gone(transfers, event.link, at)
+                    transfers = fail_lost_transfers(transfers, event.link, at)
                 view = reduce(view, event, at)
         changed = view is not self.view or transfers is not self.transfers
         if changed:
@@ -233,10 +233,10 @@ class Bridge(ClusterData):
             self.changes.observe(copy_counts(view), now)
         loading = self.keys.loading
         if self.keys.apply(keys, wall_s):
-            self.keys.settle(wall_s)
+            self.keys.refresh(wall_s)
             self.changes.observe(key_counts(self.keys.by_copies), now, quiet=self.keys.loading or loading)
             changed = True
-        self.timeline.recall(notes, self._opened_s)
+        self.timeline.load_history(notes, self._opened_s)
         if self.log.add(notes, wall_s):
             changed = True
             self._notices.extend(note for note in notes if not note.node)
@@ -251,10 +251,10 @@ class Bridge(ClusterData):
         self._notices.clear()
         return taken
 
-    def picture(self, glyphs: Glyphs) -> ViewModel:
+    def view_model(self, glyphs: Glyphs) -> ViewModel:
         """Return the current data as a view model. Its clock stands still while the screen is frozen."""
         now, wall_s = self._frozen_at or (self.now(), self.wall())
-        return ViewModel(now=now, wall_s=wall_s, glyphs=glyphs, **{name: getattr(self, name) for name in KNOWN})
+        return ViewModel(now=now, wall_s=wall_s, glyphs=glyphs, **{name: getattr(self, name) for name in DATA_FIELDS})
 
     def _sample(self, now: float) -> None:
         due = 1 if self._sampled_at < 0 else int((now - self._sampled_at) / SAMPLE_S)  # no pump runs while idle

@@ -16,10 +16,10 @@ from dfs_tui.cluster.render import brief
 from dfs_tui.cluster.state import Connection
 from dfs_tui.cluster.types import Level
 from dfs_tui.logs.state import LEVELS
-from dfs_tui.nodes.state import GONE, SILENT, NodeState, making, node_rows
-from dfs_tui.peers.render import ban_words
+from dfs_tui.nodes.state import GONE, UNRESPONSIVE, NodeState, is_creating_nodes, node_rows
+from dfs_tui.peers.render import describe_bans
 from dfs_tui.repair.render import BAR, bars, histogram, outlook, repair_lines
-from dfs_tui.repair.state import paused_words
+from dfs_tui.repair.state import describe_paused
 from dfs_tui.transfers.state import summarise
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
@@ -57,7 +57,7 @@ def headline(view_model: ViewModel, width: int, *, frozen: bool = False) -> Cell
 def _is_starting(view_model: ViewModel) -> bool:
     """Return whether nodes are starting normally, not after an outage. Their silence is then not shown as a problem."""
     starting = any(row.state is NodeState.STARTING for row in node_rows(view_model.view))
-    return making(view_model.view) or (starting and view_model.incident is None)
+    return is_creating_nodes(view_model.view) or (starting and view_model.incident is None)
 
 
 def _state(view_model: ViewModel) -> list[Cell]:
@@ -115,7 +115,7 @@ def _statistics(view_model: ViewModel) -> list[Cell]:
 
 
 NOTICE_S = 8.0  # how long the message line shows a text
-NOTICE_LEAST_S = 2.0  # minimum time that a message is shown before a less severe one replaces it
+NOTICE_MIN_S = 2.0  # minimum time that a message is shown before a less severe one replaces it
 NOTICE_EACH_S = 1.0  # minimum time that a message is shown before one of the same level replaces it
 WAITING_LONG = 3  # if more messages are queued, older ones are skipped; the log has them all
 WAITING_MAX = 20
@@ -137,7 +137,7 @@ class Notices:
         """True if any message is queued and has not been shown yet."""
         return bool(self._waiting)
 
-    def take(self, messages: Iterable[Noted], now: float) -> bool:
+    def add(self, messages: Iterable[Noted], now: float) -> bool:
         """Queue `messages` and show the next one if it is due. Return whether the message line changed."""
         self._waiting.extend(messages)
         shown = False
@@ -153,7 +153,7 @@ class Notices:
         if severity_change == 0:
             least = NOTICE_EACH_S if len(self._waiting) <= WAITING_LONG else 0.0
         else:
-            least = 0.0 if severity_change > 0 else NOTICE_LEAST_S
+            least = 0.0 if severity_change > 0 else NOTICE_MIN_S
         return now < self._until - NOTICE_S + least
 
     def show(self, notice: Noted, now: float) -> None:
@@ -165,7 +165,7 @@ class Notices:
         return self._shown if now < self._until else None
 
 
-STEPS = (
+GUIDE_STEPS = (
     "Press s and enter twice to store pictures, or drop your own.",
     "Press K, then k: this node is killed during the upload.",
     "Press a, then enter: a new node takes its place.",
@@ -187,7 +187,7 @@ class Guide(msgspec.Struct, frozen=True):
 
     step: int = 1
 
-    def follow(self, view_model: ViewModel, *, stores: bool, left: bool) -> Guide:
+    def advance(self, view_model: ViewModel, *, stores: bool, left: bool) -> Guide:
         """Return the guide at its next step if the current step is complete, otherwise unchanged.
 
         `stores` is true if the user has started an upload in this dashboard. `left` is true if the user has moved on to
@@ -204,12 +204,14 @@ class Guide(msgspec.Struct, frozen=True):
             up == len(rows),
             left,
         )
-        return Guide((self.step + 1) % (len(STEPS) + 1)) if done[self.step - 1] else self
+        return Guide((self.step + 1) % (len(GUIDE_STEPS) + 1)) if done[self.step - 1] else self
 
     def line(self, view_model: ViewModel, view: str) -> Cell:
         """Render the instruction for the guide's current step, given that `view` is on screen."""
-        text = STEPS[self.step - 1]
-        if making(view_model.view) or any(row.state is NodeState.STARTING for row in node_rows(view_model.view)):
+        text = GUIDE_STEPS[self.step - 1]
+        if is_creating_nodes(view_model.view) or any(
+            row.state is NodeState.STARTING for row in node_rows(view_model.view)
+        ):
             text = "One moment: nodes are starting."
         elif self.step in _NODE_STEPS and view not in ("cluster", "nodes"):
             text = "Press 1 to see the nodes."
@@ -217,7 +219,7 @@ class Guide(msgspec.Struct, frozen=True):
             report = view_model.view.freshest.report
             lacking = fmt.plural(report.under_chunks, "chunk lacks", "chunks lack")
             text += f": {lacking} a copy, {fmt.count(report.absent_chunks + report.lost_chunks)} are unreadable."
-        return ((f" First minute {self.step}/{len(STEPS)} ", "accent"), (f" {text}", "strong"))
+        return ((f" First minute {self.step}/{len(GUIDE_STEPS)} ", "accent"), (f" {text}", "strong"))
 
 
 _SPACE_BAR = 10
@@ -250,7 +252,9 @@ def status_lines(view_model: ViewModel, width: int, *, graph: bool = False) -> l
     else:
         lines.append(_copies_summary(view_model, report, quiet))
     lines.append(())
-    lines += histogram(report, view_model.glyphs, quiet, view_model.way) or _histogram(view_model, report.copies, quiet)
+    lines += histogram(report, view_model.glyphs, quiet, view_model.direction) or _histogram(
+        view_model, report.copies, quiet
+    )
     lines += repair_lines(report, view_model.glyphs)
     if view_model.incident is not None:
         lines += [part for line in outlook(view_model) for part in wrap_cell(line, width)]
@@ -261,7 +265,7 @@ def status_lines(view_model: ViewModel, width: int, *, graph: bool = False) -> l
         lines.append((("used      ", "dim"), *used, (f" {fmt.size(held)} / {fmt.size(capacity)}", quiet)))
     if not graph:
         lines += _throughput(view_model, width, quiet)
-    restrictions = (*paused_words(view), *ban_words(view))
+    restrictions = (*describe_paused(view), *describe_bans(view))
     lines += [cell(text, "warn") for note in restrictions for text in fmt.wrap_to(note, width, 2, more)]
     if report.damaged:
         lines.append(cell(f"{fmt.plural(report.damaged, 'damaged copy', 'damaged copies')} quarantined", "warn"))
@@ -327,7 +331,9 @@ def _histogram(view_model: ViewModel, wanted: int, quiet: Tone) -> list[Cell]:
     counts = {copies: count for copies, count in known.items() if copies < wanted}
     counts[wanted] = sum(count for copies, count in known.items() if copies >= wanted)
     glyphs, unknown = view_model.glyphs, view_model.keys.by_copies.get(-1, 0)
-    lines = bars(counts, wanted, "key", glyphs, quiet, lambda number: view_model.way(("keys", number)), unknown=unknown)
+    lines = bars(
+        counts, wanted, "key", glyphs, quiet, lambda number: view_model.direction(("keys", number)), unknown=unknown
+    )
     dots = f"{glyphs.dot:<{BAR}}"
     return [*lines, (("unknown   ", "dim"), (dots, "dim"), (f" {fmt.count(unknown)}", "dim"))] if unknown else lines
 
@@ -395,13 +401,13 @@ def idle_text(connection: Connection, *, storing: bool, read_only: bool) -> str:
     return f"Drop a file or a folder on this window to store it{', or press s' if storing else ''}."
 
 
-def partial(view_model: ViewModel) -> Cell:
+def unreachable_warning(view_model: ViewModel) -> Cell:
     """Render a warning that names the unreachable nodes while others respond. Nodes stopped on purpose are ignored."""
     view = view_model.view
     if view.connection is not Connection.LIVE:
         return ()
     rows = node_rows(view)
-    silent = [row.name for row in rows if row.state in SILENT]
+    silent = [row.name for row in rows if row.state in UNRESPONSIVE]
     if not silent:
         return ()
     verb = "does" if len(silent) == 1 else "do"

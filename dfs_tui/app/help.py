@@ -10,7 +10,7 @@ from typing import ClassVar
 from textual.binding import Binding, BindingType
 from textual.widgets import Input
 
-from dfs_tui.keymap import MOVES, KeyTable, in_view, shown_keys, where
+from dfs_tui.keymap import MOVES, KeyTable, describe_scope, in_view, shown_keys
 from dfs_tui.widgets.cells import Column, Glyphs, Row, cell, text_of
 from dfs_tui.widgets.fields import Field
 from dfs_tui.widgets.list_dialog import ListDialog
@@ -19,7 +19,7 @@ from dfs_tui.widgets.table import VirtualTable
 _COLUMNS = (Column("key", "KEY", 18), Column("label", "", 12, priority=1), Column("text", "WHAT IT DOES", 30, flex=1))
 
 
-def signs(glyphs: Glyphs) -> tuple[tuple[str, str], ...]:
+def symbol_legend(glyphs: Glyphs) -> tuple[tuple[str, str], ...]:
     """Return the legend: each symbol that appears on screen without a label, and its meaning."""
     return (
         (glyphs.leader, "this node leads the cluster: it orders all changes"),
@@ -27,7 +27,7 @@ def signs(glyphs: Glyphs) -> tuple[tuple[str, str], ...]:
         ("x3", "after the total size: the number of copies of each file"),
         (f"{glyphs.copy}{glyphs.copy}{glyphs.no_copy}", "copies of a file: two exist, one is missing"),
         (
-            f"{glyphs.full} {glyphs.safe} {glyphs.sent}",
+            f"{glyphs.full} {glyphs.durable} {glyphs.sent}",
             "parts of an upload: all copies made, durable, only sent",
         ),
     )
@@ -48,7 +48,7 @@ class HelpDialog(ListDialog[str]):
         self._filter = Field(id="help-filter", compact=True, placeholder="words")
         hint = "enter runs it, / filters, esc closes"
         super().__init__("Key bindings", VirtualTable("help", _COLUMNS), glyphs, above=self._filter, keys=hint)
-        self._keys, self._view, self._signs = table, view, signs(glyphs)
+        self._keys, self._view, self._signs = table, view, symbol_legend(glyphs)
         self.table.set_rows(self._ids(), self._cells)
 
     def opens_field(self, key: str) -> bool:
@@ -102,7 +102,7 @@ class HelpDialog(ListDialog[str]):
             return {"key": cell(f"  {keys}", "accent"), "text": cell(text)}
         action = self._keys.by_id[row]
         here = in_view(action, self._view)
-        elsewhere = "" if here else f"  ({where(action)})"
+        elsewhere = "" if here else f"  ({describe_scope(action)})"
         return {
             "key": cell(f"  {shown_keys(action)}", "accent" if here else "dim"),
             "label": cell(action.label, "" if here else "dim"),

@@ -17,13 +17,13 @@ from dfs_tui.cluster.pane import Pane
 from dfs_tui.cluster.render import brief
 from dfs_tui.logs.render import HOME_LOG_COLUMNS, home_log_cells, log_empty
 from dfs_tui.logs.timeline import TIMELINE_COLUMNS, Incident, incident_step_cells
-from dfs_tui.nodes.load_graphs import BRIEF_LINES, brief_load_lines, height_for, limits, load_lines
+from dfs_tui.nodes.load_graphs import BRIEF_LINES, brief_load_lines, height_for, load_lines, overload_summary
 from dfs_tui.nodes.render import NODE_COLUMNS
 from dfs_tui.nodes.state import node_rows
 from dfs_tui.nodes.view import list_nodes
-from dfs_tui.repair.render import WEAK_COLUMNS, WeakKeys, heal_line, outlook
-from dfs_tui.repair.view import list_weak
-from dfs_tui.transfers.render import TRANSFER_COLUMNS, counts, transfers_empty, what_is_left
+from dfs_tui.repair.render import UNDER_REPLICATED_COLUMNS, UnderReplicatedKeys, outlook, repair_summary
+from dfs_tui.repair.view import list_under_replicated
+from dfs_tui.transfers.render import TRANSFER_COLUMNS, counts, remaining_phrases, transfers_empty
 from dfs_tui.transfers.state import recent, summarise
 from dfs_tui.transfers.view import list_transfers
 from dfs_tui.widgets import format as fmt
@@ -45,14 +45,14 @@ class ClusterPane(Pane):
     def __init__(self) -> None:
         super().__init__(VirtualTable("home-nodes", NODE_COLUMNS, sorts="rows", noun="node"))
         self.status = Lines("status", classes="panel")
-        self.heal = Lines("heal")
+        self.repair_lines = Lines("heal")
         self.load = Lines("load", classes="panel")
         self.brief_load = Lines("load-brief")  # used when the screen is too small for the load panel
         self.graph = Lines("graph", classes="panel")
         self.transfers = VirtualTable("home-transfers", TRANSFER_COLUMNS, follow="start", sorts="rows", noun="transfer")
-        self.weak = VirtualTable("home-weak", WEAK_COLUMNS, sorts="rows", noun="key")
+        self.weak = VirtualTable("home-weak", UNDER_REPLICATED_COLUMNS, sorts="rows", noun="key")
         self.events = VirtualTable("home-log", HOME_LOG_COLUMNS, follow="start", noun="line")
-        self._weakest = WeakKeys()
+        self._weakest = UnderReplicatedKeys()
 
     def compose(self) -> ComposeResult:
         with Container(id="top"):
@@ -60,7 +60,7 @@ class ClusterPane(Pane):
                 yield self.table
                 yield self.brief_load
             yield self.status
-        yield self.heal
+        yield self.repair_lines
         yield self.load
         with Container(id="middle"):
             yield self.graph
@@ -69,7 +69,7 @@ class ClusterPane(Pane):
             yield self.transfers
             yield self.weak
 
-    def told(self) -> tuple[Sequence[BoxTitles], Sequence[BoxTitles]]:
+    def boxes_with_node_data(self) -> tuple[Sequence[BoxTitles], Sequence[BoxTitles]]:
         return (self.table, self.status, self.load, self.weak), ()
 
     def selected_transfer(self) -> str:
@@ -100,7 +100,7 @@ class ClusterPane(Pane):
         If the load has no panel of its own and there is space, it is shown below the node table. `status_height` is the
         number of lines that the Health panel needs.
         """
-        half, table = self.size.height // 2, self.table.lines_wanted + 2
+        half, table = self.size.height // 2, self.table.full_height + 2
         load: Sequence[Cell] = ()
         if self.screen.has_class("-high") and not self.screen.has_class("-narrow") and table + BRIEF_LINES <= half:
             rows, width = node_rows(view_model.view), self.table.outer_size.width - 2 * _MARGIN
@@ -112,12 +112,12 @@ class ClusterPane(Pane):
     def _show_nodes(self, view_model: ViewModel) -> None:
         rows, marked = list_nodes(self, view_model, NODE_COLUMNS)
         here = sum(row.local and row.wish is None for row in rows.values())
-        full = "" if self.load.size.width else limits(node_rows(view_model.view))
+        full = "" if self.load.size.width else overload_summary(node_rows(view_model.view))
         self.table.set_title("Nodes", marked or full or (f"{here} on this machine" if here else ""))
 
     def _show_load(self, view_model: ViewModel) -> None:
         rows = node_rows(view_model.view)
-        self.load.set_title("Load", limits(rows))
+        self.load.set_title("Load", overload_summary(rows))
         width, height = self.load.size.width, height_for(rows, self.size.height * 2 // 5)
         self.load.styles.height = height + 2
         self.load.set_lines(load_lines(rows, view_model.traffic.load, view_model.now, width, height, view_model.glyphs))
@@ -129,14 +129,14 @@ class ClusterPane(Pane):
         newest = view_model.view.freshest
         lines: list[Cell] = []
         if newest is not None and not self.status.size.width:
-            line = heal_line(newest.report, view_model.glyphs)
+            line = repair_summary(newest.report, view_model.glyphs)
             lines = [line] if line else []
             if view_model.incident is not None:
                 lines += outlook(view_model)
-        self.heal.set_class(bool(lines), "-on")
-        self.heal.styles.height = len(lines) or 1
-        self.heal.set_lines([((" ", ""), *line) for line in lines])
-        shown = view_model.incident is not None and list_weak(self.weak, self._weakest, view_model)
+        self.repair_lines.set_class(bool(lines), "-on")
+        self.repair_lines.styles.height = len(lines) or 1
+        self.repair_lines.set_lines([((" ", ""), *line) for line in lines])
+        shown = view_model.incident is not None and list_under_replicated(self.weak, self._weakest, view_model)
         self.weak.set_class(shown, "-on")
 
     def _show_graph(self, view_model: ViewModel) -> None:
@@ -154,7 +154,7 @@ class ClusterPane(Pane):
 
     def _show_transfers(self, view_model: ViewModel) -> None:
         summary = summarise(view_model.transfers.values(), view_model.now)
-        parts = [*counts(summary), *what_is_left(summary)]
+        parts = [*counts(summary), *remaining_phrases(summary)]
         self.transfers.set_title("Transfers", f" {view_model.glyphs.dot} ".join(parts))
         shown = recent(view_model.transfers.values(), view_model.now)
         empty = brief(view_model.view, "Transfers") or transfers_empty(view_model)
@@ -172,7 +172,7 @@ class ClusterPane(Pane):
         )
 
     def _show_incident(self, view_model: ViewModel, incident: Incident) -> None:
-        moments = {moment.id: moment for moment in reversed(incident.moments)}
+        moments = {moment.id: moment for moment in reversed(incident.steps)}
         end = incident.healed_at or view_model.now
         duration = f"{'repaired in' if incident.healed_at else 'for'} {fmt.duration(end - incident.begun_at)}"
         self.events.set_columns(TIMELINE_COLUMNS)

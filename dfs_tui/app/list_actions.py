@@ -20,7 +20,7 @@ from dfs_tui.nodes.state import node_rows
 from dfs_tui.peers.state import peer_links
 from dfs_tui.transfers.state import path_retrieved_to
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Item
+from dfs_tui.widgets.cells import MenuItem
 from dfs_tui.widgets.confirm_dialogs import MenuDialog
 from dfs_tui.widgets.fields import FilterLine
 from dfs_tui.widgets.filter import Ordering, example, parse_rows
@@ -72,7 +72,9 @@ class Lists(Controller):
         """Return whether the focused table has a row to mark. Only the main table has marks; others show a warning."""
         table = self.app.pane.main_table()
         if isinstance(self.app.focused, VirtualTable) and self.app.focused is not table:
-            self.say(f"Only {NOUNS[self.app.list_name]} can be marked here; tab switches lists.", Level.WARNING)
+            self.show_message(
+                f"Only {NOUNS[self.app.list_name]} can be marked here; tab switches lists.", Level.WARNING
+            )
             return False
         return bool(table.cursor_id)
 
@@ -84,10 +86,10 @@ class Lists(Controller):
             self.app.draw()
 
     def do_range(self) -> None:
-        self._mark(Marks.span)
+        self._mark(Marks.mark_range)
 
     def do_mark_to(self) -> None:
-        self._mark(Marks.up_to)
+        self._mark(Marks.mark_up_to)
 
     def do_invert(self) -> None:
         self._mark(lambda marks, rows, _: marks.invert(rows))
@@ -103,8 +105,8 @@ class Lists(Controller):
     def do_filter(self) -> None:
         table = self._target_table()
         self._filtered = table
-        field = self.app.main(FilterLine, "#filter")
-        self.app.main(Container, "#message-row").add_class("-filtering")
+        field = self.app.main_widget(FilterLine, "#filter")
+        self.app.main_widget(Container, "#message-row").add_class("-filtering")
         field.placeholder = _KEY_EXAMPLE if table.table == "keys" else example(table.columns if table.noun else ())
         field.value = self._filter_of(table)
         self.app.main_screen.set_focus(field)  # immediately, because the next keys are meant for the field
@@ -116,10 +118,10 @@ class Lists(Controller):
 
     def _filter_of(self, table: VirtualTable) -> str:
         texts = {"keys": self.bridge.listed.filter.text, "logs": self.bridge.log.filter.text}
-        texts[MACHINE] = self.app.sides.folder.index.filter.text
+        texts[MACHINE] = self.app.local_pane.folder.index.filter.text
         return texts.get(table.table, table.filter.text)
 
-    def take_filter(self, text: str, *, closed: bool) -> None:
+    def apply_typed_filter(self, text: str, *, closed: bool) -> None:
         """Apply the filter text as the user types it. If `closed` is true, give the focus back to the table."""
         table = self._filtered or self.app.pane.main_table()
         self.filter_by(text, table)
@@ -128,19 +130,19 @@ class Lists(Controller):
 
     def end_filter_line(self) -> None:
         """Hide the filter field and show the message line in its place again."""
-        self.app.main(Container, "#message-row").remove_class("-filtering")
+        self.app.main_widget(Container, "#message-row").remove_class("-filtering")
 
     def filter_by(self, text: str, table: VirtualTable | None = None) -> None:
         """Apply the filter `text` to `table`, which defaults to the main table of the current view."""
         table = table or self.app.pane.main_table()
         if table.table == "keys":
-            self.app.keys.show(text)
+            self.app.keys.filter_by(text)
         elif table.table == MACHINE:
-            self.app.sides.filter_by(text)
+            self.app.local_pane.filter_by(text)
         elif table.table == "logs":
             self.bridge.log.show(text, self.bridge.log.level)
         else:
-            table.show_only(parse_rows(text, table.columns))
+            table.set_filter(parse_rows(text, table.columns))
         self.app.draw()
 
     def _filtered_tables(self) -> list[VirtualTable]:
@@ -159,15 +161,15 @@ class Lists(Controller):
     def do_sort(self) -> None:
         if self.app.view_name == "keys":
             items = [
-                Item(column, "n" if column == "keys" else column[0], column.capitalize(), text)
+                MenuItem(column, "n" if column == "keys" else column[0], column.capitalize(), text)
                 for column, text in _COLUMNS.items()
                 if column in self._key_columns
             ]
         else:
             columns = [column for column in self.app.pane.main_table().columns if column.title]
-            items = [Item(_DEFAULT_ORDER, "0", "Default", "the table's own order")]
+            items = [MenuItem(_DEFAULT_ORDER, "0", "Default", "the table's own order")]
             items += [
-                Item(column.name, str(number) if number < 10 else "", column.title)
+                MenuItem(column.name, str(number) if number < 10 else "", column.title)
                 for number, column in enumerate(columns, 1)
             ]
         self.ask(
@@ -199,7 +201,7 @@ class Lists(Controller):
         """The sortable columns of the active pane of the Keys view, which lists keys or local files."""
         if self.app.list_name == MACHINE:
             return SORTS
-        return FOLDER_SORTS if self.bridge.folders.shown(self.bridge.listed) else COLUMNS
+        return FOLDER_SORTS if self.bridge.folders.is_shown(self.bridge.listed) else COLUMNS
 
     @property
     def _order(self) -> Ordering:
@@ -208,18 +210,18 @@ class Lists(Controller):
         if self.app.view_name != "keys":
             return self.app.pane.main_table().ordering
         if self.app.list_name == MACHINE:
-            return self.app.sides.folder.index.order
-        return folders.order if folders.shown(index) else index.order
+            return self.app.local_pane.folder.index.order
+        return folders.order if folders.is_shown(index) else index.order
 
     def sort_keys(self, order: Order) -> None:
         """Sort the active list of the Keys view: local files, the open folder or all keys. Each keeps its own order."""
         folders, index = self.bridge.folders, self.bridge.listed
         if self.app.list_name == MACHINE:
-            self.app.sides.sort(order)
-        elif folders.shown(index):
+            self.app.local_pane.sort(order)
+        elif folders.is_shown(index):
             folders.order = order
         else:
-            index.arrange(order, self.bridge.wall())
+            index.set_order(order, self.bridge.wall())
         self.app.draw()
 
     def back_out(self) -> bool:
@@ -228,7 +230,7 @@ class Lists(Controller):
         """
         if self.clear_marks():
             self.app.draw()
-        elif self.app.views.room > 0:
+        elif self.app.views.detail_size > 0:
             self.app.views.set_detail_size(0)
         elif filtered := self._filtered_tables():
             self.filter_by("", filtered[0])
@@ -249,7 +251,7 @@ class Lists(Controller):
             self.bridge.log.show_since(0.0, self.bridge.wall())
             self.app.draw()
         elif self.app.view_name == "keys":  # stay, because the same shortcuts do other things in the Cluster view
-            self.say("This is the top folder; 1 shows the cluster.")
+            self.show_message("This is the top folder; 1 shows the cluster.")
         elif self.app.view_name != "cluster":
             self.app.enter("cluster")
 
@@ -257,24 +259,24 @@ class Lists(Controller):
 
     def do_copy(self) -> None:
         if self.app.list_name == MACHINE:
-            self.copied("\n".join(self.app.sides.selected_paths()))
+            self.copy_text("\n".join(self.app.local_pane.selected_paths()))
             return
         if self.app.view_name == "keys" and self.bridge.marks:
-            self.copied("\n".join(self.app.keys.selected()))
+            self.copy_text("\n".join(self.app.keys.selected()))
             return
         local_path = path_retrieved_to(self.app.pane.main_table().cursor_id, self.bridge.transfers)
         items = items_of(self._copyable(), local_path)
         if not items:
-            self.say("There is nothing to copy in this row.", Level.WARNING)
+            self.show_message("There is nothing to copy in this row.", Level.WARNING)
             return
-        self.ask(MenuDialog("Copy what?", items, self.glyphs), self.copied)
+        self.ask(MenuDialog("Copy what?", items, self.glyphs), self.copy_text)
 
     def _copyable(self) -> Copyable | None:
         """Return the object that the row under the cursor represents, or None if there is none."""
         bridge, row = self.bridge, self.app.pane.main_table().cursor_id
         match self.app.view_name:
             case "keys":
-                detail = bridge.facts  # preferred, because it includes the hash
+                detail = bridge.key_detail  # preferred, because it includes the hash
                 if isinstance(detail, KeyDetail) and detail.entry.key == row:
                     return detail.entry
                 return next(iter(self.app.keys.selected_entries()), None)
@@ -294,8 +296,8 @@ class Lists(Controller):
             return transfer
         return next((node for node in node_rows(bridge.view) if node.id == self.app.pane.selected_node()), None)
 
-    def copied(self, text: str) -> None:
+    def copy_text(self, text: str) -> None:
         if text:
             self.app.copy_to_clipboard(text.encode("utf-8", "replace").decode())  # file names may not be valid UTF-8
             shown = fmt.clip(fmt.printable(text.replace("\n", " ")), 60, self.glyphs.ellipsis)
-            self.say(f"Copied {shown} (if this terminal lets programs copy)")
+            self.show_message(f"Copied {shown} (if this terminal lets programs copy)")

@@ -16,10 +16,10 @@ from typing import Any
 from textual.theme import Theme
 
 from dfs_tui.app import state_file
-from dfs_tui.app.config import understood as read_settings
+from dfs_tui.app.config import parse_settings as read_settings
 from dfs_tui.app.headline import Guide
-from dfs_tui.app.saved_state import SavedSettings, merged, understood, written
-from dfs_tui.app.view_switcher import FIRST
+from dfs_tui.app.saved_state import SavedState, merge_states, parse_state, state_to_json
+from dfs_tui.app.view_switcher import HOME_VIEW
 from dfs_tui.cluster.controller import Controller
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.types import Direction, Level
@@ -68,13 +68,13 @@ class Preferences(Controller):
     """
 
     def prepare(self) -> None:
-        self.remembered = SavedSettings()
+        self.saved_state = SavedState()
         self.guide = Guide(0)
         self._moved_on = False
         self.file: Path | None = None  # the state file; None if nothing is saved
-        self._last_checked: SavedSettings | None = None  # the state at the last check for changes
+        self._last_checked: SavedState | None = None  # the state at the last check for changes
         # The state that this dashboard last read or wrote; None to overwrite the file
-        self._saved: SavedSettings | None = None
+        self._saved: SavedState | None = None
         self._writing = threading.Lock()
         self._error = ""
         self._settings_errors: Sequence[str] = ()  # errors in the settings file
@@ -83,16 +83,16 @@ class Preferences(Controller):
     def set_theme(self, theme: str) -> None:
         """Switch to the colour theme `theme`, or show a warning if it is unknown or NO_COLOR is set."""
         if self.app.no_color:
-            self.say("NO_COLOR is set, so there is no theme.", Level.WARNING)
+            self.show_message("NO_COLOR is set, so there is no theme.", Level.WARNING)
         elif theme not in self.app.available_themes:
-            self.say(f"There is no theme {theme}; press tab after :theme to list them.", Level.WARNING)
+            self.show_message(f"There is no theme {theme}; press tab after :theme to list them.", Level.WARNING)
         else:
             self.app.theme = theme
 
     def configure(self, path: Path | None = None) -> None:
         """Apply the user's settings file, if there is one. Errors in it are reported later, once the app runs."""
         try:
-            path = path or state_file.settings_place()
+            path = path or state_file.settings_path()
             text = state_file.read(path) if path is not None else None
         except (OSError, ValueError, SourceError) as error:
             self._settings_errors = [f"Settings were not read: {error}"]
@@ -105,7 +105,7 @@ class Preferences(Controller):
     def load(self, path: Path | None = None) -> None:
         """Restore the state that the last run saved, and use the same file for saving changes."""
         try:
-            self.file = path or state_file.place()
+            self.file = path or state_file.state_path()
             if self.file is None:
                 return
             text = state_file.read(self.file)
@@ -113,18 +113,18 @@ class Preferences(Controller):
             text, self._error = None, str(error)
         if text is None:
             return
-        self.remembered, self._error = understood(text)
-        self._saved = self.remembered if not self._error else None
-        if self.remembered.theme in self.app.available_themes and not self.app.no_color:
-            self.app.theme = self.remembered.theme
-        self.bridge.keys.arrange(Order(self.remembered.sort, self.remembered.reverse), 0.0)
+        self.saved_state, self._error = parse_state(text)
+        self._saved = self.saved_state if not self._error else None
+        if self.saved_state.theme in self.app.available_themes and not self.app.no_color:
+            self.app.theme = self.saved_state.theme
+        self.bridge.keys.set_order(Order(self.saved_state.sort, self.saved_state.reverse), 0.0)
         folders = self.bridge.folders
-        folders.flat = self.remembered.flat
-        folders.order = Order(self.remembered.folder_sort, self.remembered.folder_reverse)
+        folders.flat = self.saved_state.flat
+        folders.order = Order(self.saved_state.folder_sort, self.saved_state.folder_reverse)
 
     def change(self, **changes: Any) -> None:
         """Update fields of the saved state. The next `save_changes` writes them to disk."""
-        self.remembered = replace(self.remembered, **changes)
+        self.saved_state = replace(self.saved_state, **changes)
 
     def apply(self) -> None:
         """Finish startup after the first frame: report errors in the settings, open the initial view, start the
@@ -134,36 +134,36 @@ class Preferences(Controller):
             self.bridge.note(Level.WARNING, mistake)
         if self._error:
             self.bridge.note(Level.WARNING, f"Saved settings were not loaded: {self._error}")
-        if self.remembered.room:
-            self.app.views.set_detail_size(self.remembered.room)
-        asked = self.app.views.wanted != FIRST  # the user chose a view before the first frame
-        view = self.app.settings.view or self.remembered.view
+        if self.saved_state.room:
+            self.app.views.set_detail_size(self.saved_state.room)
+        asked = self.app.views.wanted != HOME_VIEW  # the user chose a view before the first frame
+        view = self.app.settings.view or self.saved_state.view
         if view in VIEW_NAMES and view != self.app.view_name and not asked:
             self.app.enter(view)
         self._applied = True
-        if self.file is not None and not self.remembered.welcomed and not self.app.read_only:
+        if self.file is not None and not self.saved_state.welcomed and not self.app.read_only:
             self.guide = Guide()
 
     def save_changes(self) -> None:
         """Write the state file in the background if the state has changed. Only the first write error is reported."""
         path = self.file
-        if path is None or not self._applied or not self.app.is_drawn or self.app.clusters.leaving:
+        if path is None or not self._applied or not self.app.is_drawn or self.app.clusters.quit_message:
             return
         order, folders = self.bridge.keys.order, self.bridge.folders
         remembered = replace(
-            self.remembered,
+            self.saved_state,
             view=self.app.view_name,
             sort=order.column,
             reverse=order.reverse,
             flat=folders.flat,
             folder_sort=folders.order.column,
             folder_reverse=folders.order.reverse,
-            theme=self.remembered.theme if self.app.no_color else self.app.theme,
-            room=self.app.views.room,
+            theme=self.saved_state.theme if self.app.no_color else self.app.theme,
+            room=self.app.views.detail_size,
         )
         if remembered == self._last_checked:
             return
-        self.remembered = self._last_checked = remembered
+        self.saved_state = self._last_checked = remembered
         if remembered != self._saved:
             self.run(self._write(path), "remember", "remember")
 
@@ -174,12 +174,12 @@ class Preferences(Controller):
         newest state.
         """
         with self._writing:
-            now = wanted = self.remembered
+            now = wanted = self.saved_state
             if self._saved is not None:
                 with contextlib.suppress(OSError, ValueError, SourceError):
-                    on_disk, error = understood(state_file.read(path) or "")
-                    wanted = now if error else merged(on_disk, self._saved, now)
-            state_file.write(path, written(wanted))
+                    on_disk, error = parse_state(state_file.read(path) or "")
+                    wanted = now if error else merge_states(on_disk, self._saved, now)
+            state_file.write(path, state_to_json(wanted))
             self._saved = now
 
     async def _write(self, path: Path) -> None:
@@ -194,7 +194,7 @@ class Preferences(Controller):
         names = THEME_ROUND
         self.set_theme(names[(names.index(self.app.theme) + 1) % len(names)] if self.app.theme in names else names[0])
         if not self.app.no_color:
-            self.say(f"Theme: {self.app.theme}")
+            self.show_message(f"Theme: {self.app.theme}")
 
     # -- the first-minute guide, shown in its own line
 
@@ -207,16 +207,16 @@ class Preferences(Controller):
         """Start the first-minute guide from its first step, or show a warning if the cluster is not local."""
         self.guide, self._moved_on = Guide(), False
         if not self.guided:
-            self.say("The guide needs nodes on this machine: dfs-tui --local", Level.WARNING)
+            self.show_message("The guide needs nodes on this machine: dfs-tui --local", Level.WARNING)
         self.app.draw()
 
-    def follow_guide(self) -> None:
+    def advance_guide(self) -> None:
         """Advance the first-minute guide if its current step is complete."""
         if not self.app.is_drawn or not self.guided:
             return
         stores = any(t.own and t.direction is Direction.STORE for t in self.bridge.transfers.values())
-        before, view_model = self.guide, self.app.picture()
-        self.guide = before.follow(view_model, stores=stores, left=self._moved_on)
+        before, view_model = self.guide, self.app.view_model()
+        self.guide = before.advance(view_model, stores=stores, left=self._moved_on)
         if self.guide != before:
             self._moved_on = False
             self.change(welcomed=True)  # do not show the guide again on the next start

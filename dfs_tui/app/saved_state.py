@@ -11,15 +11,15 @@ from itertools import takewhile
 
 from dfs_tui.files.folders import FOLDER_SORTS
 from dfs_tui.files.state import COLUMNS
-from dfs_tui.transfers.drop_handler import DROPS
+from dfs_tui.transfers.drop_handler import DROP_MODES
 
 COMMANDS_MAX = 200
 COMMAND_LENGTH_MAX = 1000
-_KNOWN = {"sort": set(COLUMNS), "folder_sort": set(FOLDER_SORTS), "drop": set(DROPS)}
+_KNOWN = {"sort": set(COLUMNS), "folder_sort": set(FOLDER_SORTS), "drop": set(DROP_MODES)}
 
 
 @dataclass(frozen=True, slots=True)
-class SavedSettings:
+class SavedState:
     """The dashboard state that is kept between runs. The field names are the keys of the JSON file.
 
     - `flat` is true if the Keys view lists all keys instead of one folder. `sort` is the sort column of that list, and
@@ -46,13 +46,13 @@ class SavedSettings:
     machine: str = ""
 
 
-def written(state: SavedSettings) -> str:
+def state_to_json(state: SavedState) -> str:
     """Serialise the state as JSON, limiting the number and length of the commands in the history."""
     kept = [command[:COMMAND_LENGTH_MAX] for command in state.commands[-COMMANDS_MAX:]]
     return json.dumps({"dfs_dashboard": 1, **asdict(state), "commands": kept}, indent=1) + "\n"
 
 
-def merged(on_disk: SavedSettings, before: SavedSettings, now: SavedSettings) -> SavedSettings:
+def merge_states(on_disk: SavedState, before: SavedState, now: SavedState) -> SavedState:
     """Return the state `on_disk`, which another dashboard may have saved, with the changes from `before` to `now`."""
     changed = {name: value for name, value in asdict(now).items() if value != getattr(before, name)}
     if "commands" in changed:  # keep the history of both; a command that is used again moves to the end
@@ -63,18 +63,18 @@ def merged(on_disk: SavedSettings, before: SavedSettings, now: SavedSettings) ->
     return replace(on_disk, **changed)
 
 
-def understood(text: str) -> tuple[SavedSettings, str]:
+def parse_state(text: str) -> tuple[SavedState, str]:
     """Parse the state file. Return the state and an error message, which is empty if all values were valid."""
     try:
         found = json.loads(text)
     except ValueError:
         found = None
     if not isinstance(found, dict) or found.get("dfs_dashboard") != 1:
-        return SavedSettings(), "the file is not a dashboard state file"
+        return SavedState(), "the file is not a dashboard state file"
     values: dict[str, object] = {}
     wrong: list[str] = []
-    defaults = SavedSettings()
-    for field in fields(SavedSettings):
+    defaults = SavedState()
+    for field in fields(SavedState):
         if field.name not in found:
             continue
         value = found[field.name]
@@ -85,4 +85,4 @@ def understood(text: str) -> tuple[SavedSettings, str]:
             wrong.append(field.name)
         else:
             values[field.name] = value
-    return SavedSettings(**values), f"invalid values: {', '.join(wrong)}" if wrong else ""  # type: ignore[arg-type]
+    return SavedState(**values), f"invalid values: {', '.join(wrong)}" if wrong else ""  # type: ignore[arg-type]

@@ -7,12 +7,12 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-from dfs_tui.cluster.local_fs import given_path
+from dfs_tui.cluster.local_fs import expand_home
 
 BYTES_MAX = 1 << 20
 
 
-def place() -> Path | None:
+def state_path() -> Path | None:
     """Return the path of the state file, or None if the home directory is unknown.
 
     It is `DFS_TUI_STATE` if set, otherwise dashboard.json in DFS_HOME or in the platform's state directory.
@@ -26,7 +26,7 @@ def place() -> Path | None:
     return _resolve_path("DFS_TUI_STATE", "dashboard.json", default_dir)
 
 
-def settings_place() -> Path | None:
+def settings_path() -> Path | None:
     """Return the path of the settings file, or None if the home directory is unknown.
 
     It is `DFS_TUI_SETTINGS` if set, otherwise dashboard.toml in DFS_HOME or in the user's configuration directory.
@@ -38,7 +38,7 @@ def settings_place() -> Path | None:
 def _resolve_path(variable: str, name: str, default_dir: Callable[[], Path]) -> Path | None:
     chosen, home = os.environ.get(variable), os.environ.get("DFS_HOME")
     if chosen or home:
-        return given_path(chosen) if chosen else given_path(home or "") / name
+        return expand_home(chosen) if chosen else expand_home(home or "") / name
     try:
         found = default_dir() / name
     except RuntimeError:

@@ -6,7 +6,7 @@ the message line shows them when it has no other message.
 
 from __future__ import annotations
 
-from dfs_tui.app.headline import Notices, banner, headline, idle_text, notice_line, partial
+from dfs_tui.app.headline import Notices, banner, headline, idle_text, notice_line, unreachable_warning
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.controller import Controller
 from dfs_tui.cluster.events import Noted
@@ -18,7 +18,7 @@ from dfs_tui.widgets.cells import Cell, cell
 from dfs_tui.widgets.row_marks import marked_line
 from dfs_tui.widgets.text_lines import Hints, Lines
 
-HEIGHT_LEAST = 30  # minimum screen height for showing the dock
+DOCK_HEIGHT_MIN = 30  # minimum screen height for showing the dock
 LISTING = ("cluster", "transfers")  # views that list transfers themselves
 STAYS_S = 3.0  # keep the dock this long after the last transfer, so that the layout does not jump between small files
 
@@ -31,7 +31,7 @@ class Status(Controller):
         self.docked = False
         self._last_transfer_at = float("-inf")
 
-    def say(self, text: str, level: Level = Level.INFO) -> None:
+    def show_message(self, text: str, level: Level = Level.INFO) -> None:
         self.notices.show(Noted(level, text), self.bridge.now())
         self.app.draw()
 
@@ -39,7 +39,7 @@ class Status(Controller):
         """Draw the headline and the key hints. Returns False, without drawing, if the screen has not been laid out
         yet.
         """
-        top = self.app.main(Lines, "#headline")
+        top = self.app.main_widget(Lines, "#headline")
         width, view = top.size.width, view_model.view
         if not width:
             return False
@@ -47,18 +47,18 @@ class Status(Controller):
         runs_nodes = view.can_run_nodes or not view.opened
         offered = [
             each
-            for each in self.app.settings.table.hints(self.app.keys_view, runs_nodes=runs_nodes)
-            if self.app.offers(each.id)
+            for each in self.app.settings.table.hints(self.app.key_context, runs_nodes=runs_nodes)
+            if self.app.is_available(each.id)
         ]
-        self.app.main(Hints, "#hints").set_actions(offered, tag="READ-ONLY" if self.app.read_only else "")
+        self.app.main_widget(Hints, "#hints").set_actions(offered, tag="READ-ONLY" if self.app.read_only else "")
         return True
 
     def draw_message(self) -> None:
-        guide, view_model = self.app.main(Lines, "#guide"), self.app.picture()
+        guide, view_model = self.app.main_widget(Lines, "#guide"), self.app.view_model()
         guide.set_class(view_model.guided, "-on")
         guide.set_lines([self.app.preferences.guide.line(view_model, self.app.view_name)] if view_model.guided else [])
-        width = self.app.main(Lines, "#headline").size.width
-        self.app.main(Lines, "#message").set_lines([self._message(width)])
+        width = self.app.main_widget(Lines, "#headline").size.width
+        self.app.main_widget(Lines, "#message").set_lines([self._message(width)])
 
     def _message(self, width: int) -> Cell:
         """Return the content of the message line.
@@ -66,9 +66,9 @@ class Status(Controller):
         The first that applies wins: the quit message, a warning or error, a connection problem, an informational
         message, the progress of an action, marks, transfers, unreachable nodes, a hint.
         """
-        if self.app.clusters.leaving:
-            return ((f" {self.app.clusters.leaving}", "accent"),)
-        view_model, view = self.app.picture(), self.app.view_name
+        if self.app.clusters.quit_message:
+            return ((f" {self.app.clusters.quit_message}", "accent"),)
+        view_model, view = self.app.view_model(), self.app.view_name
         notice = self.notices.at(view_model.now)
         problem = banner(view_model)
         if notice is not None and (not problem or notice.level is not Level.INFO):
@@ -85,7 +85,7 @@ class Status(Controller):
         summary = summarise(view_model.transfers.values(), view_model.now)
         if not seen and (moving := summary_line(summary, self.glyphs, width)):
             return ((" ", ""), *moving)
-        silent = partial(view_model)
+        silent = unreachable_warning(view_model)
         return ((" ", ""), *silent) if silent else cell(f" {self._idle_text()}", "dim")
 
     def _idle_text(self) -> str:
@@ -103,10 +103,10 @@ class Status(Controller):
         """Update the transfer dock below `view`, showing it only if transfers are running and the screen is tall
         enough.
         """
-        dock = self.app.main(Lines, "#dock")
-        now = self.bridge.picture(self.glyphs).now  # stands still while the screen is frozen
+        dock = self.app.main_widget(Lines, "#dock")
+        now = self.bridge.view_model(self.glyphs).now  # stands still while the screen is frozen
         transfers = self.bridge.transfers
-        here = view not in LISTING and self.app.size.height >= HEIGHT_LEAST
+        here = view not in LISTING and self.app.size.height >= DOCK_HEIGHT_MIN
         lines: list[Cell] = []
         if here and any(not transfer.ended for transfer in transfers.values()):
             names = node_names(self.bridge.view)

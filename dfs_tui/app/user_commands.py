@@ -7,8 +7,8 @@ from asyncio.subprocess import DEVNULL, PIPE, STDOUT
 from collections.abc import Mapping, Sequence
 from functools import partial
 
-from dfs_tui.app.config import OwnCommand, filled_in
-from dfs_tui.cluster.controller import BEGUN, Controller, TaskOrigin, surroundings
+from dfs_tui.app.config import UserCommand, fill_placeholders
+from dfs_tui.cluster.controller import TASK_ORIGIN, Controller, TaskOrigin, user_environment
 from dfs_tui.cluster.types import Level
 from dfs_tui.nodes.state import node_rows
 from dfs_tui.widgets import format as fmt
@@ -20,15 +20,15 @@ OUTPUT_BYTES = 1 << 20  # output beyond this limit is discarded
 Values = Mapping[str, str]
 
 
-class OwnCommands(Controller):
+class UserCommands(Controller):
     """The controller that runs user-defined commands. A command that uses `{key}` runs once per marked key, in
     order.
     """
 
-    def begin(self, command: OwnCommand) -> None:
+    def begin(self, command: UserCommand) -> None:
         """Show the command's prompt and confirmation, if it has them, then run it on the current selection."""
         if command.terminal and self.app.is_web:
-            self.say(f"{command.name} needs a terminal and cannot run in a browser.", Level.WARNING)
+            self.show_message(f"{command.name} needs a terminal and cannot run in a browser.", Level.WARNING)
             return
         node = next((row.name for row in node_rows(self.bridge.view) if row.id == self.app.views.node), "")
         keys = [""]
@@ -36,7 +36,7 @@ class OwnCommands(Controller):
             here = self.app.view_name == "keys"
             keys = [entry.key for entry in self.app.keys.selected_entries()] if here else []
         if not keys or (command.needs("node") and not node):
-            self.say(f"{command.name} acts on a {'node' if keys else 'key'}: select one first.", Level.WARNING)
+            self.show_message(f"{command.name} acts on a {'node' if keys else 'key'}: select one first.", Level.WARNING)
             return
         each = [{"key": key, "node": node, "cluster": self.app.clusters.shown, "answer": ""} for key in keys]
         if command.prompt:
@@ -45,23 +45,23 @@ class OwnCommands(Controller):
         else:
             self._confirm(command, each)
 
-    def _confirm(self, command: OwnCommand, each: Sequence[Values]) -> None:
+    def _confirm(self, command: UserCommand, each: Sequence[Values]) -> None:
         run = partial(self.run, self._run(command, each), "command", "own")
         if not command.question:
             run()
             return
-        questions = [fmt.printable(filled_in(command.question, values)) for values in each]
+        questions = [fmt.printable(fill_placeholders(command.question, values)) for values in each]
         more = [f"and {len(questions) - 6} more"] if len(questions) > 6 else []
         self.confirm(command.name, [*questions[:6], *more], ("y", "Yes", run), danger=True)
 
-    async def _run(self, command: OwnCommand, each: Sequence[Values]) -> None:
+    async def _run(self, command: UserCommand, each: Sequence[Values]) -> None:
         lines: list[str] = []
         for values in each:
             words: Sequence[str] = command.run
             try:
-                words = command.words(values)
+                words = command.build_argv(values)
                 if command.terminal:
-                    code, output = await self.lend_terminal(words), ""
+                    code, output = await self.run_in_terminal(words), ""
                 else:
                     code, output = await _in_background(words)
             except (OSError, ValueError) as error:  # ValueError: an unsafe value, or an argument with a NUL byte
@@ -77,13 +77,13 @@ class OwnCommands(Controller):
         if len(lines) > 1:
             shown = TextDialog(command.name, [cell(fmt.printable(line)) for line in lines], self.glyphs)
             # Always show the output: the dialog takes no answer and does not depend on the cluster.
-            BEGUN.set(TaskOrigin(self.bridge, self.app.key_at, None))
+            TASK_ORIGIN.set(TaskOrigin(self.bridge, self.app.key_at, None))
             self.show_dialog(shown, missed=f"{command.name} has ended: {lines[-1]}")
 
 
 async def _in_background(words: Sequence[str]) -> tuple[int, str]:
     process = await asyncio.create_subprocess_exec(
-        *words, stdin=DEVNULL, stdout=PIPE, stderr=STDOUT, env=surroundings(), start_new_session=True
+        *words, stdin=DEVNULL, stdout=PIPE, stderr=STDOUT, env=user_environment(), start_new_session=True
     )
     assert process.stdout is not None
     kept = b""

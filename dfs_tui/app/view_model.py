@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING
 
 from dfs_core.client import KeyDetail
 from dfs_tui.cluster.state import ClusterView, Connection, KnownCluster
-from dfs_tui.cluster.trends import ChangedNumbers, Counted
-from dfs_tui.files.copies import WantedCopies
+from dfs_tui.cluster.trends import CounterId, CounterTrends
+from dfs_tui.files.copies import TargetCopies
 from dfs_tui.files.folders import FolderList
-from dfs_tui.files.state import KeyIndex, Past
+from dfs_tui.files.state import KeyIndex, PastListing
 from dfs_tui.logs.activity import Activity
 from dfs_tui.logs.state import EventLog
 from dfs_tui.logs.timeline import Incident, Timeline
-from dfs_tui.nodes.state import SILENT, NodeState, node_rows
+from dfs_tui.nodes.state import UNRESPONSIVE, NodeState, node_rows
 from dfs_tui.nodes.traffic import Traffic
 from dfs_tui.transfers.state import Transfers
 from dfs_tui.widgets import format as fmt
@@ -25,7 +25,7 @@ from dfs_tui.widgets.row_marks import Marks
 if TYPE_CHECKING:
     from dfs_tui.files.preview import FilePreview
 
-HEALED_SHOWN_S = 30.0  # how long the home screen keeps showing an incident after it has ended
+INCIDENT_SHOWN_S = 30.0  # how long the home screen keeps showing an incident after it has ended
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,15 +50,17 @@ class ClusterData:
     samples: Sequence[Sample] = ()
     activity: Activity = field(default_factory=Activity)
     folders: FolderList = field(default_factory=FolderList)
-    past: Past | None = None  # earlier or deleted keys, which the Keys view then shows instead of the current ones
+    past: PastListing | None = (
+        None  # earlier or deleted keys, which the Keys view then shows instead of the current ones
+    )
     marks: Marks = field(default_factory=Marks)
     # By view name; includes `marks`, those of the Keys view
     row_marks: Mapping[str, Marks] = field(default_factory=dict)
-    facts: KeyDetail | str | None = None  # details of the key under the cursor, or an error message
-    looked: FilePreview | str | None = None  # preview of that key, or an error message
+    key_detail: KeyDetail | str | None = None  # details of the key under the cursor, or an error message
+    preview: FilePreview | str | None = None  # preview of that key, or an error message
     timeline: Timeline = field(default_factory=Timeline)
     traffic: Traffic = field(default_factory=Traffic)
-    changes: ChangedNumbers = field(default_factory=ChangedNumbers)
+    changes: CounterTrends = field(default_factory=CounterTrends)
 
     @property
     def listed(self) -> KeyIndex:
@@ -68,7 +70,7 @@ class ClusterData:
         return self.past.keys if self.past is not None else self.keys
 
 
-KNOWN = tuple(each.name for each in fields(ClusterData))
+DATA_FIELDS = tuple(each.name for each in fields(ClusterData))
 
 
 @dataclass(eq=False, kw_only=True)
@@ -104,7 +106,7 @@ class ViewModel(ClusterData):
         if self.view.connection is not Connection.LIVE:
             return ""
         rows = node_rows(self.view)
-        silent = sum(row.state in SILENT for row in rows)
+        silent = sum(row.state in UNRESPONSIVE for row in rows)
         if silent:
             return f"{silent} of {len(rows)} nodes did not answer"
         coming = sum(row.state is NodeState.STARTING for row in rows)
@@ -114,11 +116,11 @@ class ViewModel(ClusterData):
     def incident(self) -> Incident | None:
         """The latest incident (a node outage), if it is still open or ended only recently. Otherwise None."""
         last = self.timeline.incidents[-1] if self.timeline.incidents else None
-        return last if last is not None and (last.open or self.now - last.healed_at < HEALED_SHOWN_S) else None
+        return last if last is not None and (last.open or self.now - last.healed_at < INCIDENT_SHOWN_S) else None
 
-    def way(self, count: Counted) -> int:
+    def direction(self, count: CounterId) -> int:
         """Return 1 if the counter has just risen, -1 if it has just fallen, and 0 otherwise."""
-        return self.changes.way(count, self.now)
+        return self.changes.direction(count, self.now)
 
     @property
     def copies_wanted(self) -> int:
@@ -127,6 +129,6 @@ class ViewModel(ClusterData):
         return newest.report.copies if newest is not None else 3
 
     @property
-    def wanted(self) -> WantedCopies:
+    def wanted(self) -> TargetCopies:
         """The target number of copies of each file: the cluster's setting and the overrides for folders."""
-        return WantedCopies(self.copies_wanted, self.view.copies_chosen)
+        return TargetCopies(self.copies_wanted, self.view.copies_chosen)

@@ -11,16 +11,16 @@ from dfs_tui.cluster.types import Level
 from dfs_tui.widgets.row_marks import ViewHistory
 from dfs_tui.widgets.text_lines import Tabs
 
-FIRST = "cluster"
+HOME_VIEW = "cluster"
 
 
 class Views(Controller):
     """The controller for switching views. It keeps a history with back and forward, as a browser does."""
 
     def prepare(self) -> None:
-        self.visits = ViewHistory(FIRST)
-        self.room = 0  # -1 hidden, 0 next to the table, 1 larger than the table
-        self.wanted = FIRST  # the most recently requested view
+        self.visits = ViewHistory(HOME_VIEW)
+        self.detail_size = 0  # -1 hidden, 0 next to the table, 1 larger than the table
+        self.wanted = HOME_VIEW  # the most recently requested view
         self._node = ""  # row id of the selected node
         self._nodes_seen: Sequence[str] = ()  # the nodes of the row under the cursor when `_node` was set
 
@@ -42,8 +42,8 @@ class Views(Controller):
         self.visits.go(view)
         node = self.node
         with self.app.batch_update():
-            self.app.main(ContentSwitcher, "#views").current = view
-            self.app.main(Tabs, "#tabs").set_view(view)
+            self.app.main_widget(ContentSwitcher, "#views").current = view
+            self.app.main_widget(Tabs, "#tabs").set_view(view)
             table = self.app.pane.main_table()
             table.screen.set_focus(table, scroll_visible=False)
             self.app.main_screen.lay_out()
@@ -58,24 +58,24 @@ class Views(Controller):
                 self.app.draw()
 
     def do_larger(self) -> None:
-        self.set_detail_size(self.room + 1)
+        self.set_detail_size(self.detail_size + 1)
 
     def do_smaller(self) -> None:
-        self.set_detail_size(self.room - 1)
+        self.set_detail_size(self.detail_size - 1)
 
     def set_detail_size(self, size: int) -> None:
         """Set the size of the detail box: -1 hides it, 0 is the normal size, and 1 makes it larger than the table."""
-        self.room = min(max(size, -1), 1)
+        self.detail_size = min(max(size, -1), 1)
         screen = self.app.screen_stack[0]
-        screen.set_class(self.room < 0, "-table-only")
-        screen.set_class(self.room > 0, "-detail-wide")
+        screen.set_class(self.detail_size < 0, "-table-only")
+        screen.set_class(self.detail_size > 0, "-detail-wide")
         self.app.call_after_refresh(self.app.draw)
 
     def _visit(self, view: str, otherwise: str) -> None:
         if view:
             self.app.enter(view)
         else:
-            self.say(otherwise, Level.WARNING)
+            self.show_message(otherwise, Level.WARNING)
 
     def do_go_back(self) -> None:
         self._visit(self.visits.move(-1), "There is no earlier view.")
@@ -89,23 +89,23 @@ class Views(Controller):
     def do_refresh(self) -> None:
         self.app.action_repaint()
         self.bridge.source.refresh()
-        self.app.sides.read_again()
-        self.say("Reloading all data.")
+        self.app.local_pane.reload()
+        self.show_message("Reloading all data.")
 
     def do_freeze(self) -> None:
         if self.bridge.freeze():
-            self.say("Frozen: f resumes and shows what has happened since.")
+            self.show_message("Frozen: f resumes and shows what has happened since.")
         else:
             self.app.pump()
-            self.say("Resumed.")
+            self.show_message("Resumed.")
 
     def do_suspend(self) -> None:
         if self.app.is_web:
-            self.say("The dashboard cannot be suspended in a browser.", Level.WARNING)
+            self.show_message("The dashboard cannot be suspended in a browser.", Level.WARNING)
         else:
             self.app.action_suspend_process()
 
     def do_help(self) -> None:
         from dfs_tui.app.help import HelpDialog  # dialogs are imported when one is opened
 
-        self.ask(HelpDialog(self.app.settings.table, self.app.keys_view, self.glyphs), self.app.perform)
+        self.ask(HelpDialog(self.app.settings.table, self.app.key_context, self.glyphs), self.app.perform)

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 from dfs_core.client import DfsError, NodeStatus
 from dfs_core.paths import operator_dir
-from dfs_tui.cluster.local_fs import given_path
+from dfs_tui.cluster.local_fs import expand_home
 from dfs_tui.cluster.recording import ReplaySource, is_recording
 from dfs_tui.cluster.render import CERTIFICATE
 from dfs_tui.cluster.source import CALL_S, Clock, Emit, Source, SourceError
@@ -42,8 +42,8 @@ class LazySource(Source):
     def refresh(self, *, dial: bool = True) -> None:
         self._source.refresh(dial=dial)
 
-    async def ask(self, use: Callable[[Any], Awaitable[R]], link: str = "", *, wait_s: float | None = CALL_S) -> R:
-        return await self._source.ask(use, link, wait_s=wait_s)
+    async def call(self, use: Callable[[Any], Awaitable[R]], link: str = "", *, wait_s: float | None = CALL_S) -> R:
+        return await self._source.call(use, link, wait_s=wait_s)
 
     async def manage(self, act: Callable[[Any], Awaitable[R]]) -> R:
         return await self._source.manage(act)
@@ -93,7 +93,7 @@ def attached(clock: Clock, *, control: str = "", data_dir: str = "", label: str 
 
     if control:
         return LiveSource(clock, label or control, dial=partial(Client.connect, control, timeout_s=DIAL_S))
-    directory = given_path(data_dir)
+    directory = expand_home(data_dir)
     try:
         shown = label or str(find_control_socket(directory))
     except DfsError as error:
@@ -111,7 +111,7 @@ def connected(clock: Clock, address: str, operator_folder: str = "") -> Source:
     from dfs_core.client import Client, PeerUnreachable
     from dfs_tui.cluster.live_source import LiveSource
 
-    directory = given_path(operator_folder) if operator_folder else operator_dir()
+    directory = expand_home(operator_folder) if operator_folder else operator_dir()
     has_connected = False
 
     async def dial() -> Client:
@@ -146,18 +146,18 @@ def is_path(location: str) -> bool:
     return "/" in location or location.startswith(("~", "."))
 
 
-def is_elsewhere(location: str) -> bool:
+def is_remote(location: str) -> bool:
     """Return whether `location` is a network address. An empty location means the local cluster."""
     return bool(location) and location != DEMO and not is_path(location)
 
 
-async def reach(location: str, operator_folder: str = "") -> None:
+async def check_reachable(location: str, operator_folder: str = "") -> None:
     """Check that `location` is the demo, a recording or a node that responds.
 
     Raises SourceError, with advice for the user, if it is none of these.
     """
     if location != DEMO and not (
-        is_path(location) and await asyncio.to_thread(lambda: is_recording(given_path(location)))
+        is_path(location) and await asyncio.to_thread(lambda: is_recording(expand_home(location)))
     ):
         await (await dial(location, operator_folder)).close()
 
@@ -180,7 +180,7 @@ async def dial(location: str, operator_folder: str = "") -> Client:
             raise SourceError("its nodes are stopped; opening it starts them")
         if not is_path(location):
             directory = await asyncio.to_thread(
-                lambda: given_path(operator_folder) if operator_folder else operator_dir()
+                lambda: expand_home(operator_folder) if operator_folder else operator_dir()
             )
             return await Client.connect_tls(directory, location, timeout_s=DIAL_S)
         path, is_dir, exists = await asyncio.to_thread(_inspect_path, location)
@@ -203,7 +203,7 @@ async def dial(location: str, operator_folder: str = "") -> Client:
 
 def _inspect_path(location: str) -> tuple[Path, bool, bool]:
     """Return the absolute path of `location`, whether it is a directory, and whether it exists."""
-    path = given_path(location).absolute()
+    path = expand_home(location).absolute()
     try:
         return path, path.is_dir(), path.exists()
     except OSError as error:
@@ -215,7 +215,7 @@ RETRY_S = 10.0  # delay after a failed poll
 STATUS_TIMEOUT_S = 5.0
 
 
-async def ask_regularly(
+async def poll_status(
     location: str, operator_folder: str, clock: Clock, report: Callable[[NodeStatus | str], None]
 ) -> None:
     """Poll the cluster at `location` until cancelled, and call `report` with each status or error message."""

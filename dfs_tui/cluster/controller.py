@@ -38,10 +38,10 @@ class TaskOrigin(NamedTuple):
     focused: Widget | None
 
 
-BEGUN: ContextVar[TaskOrigin | None] = ContextVar("begun", default=None)  # None outside of background tasks
+TASK_ORIGIN: ContextVar[TaskOrigin | None] = ContextVar("begun", default=None)  # None outside of background tasks
 
 
-def surroundings() -> dict[str, str]:
+def user_environment() -> dict[str, str]:
     """Return the environment for running the user's programs.
 
     The directory of `dfs-core` is appended to PATH, because it may be missing there, for example under `make run`.
@@ -69,9 +69,9 @@ class Controller:
     def glyphs(self) -> Glyphs:
         return self.app.glyphs
 
-    def say(self, text: str, level: Level = Level.INFO) -> None:
+    def show_message(self, text: str, level: Level = Level.INFO) -> None:
         """Show `text` in the message line without adding it to the log."""
-        self.app.status.say(text, level)
+        self.app.status.show_message(text, level)
 
     def ask(self, dialog: Dialog[T], then: Callable[[T], object], *, missed: str = "") -> None:
         """Open a dialog and call `then` with the user's answer. Do nothing if the dialog is cancelled.
@@ -82,7 +82,7 @@ class Controller:
 
         def closed(answer: T | None) -> None:
             if answer is not None and bridge is not self.bridge:
-                self._say_changed()
+                self._report_cluster_changed()
             elif answer is not None:
                 then(answer)
 
@@ -105,16 +105,16 @@ class Controller:
         answer the dialog. So if the user has typed in the meantime, the dialog is skipped and the warning `missed` is
         shown instead.
         """
-        origin = BEGUN.get()
+        origin = TASK_ORIGIN.get()
         if origin is not None and origin.bridge is not self.bridge:
-            self._say_changed()
+            self._report_cluster_changed()
         elif origin is not None and self.is_typing(origin):
             # Log it too, because the filter field hides the message line while the user types in it.
             text = missed or f'"{dialog.heading}" did not open, because you were pressing other keys. Try again.'
             self.bridge.note(Level.WARNING, text)
         else:
             if origin is not None and time.monotonic() > origin.key_at + REACTION_S:
-                self.app.deaf_until = time.monotonic() + REACTION_S
+                self.app.ignore_keys_until = time.monotonic() + REACTION_S
             main = self.app.main_screen
             # Another window has the focus. After the dialog, Textual would give it to a hidden table.
             if main.focused is None:
@@ -122,8 +122,8 @@ class Controller:
                 main.set_focus(self.app.pane.main_table(), scroll_visible=False)
             self.app.push_screen(dialog, closed)
 
-    def _say_changed(self) -> None:
-        self.say("Nothing was done, because the dashboard has switched to another cluster.", Level.WARNING)
+    def _report_cluster_changed(self) -> None:
+        self.show_message("Nothing was done, because the dashboard has switched to another cluster.", Level.WARNING)
 
     def is_typing(self, origin: TaskOrigin) -> bool:
         """Return whether a key was pressed since the task started, or a dialog or another text field is taking
@@ -136,7 +136,7 @@ class Controller:
             or (isinstance(focused, Input) and focused is not origin.focused)
         )
 
-    async def lend_terminal(self, argv: Sequence[str]) -> int:
+    async def run_in_terminal(self, argv: Sequence[str]) -> int:
         """Suspend the dashboard, run the command `argv` in the terminal, and return its exit code.
 
         While the command runs, ctrl+c interrupts only the command.
@@ -144,7 +144,7 @@ class Controller:
         with self.app.batch_update(), self.app.suspend():
             before = signal.signal(signal.SIGINT, lambda *_: None)  # not SIG_IGN, which the program would inherit
             try:
-                process = await asyncio.create_subprocess_exec(*argv, env=surroundings())
+                process = await asyncio.create_subprocess_exec(*argv, env=user_environment())
                 return await process.wait()
             finally:
                 signal.signal(signal.SIGINT, before)
@@ -153,8 +153,8 @@ class Controller:
         self, work: Coroutine[Any, Any, T], name: str, group: str = "actions", *, exclusive: bool = False
     ) -> Worker[T]:
         """Run a coroutine in the background. If it fails, the app reports it and continues."""
-        before = BEGUN.set(BEGUN.get() or TaskOrigin(self.bridge, self.app.key_at, self.app.focused))
+        before = TASK_ORIGIN.set(TASK_ORIGIN.get() or TaskOrigin(self.bridge, self.app.key_at, self.app.focused))
         try:
             return self.app.run_worker(work, name=name, group=group, exclusive=exclusive, exit_on_error=False)
         finally:
-            BEGUN.reset(before)
+            TASK_ORIGIN.reset(before)

@@ -15,7 +15,7 @@ import time
 from collections.abc import Iterator
 
 from dfs_core.client import Client
-from dfs_core.client.folders.common import each, in_flight
+from dfs_core.client.folders.common import as_async, run_concurrently
 from dfs_core.local import LocalCluster
 from dfs_core.local.process import command, environment
 from dfs_tui.cluster.events import Noted
@@ -58,7 +58,7 @@ class DemoSource(LiveSource):
     async def _bring_up(self, supervisor: Supervisor) -> None:
         await super()._bring_up(supervisor)
         try:
-            await self.ask(_fill, wait_s=FILL_S)
+            await self.call(_fill, wait_s=FILL_S)
         except SourceError as error:
             self._emit(Noted(Level.WARNING, f"Some demo files could not be stored: {error}"))
 
@@ -77,7 +77,7 @@ async def _fill(client: Client) -> None:
         key, content, days = file
         await client.store(key, content, mtime_ns=time.time_ns() - days * DAY_NS)
 
-    await in_flight(each(await asyncio.to_thread(lambda: list(_files()))), store, CONCURRENCY)
+    await run_concurrently(as_async(await asyncio.to_thread(lambda: list(_files()))), store, CONCURRENCY)
     for draft in ("Buy milk\n", "Buy milk\nCall Ada\n", "Call Ada\nRepair the bike\n"):
         await client.store("notes/to do.md", draft.encode())
 

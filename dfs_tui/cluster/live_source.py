@@ -22,7 +22,7 @@ from dfs_core.client import (
     LayoutFound,
     PeerUnreachable,
 )
-from dfs_core.client.connection import THE_NODE, lasting
+from dfs_core.client.connection import THE_NODE, with_reconnect
 from dfs_core.local import LocalCluster
 from dfs_core.util.format import short_id
 from dfs_tui.cluster import events
@@ -35,8 +35,8 @@ from dfs_tui.cluster.source import (
     Source,
     SourceError,
     Unanswered,
-    copies_chosen,
-    failure,
+    fetch_folder_copies,
+    to_source_error,
     with_names,
 )
 from dfs_tui.cluster.state import SAFE
@@ -58,11 +58,11 @@ class DrainMonitor:
         self._poll_due = asyncio.Event()
         self._reported_empty: set[str] = set()  # nodes that were reported as empty
 
-    def look(self) -> None:
+    def poll_now(self) -> None:
         """Trigger a poll now, because a drain may have started or ended."""
         self._poll_due.set()
 
-    def heard(self, event: events.SourceEvent) -> None:
+    def observe(self, event: events.SourceEvent) -> None:
         """Trigger a poll if `event` is a status report that lists a draining node."""
         if isinstance(event, events.NodeReported) and any(
             peer.member_state == "draining" for peer in event.report.peers
@@ -140,7 +140,7 @@ class LiveSource(Source):
         self._count_copies = asyncio.Event()
         self._copies_found: Sequence[int] = ()  # the leader's latest count of chunks by number of copies
         self._folder_copies: dict[str, int] = {}
-        self._drains = DrainMonitor(lambda: self.ask(lambda client: client.layout()), clock, self._resolve_names)
+        self._drains = DrainMonitor(lambda: self.call(lambda client: client.layout()), clock, self._resolve_names)
 
     # -- watching
 
@@ -177,7 +177,7 @@ class LiveSource(Source):
         while True:
             self._poll_now.clear()
             try:
-                nodes = await supervisor.look()
+                nodes = await supervisor.list_nodes()
             except SourceError as error:
                 if str(error) != last_error:
                     last_error = str(error)
@@ -217,16 +217,16 @@ class LiveSource(Source):
             control,
             emit=self._handle_event,
             clock=self._clock,
-            keys_moved=self._count_copies.set,
-            nodes_moved=self._nodes_changed,
-            named=self._resolve_names,
+            keys_changed=self._count_copies.set,
+            nodes_changed=self._nodes_changed,
+            resolve_names=self._resolve_names,
             dial=self._dial,
         )
         self._links[name] = link
         self._tasks[name] = group.create_task(link.run(), name=f"link {name}")
 
     def _handle_event(self, event: events.SourceEvent) -> None:
-        self._drains.heard(event)
+        self._drains.observe(event)
         if isinstance(event, events.NodeReported) and event.report.copies_found != self._copies_found:
             self._copies_found = event.report.copies_found
             self._count_copies.set()
@@ -328,7 +328,7 @@ class LiveSource(Source):
             if not clients:
                 continue
             with suppress(SourceError):  # older nodes do not support per-folder numbers of copies
-                chosen = await self.ask(copies_chosen)
+                chosen = await self.call(fetch_folder_copies)
                 if chosen != self._folder_copies:
                     self._folder_copies = chosen
                     self._emit(events.CopiesChosen(chosen))
@@ -349,7 +349,7 @@ class LiveSource(Source):
                 return
 
     async def _page(self, client: Client, after: str, *, copies: bool = False) -> KeyPage:
-        return await self.ask(lambda _: client.page_keys(after=after, limit=PAGE, copies=copies))
+        return await self.call(lambda _: client.page_keys(after=after, limit=PAGE, copies=copies))
 
     # -- actions
 
@@ -361,7 +361,7 @@ class LiveSource(Source):
         self._listed_with = None
         for event in (self._list_keys, self._count_copies, self._poll_now):
             event.set()
-        self._drains.look()
+        self._drains.poll_now()
         for link in self._links.values():
             link.retry_now()
 
@@ -385,14 +385,14 @@ class LiveSource(Source):
         if stop_nodes and self._supervisor is not None:
             await self._supervisor.stop_started()
 
-    async def ask(self, use: Callable[[Client], Awaitable[R]], link: str = "", *, wait_s: float | None = CALL_S) -> R:
+    async def call(self, use: Callable[[Client], Awaitable[R]], link: str = "", *, wait_s: float | None = CALL_S) -> R:
         client = self._client(link)  # fails immediately if no node is connected
         try:
             if wait_s is None:
-                return await lasting(lambda: use(self._any_client()))
+                return await with_reconnect(lambda: use(self._any_client()))
             async with asyncio.timeout(wait_s):
                 return await use(client)
         except DfsError as error:
-            raise failure(error, self._resolve_names(str(error))) from error
+            raise to_source_error(error, self._resolve_names(str(error))) from error
         except TimeoutError:
             raise Unanswered(f"no answer within {wait_s:.0f} s") from None

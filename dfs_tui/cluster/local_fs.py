@@ -56,7 +56,7 @@ async def with_deadline(timeout_s: float, work: Callable[[], R]) -> R:
         raise SourceError(f"the disk did not answer within {timeout_s:.0f} s") from None
 
 
-def given_path(text: str) -> Path:
+def expand_home(text: str) -> Path:
     """Return `text` as a path, with a leading tilde expanded. Raises SourceError if the home directory is unknown."""
     try:
         return Path(text).expanduser()
@@ -64,7 +64,7 @@ def given_path(text: str) -> Path:
         raise SourceError(f"{text}: the home directory is unknown; give the full path") from None
 
 
-def read_moment(text: str) -> float | str:
+def parse_point_in_time(text: str) -> float | str:
     """Parse a point in time that the user typed. Return it in seconds since 1970, or an error message if invalid."""
     from dfs_core.client import InvalidInput
     from dfs_core.client.timespec import parse_moment
@@ -75,7 +75,7 @@ def read_moment(text: str) -> float | str:
         return str(error)
 
 
-async def list_folder(directory: str) -> tuple[str, ...]:
+async def list_directory(directory: str) -> tuple[str, ...]:
     """Return the names in a local directory, with a trailing slash on subdirectories, or nothing if it is
     unreadable.
     """
@@ -84,19 +84,19 @@ async def list_folder(directory: str) -> tuple[str, ...]:
     return ()
 
 
-async def is_folder(path: str) -> bool:
+async def is_directory(path: str) -> bool:
     """Return whether `path` is a local directory. Returns False if the disk does not respond in time."""
     with contextlib.suppress(SourceError):
-        return await with_deadline(DISK_TIMEOUT_S, lambda: given_path(path).is_dir())
+        return await with_deadline(DISK_TIMEOUT_S, lambda: expand_home(path).is_dir())
     return False
 
 
-async def existing(paths: Sequence[str]) -> list[str]:
+async def existing_paths(paths: Sequence[str]) -> list[str]:
     """Return the members of `paths` that exist. Raises SourceError if the disk does not respond in time."""
     return await with_deadline(READ_S, lambda: [path for path in paths if os.path.lexists(path)])
 
 
-async def target_for(typed: str, name: str, if_exists: IfExists, *, folder: bool = False) -> str:
+async def prepare_target(typed: str, name: str, if_exists: IfExists, *, folder: bool = False) -> str:
     """Return the local path for downloading the file `name` to the destination `typed`, and create its parent
     directory.
 
@@ -159,7 +159,7 @@ def _prepare_directory(typed: str, name: str) -> tuple[Path, str]:
 
     Raises SourceError if the directory cannot be created or is not writable.
     """
-    wanted = given_path(typed).absolute()
+    wanted = expand_home(typed).absolute()
     into_directory = typed.endswith("/") or wanted.is_dir()
     directory, leaf = (wanted, name) if into_directory else (wanted.parent, wanted.name)
     try:

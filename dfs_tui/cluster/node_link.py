@@ -67,9 +67,9 @@ class NodeLink:
         *,
         emit: Emit,
         clock: Clock,
-        keys_moved: Callable[[], None],
-        nodes_moved: Callable[[], None],
-        named: Callable[[str], str],
+        keys_changed: Callable[[], None],
+        nodes_changed: Callable[[], None],
+        resolve_names: Callable[[str], str],
         dial: Callable[[], Awaitable[Client]] | None = None,
     ) -> None:
         """Prepare a connection through `dial`, or through the control socket `control` if `dial` is None.
@@ -82,9 +82,9 @@ class NodeLink:
         self.client: Client | None = None
         self._emit = emit
         self._clock = clock
-        self._keys_changed = keys_moved
-        self._nodes_changed = nodes_moved
-        self._resolve_names = named
+        self._keys_changed = keys_changed
+        self._nodes_changed = nodes_changed
+        self._resolve_names = resolve_names
         self._retry_requested = asyncio.Event()
         self._retries_stopped = asyncio.Event()
         self._has_history = False  # the first watch also fetches the events from before the dashboard started

@@ -60,7 +60,7 @@ class Supervisor:
             return []
         return [node.name for node in known if node.state in ("running", "starting") and node.name in self._started]
 
-    async def look(self) -> tuple[LocalNode, ...]:
+    async def list_nodes(self) -> tuple[LocalNode, ...]:
         """Return all local nodes, including those that are being created or could not be created.
 
         Raises SourceError if the cluster's directory cannot be read.

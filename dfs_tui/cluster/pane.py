@@ -44,22 +44,22 @@ class Pane(Container):
         """Update the pane's widgets from `view_model`."""
         raise NotImplementedError
 
-    def told(self) -> tuple[Sequence[BoxTitles], Sequence[BoxTitles]]:
+    def boxes_with_node_data(self) -> tuple[Sequence[BoxTitles], Sequence[BoxTitles]]:
         """Return the boxes whose titles warn about stale data: those that list data from nodes, and the detail
         boxes.
         """
         return ((self.table,), self.boxes[1:]) if self.reported else ((), ())
 
-    def say_state(self, view_model: ViewModel) -> None:
+    def show_staleness(self, view_model: ViewModel) -> None:
         """Show in the box titles how old stale data is, or how many nodes have not reported."""
-        boxes, details = self.told()
+        boxes, details = self.boxes_with_node_data()
         note, age = view_model.note, view_model.age_note
         for box in boxes:
             box.set_note(note)
         for detail in details:
             detail.set_note(age)
 
-    def carry_marks(self, table: VirtualTable, view_model: ViewModel, rows: Collection[str]) -> str:
+    def show_marks(self, table: VirtualTable, view_model: ViewModel, rows: Collection[str]) -> str:
         """Show this view's row marks in `table`, and return a label such as "3 marked", or "" if there are none.
 
         Marks on rows that are no longer in `rows` are dropped. The mark column is shown only while there are marks.

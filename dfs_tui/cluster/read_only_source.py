@@ -10,21 +10,21 @@ from dfs_tui.cluster.source import Source, SourceError
 
 R = TypeVar("R")
 REFUSAL = "this dashboard was opened with --read-only"
-QUESTIONS = frozenset((  # allowed methods of a client or supervisor; all others are refused
+READ_METHODS = frozenset((  # allowed methods of a client or supervisor; all others are refused
     "copies", "grouped_bytes_max", "kept_since", "list_access", "list_level", "log", "node_version", "operators",
     "page_found", "page_history", "page_keys", "peers", "preview_layout", "retrieve", "retrieve_files", "retrieve_path",
     "retrieve_stream", "stat", "status",
 ))  # fmt: skip
 
 
-class ReadingClient:
+class ReadOnlyProxy:
     """A proxy for a client or a `Supervisor` that allows only read methods and raises SourceError for all others."""
 
     def __init__(self, client: object) -> None:
         self._client = client
 
     def __getattr__(self, name: str) -> Any:
-        if name not in QUESTIONS:
+        if name not in READ_METHODS:
             raise SourceError(REFUSAL)
         return getattr(self._client, name)
 
@@ -38,11 +38,11 @@ class ReadOnlySource(LazySource):
         super().__init__(lambda: source)
         self._source = source
 
-    async def ask(self, use: Callable[[Any], Awaitable[R]], link: str = "", **how: Any) -> R:
-        return await super().ask(lambda client: use(ReadingClient(client)), link, **how)
+    async def call(self, use: Callable[[Any], Awaitable[R]], link: str = "", **how: Any) -> R:
+        return await super().call(lambda client: use(ReadOnlyProxy(client)), link, **how)
 
     async def manage(self, act: Callable[[Any], Awaitable[R]]) -> R:
-        return await super().manage(lambda nodes: act(ReadingClient(nodes)))
+        return await super().manage(lambda nodes: act(ReadOnlyProxy(nodes)))
 
     async def close(self, *, stop_nodes: bool) -> None:
         await super().close(stop_nodes=False)

@@ -25,9 +25,9 @@ from msgspec.structs import replace
 from dfs_core.client import AccessEntry, KeyEntry, NodeStatus, PeerStatus, Transfer, WatchedFolder, WorkerStatus
 from dfs_tui.cluster import events
 from dfs_tui.cluster.events import SourceEvent
-from dfs_tui.cluster.local_fs import given_path
+from dfs_tui.cluster.local_fs import expand_home
 from dfs_tui.cluster.source import Clock, Emit, Source, SourceError
-from dfs_tui.cluster.types import Level, blanks
+from dfs_tui.cluster.types import Level, zero_values
 from dfs_tui.widgets import format as fmt
 
 FORMAT = 2  # dfs 0.3 and older wrote format 1
@@ -47,13 +47,13 @@ class Recorder:
         self._began: float | None = None  # when the first event arrived
         self._bytes_left = BYTES_MAX
         self._waiting: queue.SimpleQueue[tuple[float, float, SourceEvent] | None] = queue.SimpleQueue()
-        self.trouble = ""  # why recording has stopped; empty while it works
+        self.error = ""  # why recording has stopped; empty while it works
         self._file = os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", encoding="utf-8")
         self._write(json.dumps({"dfs_recording": FORMAT, "wall": clock.wall()}))
         self._thread = threading.Thread(target=self._keep_writing, name="recorder", daemon=True)
         self._thread.start()
 
-    def take(self, event: SourceEvent) -> None:
+    def record(self, event: SourceEvent) -> None:
         """Record an event with the current time."""
         now = self._clock.now()
         self._began = now if self._began is None else self._began
@@ -68,18 +68,18 @@ class Recorder:
         with self._file:
             while (taken := self._waiting.get()) is not None:
                 at, wall, event = taken
-                if self.trouble:
+                if self.error:
                     continue
                 entry = {"at": round(at, 3), "wall": round(wall, 3), "kind": type(event).__name__}
                 try:
                     self._write(json.dumps(entry | {"event": msgspec.to_builtins(event)}))
                 except OSError as error:
-                    self.trouble = f"{self._path}: {error.strerror or error}"
+                    self.error = f"{self._path}: {error.strerror or error}"
 
     def _write(self, line: str) -> None:
         self._bytes_left -= len(line) + 1
         if self._bytes_left < 0:
-            self.trouble = f"{self._path} has reached the maximum size of a recording"
+            self.error = f"{self._path} has reached the maximum size of a recording"
             return
         self._file.write(f"{line}\n")
         if self._waiting.empty():
@@ -150,7 +150,7 @@ def _upgrade_field(field: str, value: Any) -> Any:
     if field not in _FIELDS or not isinstance(value, dict):
         return value
     kind, names = _FIELDS[field]
-    found = {**blanks(kind)}
+    found = {**zero_values(kind)}
     for name, each in value.items():
         if name in _TIMESTAMPS:
             found[f"{name[:-2]}_ms"] = round(each * 1000)
@@ -175,7 +175,7 @@ class ReplaySource(Source):
 
     async def watch(self, emit: Emit) -> None:
         began, at = self._clock.now(), 0.0
-        entries = read(given_path(str(self._path)))
+        entries = read(expand_home(str(self._path)))
         try:
             while batch := await asyncio.to_thread(lambda: list(islice(entries, READ_AHEAD))):
                 for at, wall, event in batch:

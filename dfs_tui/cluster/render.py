@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dfs_core.advice import CERTIFY
+from dfs_core.advice import GET_CERTIFICATE
 from dfs_tui.cluster.state import ClusterView, Connection
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, cell
@@ -20,7 +20,7 @@ _START: Cell = (
     *((":up", "accent"), (" starts three", "dim")),
 )
 _READ_ONLY: Cell = (("1", "accent"), (" shows the nodes; with --read-only they cannot be started", "dim"))
-CERTIFICATE = CERTIFY()
+CERTIFICATE = GET_CERTIFICATE()
 
 
 def why_empty(view_model: ViewModel, what: str) -> list[Cell]:

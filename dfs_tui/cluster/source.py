@@ -45,13 +45,13 @@ def with_names(text: str, names: Mapping[str, str]) -> str:
     return text
 
 
-def failure(error: DfsError, text: str) -> SourceError:
+def to_source_error(error: DfsError, text: str) -> SourceError:
     """Convert a client error to a SourceError with the message `text`, or to Unanswered if the outcome is unknown."""
     unknown = isinstance(error, (PeerUnreachable, PeerTimeout, OutcomeUnknown))
     return Unanswered(text) if unknown else SourceError(text)
 
 
-async def copies_chosen(client: Client) -> dict[str, int]:
+async def fetch_folder_copies(client: Client) -> dict[str, int]:
     """Fetch the number of copies of each folder or key that overrides the cluster's setting."""
     return {one.path: one.copies for one in (await client.copies(sizes=False)).folders if one.path}
 
@@ -74,7 +74,7 @@ class Source:
         If `dial` is false, only stop reconnecting until the next refresh.
         """
 
-    async def ask(self, use: Callable[[Client], Awaitable[R]], link: str = "", *, wait_s: float | None = CALL_S) -> R:
+    async def call(self, use: Callable[[Client], Awaitable[R]], link: str = "", *, wait_s: float | None = CALL_S) -> R:
         """Call `use` with a connected client and return its result.
 
         `link` names the connection to use; if it is empty, any is used. If `wait_s` is None there is no timeout, and

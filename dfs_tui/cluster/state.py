@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from dfs_core.client import AccessEntry, NodeStatus, OperatorStatus, WorkerStatus
 from dfs_tui.cluster import events
-from dfs_tui.cluster.types import RESTING, DrainReport, LocalNode
+from dfs_tui.cluster.types import NOT_RUNNING, DrainReport, LocalNode
 from dfs_tui.widgets import format as fmt
 
 SETTLED_S = 2.0  # seconds of draining before a remaining time is shown
@@ -78,7 +78,7 @@ class Link(msgspec.Struct, frozen=True):
     denied: bool = False  # the node is reachable but refuses this dashboard
 
 
-class Reported(msgspec.Struct, frozen=True):
+class ReceivedReport(msgspec.Struct, frozen=True):
     """A node's status report and its monotonic arrival time."""
 
     report: NodeStatus
@@ -88,7 +88,7 @@ class Reported(msgspec.Struct, frozen=True):
 REQUESTED_LIMIT_S = 5.0  # how long a requested repair limit is shown without confirmation from a node
 
 
-class LimitAsked(msgspec.Struct, frozen=True):
+class RequestedLimit(msgspec.Struct, frozen=True):
     """The repair rate limit that the user requested in this dashboard (-1 if none), and the time of the request."""
 
     bytes_s: int = -1
@@ -115,21 +115,21 @@ class ClusterView(msgspec.Struct, frozen=True):
     failure: str = ""
     local: Mapping[str, LocalNode] = {}  # by name
     links: Mapping[str, Link] = {}
-    reports: Mapping[str, Reported] = {}  # by link
+    reports: Mapping[str, ReceivedReport] = {}  # by link
     workers: Mapping[str, Mapping[str, WorkerStatus]] = {}  # by link and name
     drains: Mapping[str, Drain] = {}  # by node id
-    requested_limit: LimitAsked = LimitAsked()
+    requested_limit: RequestedLimit = RequestedLimit()
     access: tuple[AccessEntry, ...] | str | None = None  # S3 access keys, or an error message
     operators: tuple[OperatorStatus, ...] = ()
     copies_chosen: Mapping[str, int] = {}  # number of copies by folder or key, where it overrides the setting
 
     @property
-    def live(self) -> list[Reported]:
+    def live(self) -> list[ReceivedReport]:
         """The latest status report of each open connection."""
         return [found for name, found in self.reports.items() if self.is_up(name)]
 
     @property
-    def freshest(self) -> Reported | None:
+    def freshest(self) -> ReceivedReport | None:
         """The newest status report from an open connection, or from any connection if none is open."""
         return max(self.live or self.reports.values(), key=lambda found: found.at, default=None)
 
@@ -163,13 +163,13 @@ class ClusterView(msgspec.Struct, frozen=True):
             return Connection.LIVE
         if self.failure:
             return Connection.FAILED
-        if self.local and all(node.state in RESTING for node in self.local.values()):
+        if self.local and all(node.state in NOT_RUNNING for node in self.local.values()):
             return Connection.STOPPED
         lost = self.links and not any(link.up for link in self.links.values())
         return Connection.LOST if self.reports or lost else Connection.OPENING
 
     @property
-    def said(self) -> NodeStatus | str | None:
+    def status_or_error(self) -> NodeStatus | str | None:
         """The newest status report, an error message if no node responds, or None while the cluster is being opened."""
         newest, link = self.freshest, self.next_try()
         match self.connection:
@@ -235,9 +235,9 @@ def reduce(view: ClusterView, event: events.ClusterEvent, now: float) -> Cluster
             )
             return replace(
                 view,
-                requested_limit=LimitAsked() if confirmed_or_expired else requested,
+                requested_limit=RequestedLimit() if confirmed_or_expired else requested,
                 links=view.links if view.is_up(name) else {**view.links, name: Link(up=True)},
-                reports={**view.reports, name: Reported(event.report, now)},
+                reports={**view.reports, name: ReceivedReport(event.report, now)},
             )
         case events.WorkersReported():
             known = {**view.workers.get(event.link, {}), **{worker.name: worker for worker in event.workers}}
@@ -245,7 +245,7 @@ def reduce(view: ClusterView, event: events.ClusterEvent, now: float) -> Cluster
         case events.DrainsReported():
             return replace(view, drains=drains_after(view.drains, event.drains, now))
         case events.RepairLimitAsked():
-            return replace(view, requested_limit=LimitAsked(event.bytes_s, now))
+            return replace(view, requested_limit=RequestedLimit(event.bytes_s, now))
         case events.AccessListed():
             return replace(view, access=event.keys)
         case events.OperatorsListed():

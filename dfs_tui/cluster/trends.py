@@ -9,20 +9,20 @@ from dfs_tui.cluster.state import ClusterView
 
 # Identifies a counter: ("node", row id) counts a node's chunks; ("copies", n) and ("keys", n) count the chunks and the
 # keys that have n copies.
-Counted = tuple[Literal["node", "copies", "keys"], str | int]
+CounterId = tuple[Literal["node", "copies", "keys"], str | int]
 
 
-def copy_counts(view: ClusterView) -> dict[Counted, int]:
+def copy_counts(view: ClusterView) -> dict[CounterId, int]:
     """Return the leader's latest count of chunks by number of copies. Surplus copies count as the target number."""
     newest = view.freshest
     if newest is None or not newest.report.copies_found:
         return {}
     found, wanted = newest.report.copies_found, newest.report.copies
-    counts: dict[Counted, int] = {("copies", number): sum(found[number : number + 1]) for number in range(wanted)}
+    counts: dict[CounterId, int] = {("copies", number): sum(found[number : number + 1]) for number in range(wanted)}
     return counts | {("copies", wanted): sum(found[wanted:])}
 
 
-def key_counts(by_copies: Mapping[int, int]) -> dict[Counted, int]:
+def key_counts(by_copies: Mapping[int, int]) -> dict[CounterId, int]:
     """Return the count of keys for each number of copies, from 0 to the highest, in the form that `observe` takes."""
     return {("keys", number): by_copies.get(number, 0) for number in range(max(by_copies, default=-1) + 1)}
 
@@ -30,14 +30,14 @@ def key_counts(by_copies: Mapping[int, int]) -> dict[Counted, int]:
 SHOWN_S = 2.0
 
 
-class ChangedNumbers:
+class CounterTrends:
     """Tracks when and in which direction counters last changed. A counter's first value does not count as a change."""
 
     def __init__(self) -> None:
-        self._last: dict[Counted, int] = {}
-        self._last_change: dict[Counted, tuple[int, float]] = {}
+        self._last: dict[CounterId, int] = {}
+        self._last_change: dict[CounterId, tuple[int, float]] = {}
 
-    def observe(self, counts: Mapping[Counted, int], now: float, *, quiet: bool = False) -> None:
+    def observe(self, counts: Mapping[CounterId, int], now: float, *, quiet: bool = False) -> None:
         """Record the current values. If `quiet` is true, they are still loading, and differences are not changes."""
         for name, count in counts.items():
             before = self._last.get(name, count)
@@ -45,7 +45,7 @@ class ChangedNumbers:
             if count != before and not quiet:
                 self._last_change[name] = (1 if count > before else -1, now)
 
-    def way(self, name: Counted, now: float) -> int:
+    def direction(self, name: CounterId, now: float) -> int:
         """Return 1 if the counter rose within the last SHOWN_S seconds, -1 if it fell, and 0 otherwise."""
         way, at = self._last_change.get(name, (0, now))
         return way if now - at < SHOWN_S else 0

@@ -22,17 +22,17 @@ S = TypeVar("S", bound=msgspec.Struct)
 
 
 @cache
-def blanks(kind: type[msgspec.Struct]) -> Mapping[str, Any]:
+def zero_values(kind: type[msgspec.Struct]) -> Mapping[str, Any]:
     """Return a zero or empty value for each required field of the struct type `kind`."""
     return {each.name: each.type() for each in msgspec.structs.fields(kind) if each.required}
 
 
-def filled(kind: type[S], **known: Any) -> S:
+def with_defaults(kind: type[S], **known: Any) -> S:
     """Create a struct of type `kind` from the `known` fields, with the other required fields zero or empty."""
-    return kind(**{**blanks(kind), **known})
+    return kind(**{**zero_values(kind), **known})
 
 
-def is_link(entry: KeyEntry) -> bool:
+def is_symlink(entry: KeyEntry) -> bool:
     """Return whether the entry is a stored symlink."""
     return stat.S_ISLNK(entry.mode)
 
@@ -53,7 +53,7 @@ class ProcessState(StrEnum):
     FAILED = "failed"
 
 
-RESTING = frozenset((ProcessState.STOPPED, ProcessState.KILLED, ProcessState.FAILED))
+NOT_RUNNING = frozenset((ProcessState.STOPPED, ProcessState.KILLED, ProcessState.FAILED))
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,9 +20,9 @@ from dfs_core.client.filenames import is_folder_key
 from dfs_core.util.format import shell_word
 from dfs_tui.cluster.controller import Controller
 from dfs_tui.cluster.state import node_names
-from dfs_tui.cluster.types import Level, filled
+from dfs_tui.cluster.types import Level, with_defaults
 from dfs_tui.files.folders import PARENT
-from dfs_tui.files.state import ASKED_MAX, leaf_of, parent_of
+from dfs_tui.files.state import LOOKUPS_MAX, leaf_of, parent_of
 from dfs_tui.files.versions import comparison_lines
 from dfs_tui.files.view import KeysPane
 from dfs_tui.widgets import filter as filters
@@ -30,7 +30,7 @@ from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.text_dialog import TextDialog
 
 if TYPE_CHECKING:
-    from dfs_tui.files.preview_dialog import Read
+    from dfs_tui.files.preview_dialog import ReadPreview
     from dfs_tui.files.undo import Step
     from dfs_tui.files.versions_dialog import VersionRequest
 
@@ -42,7 +42,7 @@ DETAIL_TEXT_BYTES, DETAIL_BYTES_MAX = 16 << 10, 8 << 20  # read limits for the p
 LOOKUP_CONCURRENCY = 4  # concurrent requests for the locations of keys
 
 
-class Keys(Controller):
+class KeyActions(Controller):
     """The controller for actions on files in the Keys view.
 
     Actions apply to the marked keys, or to the key under the cursor if none is marked. They refer to keys by name, not
@@ -59,7 +59,7 @@ class Keys(Controller):
 
     @property
     def pane(self) -> KeysPane:
-        return self.app.main(KeysPane, "#keys")
+        return self.app.main_widget(KeysPane, "#keys")
 
     def _selected_rows(self) -> list[str]:
         """Return the ids of the marked rows, sorted, or else of the row under the cursor. Folder ids end in a slash."""
@@ -77,23 +77,23 @@ class Keys(Controller):
             if row in index.entries:
                 found.append(index.entries[row])
             elif keys := index.below(row) if row.endswith("/") else []:
-                found.append(filled(KeyEntry, key=row, size=sum(index.entries[key].size for key in keys)))
+                found.append(with_defaults(KeyEntry, key=row, size=sum(index.entries[key].size for key in keys)))
         folders = tuple(entry.key for entry in found if entry.key.endswith("/"))
         return [entry for entry in found if not entry.key.startswith(folders) or entry.key in folders]
 
     def do_remove(self) -> None:
         keys = self.selected()
         if self.bridge.past is not None:
-            self.say("Past and deleted keys are read-only: esc shows the current keys.", Level.WARNING)
+            self.show_message("Past and deleted keys are read-only: esc shows the current keys.", Level.WARNING)
         elif keys:
             self.ask_remove(keys, [entry.key for entry in self.selected_entries() if entry.key.endswith("/")])
         else:
-            self.say("There is no key to delete.", Level.WARNING)
+            self.show_message("There is no key to delete.", Level.WARNING)
 
     def do_verify(self) -> None:
         keys = self.selected()
         if not keys:
-            self.say("There is no key to verify.", Level.WARNING)
+            self.show_message("There is no key to verify.", Level.WARNING)
             return
         self.run(self.bridge.files.verify(keys), "verify")
         self.app.lists.unmark()
@@ -108,7 +108,7 @@ class Keys(Controller):
         entries = [self.bridge.keys.entries[key] for key in keys if key in self.bridge.keys.entries]
         size_bytes = sum(entry.size for entry in entries)
         its = "Its older versions stay in its history" if len(keys) == 1 else "Their versions stay in their histories"
-        text = [*self.named(named), "", f"{its}; z restores {'it' if len(keys) == 1 else 'them'}."]
+        text = [*self.key_lines(named), "", f"{its}; z restores {'it' if len(keys) == 1 else 'them'}."]
         title = "Delete this key?" if len(keys) == 1 else f"Delete {len(keys)} keys ({fmt.size(size_bytes)})?"
 
         def remove() -> None:
@@ -138,7 +138,7 @@ class Keys(Controller):
         self._debounce_timer = None
         if self.app.is_drawn and self.app.view_name == "keys":
             self.inspect_when_due()
-            self.pane.show_detail(self.bridge.picture(self.glyphs))
+            self.pane.show_detail(self.bridge.view_model(self.glyphs))
 
     def inspect_when_due(self) -> None:
         """Fetch the details of the key under the cursor if they are missing or out of date.
@@ -155,7 +155,7 @@ class Keys(Controller):
         key = self.pane.table.cursor_id
         if key not in self.bridge.listed.entries:
             return
-        detail = self.bridge.facts
+        detail = self.bridge.key_detail
         version = detail.entry.version if isinstance(detail, KeyDetail) and detail.entry.key == key else 0
         has_new_version = version not in (0, self.bridge.listed.entries[key].version)
         size = self.pane.detail.size
@@ -163,9 +163,9 @@ class Keys(Controller):
         if unchanged and self.bridge.now() - self._inspected_at < REFRESH_S:
             return
         if not unchanged:
-            self.bridge.looked = self._previewed = None
+            self.bridge.preview = self._previewed = None
         if key != self._inspected_key:
-            self.bridge.facts = None
+            self.bridge.key_detail = None
         self._detail_size = size
         self._inspected_key, self._inspected_at = key, self.bridge.now()
         then = self.bridge.listed.entries[key].version if self.bridge.past is not None else 0
@@ -178,7 +178,7 @@ class Keys(Controller):
             return
         self._record_location(found)
         if key == self._inspected_key:
-            self.bridge.facts = found
+            self.bridge.key_detail = found
             self._show_detail()
         if isinstance(found, KeyDetail) and self._previewed != (
             at := (found.entry.key, found.entry.version, self._detail_size)
@@ -189,28 +189,28 @@ class Keys(Controller):
     async def _load_preview(self, entry: KeyEntry) -> None:
         """Load the file's preview for the detail box. This is a separate task because it may outlast an inspection."""
         bridge, (width, height) = self.bridge, self._detail_size
-        preview = await bridge.files.look(entry, width, height // 2, DETAIL_TEXT_BYTES, DETAIL_BYTES_MAX)
+        preview = await bridge.files.preview(entry, width, height // 2, DETAIL_TEXT_BYTES, DETAIL_BYTES_MAX)
         if bridge is self.bridge and entry.key == self._inspected_key:
-            bridge.looked = preview
+            bridge.preview = preview
             if isinstance(preview, str):  # an error; retry at the next inspection, since the node may be back by then
                 self._previewed = None
             self._show_detail()
 
     def _show_detail(self) -> None:
         if self.app.is_drawn:
-            self.pane.show_detail(self.bridge.picture(self.glyphs))
+            self.pane.show_detail(self.bridge.view_model(self.glyphs))
 
     # -- key locations
 
-    def settle_places(self) -> None:
+    def apply_new_locations(self) -> None:
         """Apply the filter again if nodes have reported new key locations since it was last applied."""
         if self._has_new_locations:
             self._has_new_locations = False
-            self.bridge.keys.settle(self.bridge.wall())
+            self.bridge.keys.refresh(self.bridge.wall())
 
-    def show(self, text: str) -> None:
+    def filter_by(self, text: str) -> None:
         """Filter the key list by the expression `text`. If it filters by node, start fetching the keys' locations."""
-        self.bridge.listed.show(filters.parse(text), self.bridge.wall())
+        self.bridge.listed.set_filter(filters.parse(text), self.bridge.wall())
         if self.bridge.keys.filter.nodes:
             self.run(self._fetch_locations(), "places", "places", exclusive=True)
 
@@ -220,7 +220,7 @@ class Keys(Controller):
         The locations of any further keys remain unknown.
         """
         bridge = self.bridge
-        pending = iter(bridge.keys.unplaced[:ASKED_MAX])
+        pending = iter(bridge.keys.unlocated[:LOOKUPS_MAX])
 
         async def fetch() -> None:
             for key in pending:
@@ -238,7 +238,7 @@ class Keys(Controller):
         names = node_names(self.bridge.view)
         nodes = [node for node, held in found.holders.items() if held]
         holders = [*nodes, *(names[node] for node in nodes if node in names)]
-        if self.bridge.keys.place(found.entry.key, found.entry.version, holders):
+        if self.bridge.keys.record_location(found.entry.key, found.entry.version, holders):
             self._has_new_locations = True
             self.app.draw_soon()
 
@@ -247,21 +247,21 @@ class Keys(Controller):
     def do_look(self) -> None:
         entry = self.bridge.listed.entries.get(self.pane.table.cursor_id)
         if entry is None:
-            self.say("There is no file to preview.", Level.WARNING)
+            self.show_message("There is no file to preview.", Level.WARNING)
             return
-        from dfs_tui.files.preview_dialog import LookDialog
+        from dfs_tui.files.preview_dialog import PreviewDialog
 
         self.show_dialog(
-            LookDialog(entry.key, partial(self.bridge.files.look, entry), self.glyphs, self._adjacent_preview)
+            PreviewDialog(entry.key, partial(self.bridge.files.preview, entry), self.glyphs, self._adjacent_preview)
         )
 
-    def _adjacent_preview(self, step: int) -> tuple[str, Read] | None:
+    def _adjacent_preview(self, step: int) -> tuple[str, ReadPreview] | None:
         """Move the cursor to the next file (`step` 1) or the previous file (-1), for the preview dialog.
 
         Returns the file's key and a function that renders its preview, or None if there is no such file.
         """
         entry = self.bridge.listed.entries.get(self.pane.table.step_to_file(step))
-        return None if entry is None else (entry.key, partial(self.bridge.files.look, entry))
+        return None if entry is None else (entry.key, partial(self.bridge.files.preview, entry))
 
     # -- sharing and opening
 
@@ -270,11 +270,11 @@ class Keys(Controller):
         if key in self.bridge.listed.entries:
             self.run(self._share(key), "share")
         else:
-            self.say("There is no file to share.", Level.WARNING)
+            self.show_message("There is no file to share.", Level.WARNING)
 
     async def _share(self, key: str) -> None:
         if link := await self.bridge.files.share(key):
-            self.app.lists.copied(link)
+            self.app.lists.copy_text(link)
 
     def do_open_key(self) -> None:
         row = self.pane.table.cursor_id
@@ -284,9 +284,9 @@ class Keys(Controller):
         elif row == PARENT:
             self.app.folders.leave()
         elif why_not := self.app.transfers.why_not_open():
-            self.say(why_not, Level.WARNING)
+            self.show_message(why_not, Level.WARNING)
         elif entry is None:
-            self.say("There is no file to open.", Level.WARNING)
+            self.show_message("There is no file to open.", Level.WARNING)
         else:
             self.run(self.app.transfers.open_key(entry), "open")
 
@@ -310,9 +310,9 @@ class Keys(Controller):
         elif rows:
             self.app.commands.begin(f"{command} to {shell_word(parent_of(rows[0]) or '/')}")
         else:
-            self.say("There is no key to move or copy.", Level.WARNING)
+            self.show_message("There is no key to move or copy.", Level.WARNING)
 
-    def transfer_to(self, target: str, *, moves: bool) -> None:
+    def move_or_copy(self, target: str, *, moves: bool) -> None:
         """Move the selected keys and folders to `target`, or copy them if `moves` is false.
 
         `target` is the new name, or the destination folder if it ends in a slash.
@@ -325,11 +325,11 @@ class Keys(Controller):
             )
             named[(f"{target}{leaf_of(row)}" if into_folder else target.rstrip("/")).lstrip("/")] = row
         if self.bridge.past is not None:
-            self.say("Past and deleted keys are read-only: esc shows the current keys.", Level.WARNING)
+            self.show_message("Past and deleted keys are read-only: esc shows the current keys.", Level.WARNING)
         elif len(rows) > 1 and not target.endswith("/"):
-            self.say("For several keys, the destination must be a folder: end it with a slash.", Level.WARNING)
+            self.show_message("For several keys, the destination must be a folder: end it with a slash.", Level.WARNING)
         elif len(named) < len(rows):
-            self.say("Some selected keys have the same name and would overwrite each other.", Level.WARNING)
+            self.show_message("Some selected keys have the same name and would overwrite each other.", Level.WARNING)
         else:
             of_rows = {new: (row, self.pane.keys_of([row], self.bridge.listed)) for new, row in named.items()}
             targets = [
@@ -339,7 +339,7 @@ class Keys(Controller):
             ]
 
             def transfer() -> None:
-                self.run(self.bridge.files.transfer_keys(of_rows, moves=moves), "rename")
+                self.run(self.bridge.files.move_or_copy(of_rows, moves=moves), "rename")
                 self.app.lists.unmark()
 
             self._confirm_overwrite([target for target in targets if target in self.bridge.keys.entries], transfer)
@@ -355,7 +355,7 @@ class Keys(Controller):
             if len(taken) == 1
             else "The replaced versions stay in the history"
         )
-        text = [*self.named(taken), "", f"{its}; z brings {'it' if len(taken) == 1 else 'them'} back."]
+        text = [*self.key_lines(taken), "", f"{its}; z brings {'it' if len(taken) == 1 else 'them'} back."]
         self.confirm(title, text, ("r", "Replace", act), danger=True)
 
     # -- copies
@@ -364,9 +364,9 @@ class Keys(Controller):
         """Open the command line, prefilled with a `copies` command for the folder or file under the cursor."""
         row = self.pane.table.cursor_id
         if self.bridge.past is not None:
-            self.say("Past and deleted keys are read-only: esc shows the current keys.", Level.WARNING)
+            self.show_message("Past and deleted keys are read-only: esc shows the current keys.", Level.WARNING)
         elif row in ("", PARENT):
-            self.say("There is no folder or file here.", Level.WARNING)
+            self.show_message("There is no folder or file here.", Level.WARNING)
         else:
             self.app.commands.begin(f"copies {shell_word(row)} ")
 
@@ -393,18 +393,18 @@ class Keys(Controller):
         """
         past, keys = self.bridge.past, self.selected()
         if past is None or not keys:
-            self.say("There is no file to restore.", Level.WARNING)
+            self.show_message("There is no file to restore.", Level.WARNING)
             return
         folders = [row for row in self._selected_rows() if row.endswith("/")]
         now, then = self.bridge.keys.entries, past.keys.entries
 
         def restore() -> None:
-            self.run(self.bridge.files.bring_back(keys, folders, past), "restore")
+            self.run(self.bridge.files.restore_from(keys, folders, past), "restore")
             self.app.lists.unmark()
 
         self._confirm_overwrite([key for key in keys if key in now and now[key].version != then[key].version], restore)
 
-    def named(self, keys: Sequence[str]) -> list[str]:
+    def key_lines(self, keys: Sequence[str]) -> list[str]:
         """Return the lines that list `keys` in a confirmation dialog: the first few names, then a count of the rest."""
         shown = [fmt.clip_middle(fmt.printable(key), 66, self.glyphs.ellipsis) for key in keys[:KEYS_NAMED]]
         return [*shown, f"and {len(keys) - KEYS_NAMED} more"] if len(keys) > KEYS_NAMED else shown
@@ -416,7 +416,7 @@ class Keys(Controller):
         if key in self.bridge.listed.entries:
             self.show_history(key)
         elif not self.app.folders.leave():  # only files have a history; on other rows, `h` goes to the parent folder
-            self.say("Only files have a history: select a file first.", Level.WARNING)
+            self.show_message("Only files have a history: select a file first.", Level.WARNING)
 
     def show_history(self, key: str, chosen: int = 0) -> None:
         """Open the dialog that lists the versions of `key`, with the cursor on version `chosen`.
@@ -428,7 +428,7 @@ class Keys(Controller):
     async def _history(self, key: str, chosen: int) -> None:
         versions = await self.bridge.files.history(key)
         if isinstance(versions, str):
-            self.say(f"Cannot load the history: {versions}", Level.ERROR)
+            self.show_message(f"Cannot load the history: {versions}", Level.ERROR)
             return
         from dfs_tui.files.versions_dialog import VersionsDialog  # imported on first use, for a faster start
 
@@ -449,7 +449,7 @@ class Keys(Controller):
         old, new = sorted((chosen, other), key=lambda version: version.version)
         found = await self.bridge.files.compare(key, old, new)
         if isinstance(found, str):
-            self.say(f"Cannot compare the versions: {found}", Level.ERROR)
+            self.show_message(f"Cannot compare the versions: {found}", Level.ERROR)
             return
         title = f"{key}: {fmt.when(old.stored_ms / 1000)} and {fmt.when(new.stored_ms / 1000)}"
         dialog = TextDialog(title, comparison_lines(found, self.glyphs.into), self.glyphs)
@@ -468,24 +468,24 @@ class Keys(Controller):
     def _retrieve_version(self, key: str, version: KeyEntry) -> None:
         stem, dot, suffix = key.rpartition("/")[2].rpartition(".")
         name = f"{stem}.{version.version}.{suffix}" if dot and stem else f"{suffix}.{version.version}"
-        self.app.transfers.ask_place([version], self.app.transfers.downloads, name=name)
+        self.app.transfers.ask_destination([version], self.app.transfers.download_dir, name=name)
 
     def do_undo(self) -> None:
-        if self.app.drops.take_back():
+        if self.app.drops.undo_instant_upload():
             return
-        if self.bridge.steps.changing:
-            self.say(self.bridge.steps.changing, Level.WARNING)
+        if self.bridge.steps.busy_message:
+            self.show_message(self.bridge.steps.busy_message, Level.WARNING)
         elif self.bridge.steps.next_undo():
             self.run(self.bridge.steps.undo(), "undo")
         else:
-            self.say("There is nothing to undo; h shows a key's history.", Level.WARNING)
+            self.show_message("There is nothing to undo; h shows a key's history.", Level.WARNING)
 
     def do_redo(self) -> None:
         step = self.bridge.steps.next_redo()
-        if self.bridge.steps.changing:
-            self.say(self.bridge.steps.changing, Level.WARNING)
+        if self.bridge.steps.busy_message:
+            self.show_message(self.bridge.steps.busy_message, Level.WARNING)
         elif step is None:
-            self.say("There is nothing to redo.", Level.WARNING)
+            self.show_message("There is nothing to redo.", Level.WARNING)
         elif step.only_made:  # repeating this step removes keys, so ask first
             self.ask_remove([key for key in step.keys if not is_folder_key(key)], again=step)
         else:

@@ -11,7 +11,7 @@ import msgspec
 from dfs_tui.files.key_table import KeyTable
 
 
-class WantedCopies(msgspec.Struct, frozen=True):
+class TargetCopies(msgspec.Struct, frozen=True):
     """The target number of copies for any key or folder.
 
     `usual` is the cluster-wide setting. `chosen` maps folders and keys (without a trailing slash) to their overrides.
@@ -41,7 +41,7 @@ class WantedCopies(msgspec.Struct, frozen=True):
         """Return the sorted positions in `entries` at which the target number of copies may change."""
         found = set[int]()
         for path in self.chosen:
-            below, at = entries.below(f"{path}/"), entries.place(path)
+            below, at = entries.below(f"{path}/"), entries.position(path)
             found |= {below.start, below.stop, at, at + (path in entries)}
         return sorted(found)
 

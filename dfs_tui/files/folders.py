@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from dfs_tui.files.copies import WantedCopies
+from dfs_tui.files.copies import TargetCopies
 from dfs_tui.files.key_table import KeyTable
 from dfs_tui.files.state import KeyIndex, Order, leaf_of, parent_of
 from dfs_tui.widgets import charts
@@ -59,7 +59,7 @@ class FolderList:
         self.flat = False
         self.path = ""  # the open folder, with a trailing slash; "" for the top level
         self.order = Order()
-        self.wanted = WantedCopies()
+        self.target_copies = TargetCopies()
         self.totals: dict[str, Totals] = {}  # by row id
         self.all = Totals()  # totals of the whole open folder
         self.largest = 0  # size of the largest row
@@ -68,7 +68,7 @@ class FolderList:
         self._changes = -1  # `KeyIndex.changes` when the totals were last computed
         self._throttled_until = 0.0
 
-    def shown(self, index: KeyIndex) -> bool:
+    def is_shown(self, index: KeyIndex) -> bool:
         """Return whether the view shows a single folder. It does not in flat mode or while a filter is active."""
         return not self.flat and not index.filter
 
@@ -77,14 +77,14 @@ class FolderList:
 
         If the folder no longer has any keys, its nearest non-empty ancestor is opened instead.
         """
-        same = (id(index), index.loading, self.path, self.order, self.wanted) == self._cache_key
+        same = (id(index), index.loading, self.path, self.order, self.target_copies) == self._cache_key
         began = time.monotonic()
         if same and (index.changes == self._changes or began < self._throttled_until):
             return self._rows
         while not (positions := index.entries.below(self.path)) and self.path and not index.loading:
             self.path = parent_of(self.path)
         self._compute_totals(positions, index.entries)
-        self._cache_key = (id(index), index.loading, self.path, self.order, self.wanted)
+        self._cache_key = (id(index), index.loading, self.path, self.order, self.target_copies)
         self._changes = index.changes
         ended = time.monotonic()
         self._throttled_until = ended + THROTTLE_FACTOR * (ended - began) if len(positions) > THROTTLE_KEYS else 0.0
@@ -92,12 +92,12 @@ class FolderList:
 
     def _compute_totals(self, positions: range, entries: KeyTable) -> None:
         self.totals = {}
-        at, borders = positions.start, self.wanted.borders(entries)
+        at, borders = positions.start, self.target_copies.borders(entries)
         while at < positions.stop:
             name = entries.name(at)
             row = name[: name.find("/", len(self.path)) + 1] or name
             found = entries.below(row) if row.endswith("/") else range(at, at + 1)
-            parts = self.wanted.parts(entries, found, borders)
+            parts = self.target_copies.parts(entries, found, borders)
             least = ((min(entries.column("copies", part)), wanted) for part, wanted in parts)
             copies, wanted = min(least, key=lambda each: (each[0] >= 0, each[0] - each[1]))
             sizes, times = entries.column("size", found), entries.column("stored_ms", found)
@@ -157,7 +157,7 @@ def folder_detail(
     share = fmt.percent(totals.size_bytes, folders.all.size_bytes, ended=totals.keys == folders.all.keys)
     where = f"of {fmt.printable(folders.path)}" if folders.path else "of all data"
     copies: Cell = (("copies  ", "dim"), *charts.copies(totals.copies, totals.wanted, glyphs), ("  at least", "dim"))
-    reason = fmt.clip_middle(fmt.printable(folders.wanted.reason(row)), max(width - 12, 12), glyphs.ellipsis)
+    reason = fmt.clip_middle(fmt.printable(folders.target_copies.reason(row)), max(width - 12, 12), glyphs.ellipsis)
     changes: Cell = (("N", "accent"), (" changes its number of copies", "dim"))
     return [
         cell(fmt.clip_middle(fmt.printable(row), width, glyphs.ellipsis), "strong"),
@@ -166,7 +166,7 @@ def folder_detail(
         (("size    ", "dim"), (fmt.size(totals.size_bytes), ""), (f"  {share} {where}", "dim")),
         (("newest  ", "dim"), (fmt.when(totals.stored_s), "")),
         *([copies] if totals.copies >= 0 else []),
-        (("target  ", "dim"), (str(folders.wanted.of(row)), ""), (f"  {reason}", "dim")),
+        (("target  ", "dim"), (str(folders.target_copies.of(row)), ""), (f"  {reason}", "dim")),
         (),
         (("enter", "accent"), (" opens it, ", "dim"), ("r", "accent"), (" retrieves all of it", "dim")),
         *([changes] if changeable else []),

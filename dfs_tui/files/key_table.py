@@ -16,7 +16,7 @@ from operator import attrgetter
 from typing import overload
 
 from dfs_core.client import KeyEntry
-from dfs_tui.widgets.filter import plain
+from dfs_tui.widgets.filter import search_form
 
 PAGE_KEYS = 256  # kept small: changing a name rebuilds the page's string, and a lookup splits it into names
 NUMBERS = ("version", "size", "stored_ms", "copies", "mode")  # the numeric fields of an entry that lists show
@@ -155,7 +155,7 @@ class KeyTable(MutableMapping[str, KeyEntry]):
 
     # -- by position
 
-    def place(self, name: str) -> int:
+    def position(self, name: str) -> int:
         """Return the position of the first key that is greater than or equal to `name`."""
         number = max(bisect_right(self._firsts, name) - 1, 0)
         return self._page_starts[number] + bisect_left(self._names(number), name) if self._pages else 0
@@ -163,7 +163,7 @@ class KeyTable(MutableMapping[str, KeyEntry]):
     def below(self, folder: str) -> range:
         """Return the positions of all keys below `folder`, which ends in a slash, or of all keys if `folder` is ""."""
         # "0" is the character after "/"
-        return range(self.place(folder), self.place(folder[:-1] + "0")) if folder else range(len(self))
+        return range(self.position(folder), self.position(folder[:-1] + "0")) if folder else range(len(self))
 
     def name(self, position: int) -> str:
         """Return the key at `position`."""
@@ -184,7 +184,7 @@ class KeyTable(MutableMapping[str, KeyEntry]):
         """Return the positions of the keys that contain all of `words`, which must be normalised with `plain`."""
         found = array("I")
         for start, page in zip(self._page_starts, self._pages, strict=False):
-            text = plain(page.text)
+            text = search_form(page.text)
             if all(word in text for word in words):
                 names = text.split("\0")
                 here: Sequence[int] = range(len(names))
@@ -239,7 +239,7 @@ class KeyTable(MutableMapping[str, KeyEntry]):
         return KeyEntry(name, version, size, 0, mode, stored_ms, 0, stored_by=writer, copies=copies)
 
 
-class Rows(Sequence[str]):
+class KeySequence(Sequence[str]):
     """A lazy sequence of the keys at the given positions of a `KeyTable`.
 
     It is valid only until a key is added to or removed from the table, because that shifts the positions.
@@ -257,7 +257,7 @@ class Rows(Sequence[str]):
     def __getitem__(self, at: slice) -> Sequence[str]: ...
     def __getitem__(self, at: int | slice) -> str | Sequence[str]:
         if isinstance(at, slice):
-            return Rows(self._table, self._positions[at])
+            return KeySequence(self._table, self._positions[at])
         return self._table.name(self._positions[at])
 
     def __iter__(self) -> Iterator[str]:
@@ -265,10 +265,10 @@ class Rows(Sequence[str]):
         return map(names.__getitem__, self._positions)
 
     def __contains__(self, name: object) -> bool:
-        return isinstance(name, str) and name in self._table and self._table.place(name) in self._positions
+        return isinstance(name, str) and name in self._table and self._table.position(name) in self._positions
 
     def index(self, name: str, start: int = 0, stop: int = sys.maxsize) -> int:
         """Return the index of the key `name`. Raises ValueError if it is not in this sequence."""
         if name not in self._table:
             raise ValueError(name)
-        return self._positions[start:stop].index(self._table.place(name)) + start
+        return self._positions[start:stop].index(self._table.position(name)) + start

@@ -6,11 +6,11 @@ from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller import Controller
 from dfs_tui.cluster.types import Level
 from dfs_tui.files.folders import PARENT
-from dfs_tui.files.state import KeyIndex, Past, parent_of
-from dfs_tui.widgets.confirm_dialogs import ask_moment
+from dfs_tui.files.state import KeyIndex, PastListing, parent_of
+from dfs_tui.widgets.confirm_dialogs import ask_point_in_time
 
 
-class Folders(Controller):
+class FolderNavigation(Controller):
     """The controller that opens and leaves folders in the Keys view, and switches to flat, past or deleted listings."""
 
     def _select(self, row: str) -> None:
@@ -23,71 +23,73 @@ class Folders(Controller):
     def open(self, folder: str) -> None:
         """Show the contents of `folder`, with the cursor on its first entry."""
         folders = self.bridge.folders
-        self.app.sides.follow_store(folders.path, folder)
+        self.app.local_pane.follow_cluster(folders.path, folder)
         folders.path = folder
         self._select(next((row for row in folders.rows(self.bridge.listed) if row != PARENT), ""))
 
     @property
-    def here(self) -> str:
+    def current(self) -> str:
         """The folder on screen, with a trailing slash; "" at the top level or if no folder listing is on screen."""
-        is_open = self.app.view_name == "keys" and self.bridge.folders.shown(self.bridge.listed)
+        is_open = self.app.view_name == "keys" and self.bridge.folders.is_shown(self.bridge.listed)
         return self.bridge.folders.path if is_open else ""
 
     def leave(self) -> bool:
         """Go to the parent folder. Returns False if the view is at the top level or does not show a single folder."""
         folders = self.bridge.folders
         previous = folders.path
-        if not previous or not folders.shown(self.bridge.listed):
+        if not previous or not folders.is_shown(self.bridge.listed):
             return False
         folders.path = parent_of(previous)
-        self.app.sides.follow_store(previous, folders.path)
+        self.app.local_pane.follow_cluster(previous, folders.path)
         self._select(previous)
         return True
 
     def show(self, key: str) -> None:
         """Put the cursor on `key`. If the view shows one folder at a time, first open the key's folder."""
-        if self.bridge.folders.shown(self.bridge.listed):
+        if self.bridge.folders.is_shown(self.bridge.listed):
             self.bridge.folders.path = parent_of(key)
         self._select(key)
 
     # -- past and deleted keys
 
     def do_moment(self) -> None:
-        dialog = ask_moment(local_fs.read_moment, self.bridge.wall(), self.glyphs)
-        self.ask(dialog, self.look_back)
+        dialog = ask_point_in_time(local_fs.parse_point_in_time, self.bridge.wall(), self.glyphs)
+        self.ask(dialog, self.show_as_of)
 
-    def look_back(self, at_s: float) -> None:
+    def show_as_of(self, at_s: float) -> None:
         """Show the keys as they were at the Unix time `at_s`."""
-        self._show_past(Past(at_s, KeyIndex(), left=self._return_folder))
+        self._show_past(PastListing(at_s, KeyIndex(), return_folder=self._return_folder))
 
     def do_trash(self) -> None:
         """Toggle between the list of deleted keys and the current keys."""
         if self.bridge.past is not None and self.bridge.past.deleted:
             self.return_to_now()
         else:
-            self._show_past(Past(self.bridge.wall(), KeyIndex(), deleted=True, left=self._return_folder))
+            self._show_past(
+                PastListing(self.bridge.wall(), KeyIndex(), deleted=True, return_folder=self._return_folder)
+            )
 
     @property
     def _return_folder(self) -> str:
         """The folder to reopen when the view returns from past or deleted keys to the current ones."""
         past = self.bridge.past
-        return self.bridge.folders.path if past is None else past.left
+        return self.bridge.folders.path if past is None else past.return_folder
 
-    def _show_past(self, past: Past) -> None:
+    def _show_past(self, past: PastListing) -> None:
         bridge = self.bridge
-        past.keys.arrange(bridge.keys.order, bridge.wall())
+        past.keys.set_order(bridge.keys.order, bridge.wall())
         bridge.past = past
         self.app.lists.clear_marks()
         self._select("")
         self.run(self._read_past(past), "past", "past", exclusive=True)
 
-    async def _read_past(self, past: Past) -> None:
+    async def _read_past(self, past: PastListing) -> None:
         bridge = self.bridge
-        error = await bridge.files.fill_past(past)
+        error = await bridge.files.load_past(past)
         if bridge.past is past and error:
             bridge.past = None
             what = "deleted keys" if past.deleted else "keys as of that time"
-            self.say(f"Cannot list the {what}: {error}", Level.ERROR)
+            self.show_message(f"Cannot list the {what}: {error}", Level.ERROR)
         elif bridge.past is past:
             self._select(self.app.keys.pane.table.cursor_id)
 
@@ -95,23 +97,25 @@ class Folders(Controller):
         """Return from past or deleted keys to the current ones. Returns False if they are already shown."""
         if self.bridge.past is None:
             return False
-        self.bridge.folders.path, self.bridge.past = self.bridge.past.left, None
+        self.bridge.folders.path, self.bridge.past = self.bridge.past.return_folder, None
         self.app.lists.clear_marks()
         self._select(self.app.keys.pane.table.cursor_id)
-        self.say("These are the current keys.")
+        self.show_message("These are the current keys.")
         return True
 
     def do_leave(self) -> None:
         if self.leave():
             return
-        flat = not self.bridge.folders.shown(self.bridge.listed)
-        self.say("This list shows the keys of all folders." if flat else "This is the top level.", Level.WARNING)
+        flat = not self.bridge.folders.is_shown(self.bridge.listed)
+        self.show_message(
+            "This list shows the keys of all folders." if flat else "This is the top level.", Level.WARNING
+        )
 
     def do_folders(self) -> None:
         """Toggle between the folder listing and the flat list of all keys, keeping the cursor on its key."""
         folders, index = self.bridge.folders, self.bridge.listed
         if index.filter:
-            self.say("A filter searches in all folders; esc removes it.", Level.WARNING)
+            self.show_message("A filter searches in all folders; esc removes it.", Level.WARNING)
             return
         row = self.app.keys.pane.table.cursor_id
         folders.flat = not folders.flat

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 PIECE_BYTES = 64 << 10
 READ_AHEAD_BYTES = 1 << 20  # maximum read-ahead; a node would report a larger read as a transfer
 TEXT_BYTES = 256 << 10  # how much of a text is shown at first; the user can ask for more
-COLOURED_BYTES = 128 << 10  # longer texts are not highlighted, because that takes about a second per megabyte
+HIGHLIGHT_BYTES_MAX = 128 << 10  # longer texts are not highlighted, because that takes about a second per megabyte
 ARCHIVE_ENTRIES_MAX = 1000  # the most archive entries to list
 _PIXELS_MAX = 120_000_000
 _IMAGE_FORMATS = ("JPEG", "PNG", "GIF", "WEBP", "BMP", "TIFF", "ICO", "PPM", "AVIF")
@@ -44,7 +44,7 @@ _HEX_BYTES = 4096
 _HEX_WIDTH = 74  # columns needed to show 16 bytes per line
 
 
-class Missing(Exception):
+class PieceMissing(Exception):
     """Raised when the preview needs bytes that are not loaded yet: those from `start` to `end`."""
 
     def __init__(self, start: int, end: int) -> None:
@@ -52,11 +52,11 @@ class Missing(Exception):
         self.start, self.end = start, end
 
 
-class TooMuch(OSError):
+class ReadLimitExceeded(OSError):
     """Raised when a read would load more of the file than the preview's size limit allows."""
 
 
-class Pieces(io.RawIOBase):
+class PartialFile(io.RawIOBase):
     """A read-only file object of which only some pieces are loaded, at most `bytes_max` bytes in total."""
 
     def __init__(self, size: int, bytes_max: int) -> None:
@@ -114,9 +114,9 @@ class Pieces(io.RawIOBase):
             if begin == self._next:  # a sequential read: read ahead by as much as is already loaded
                 ahead = min(self._loaded_bytes, self._bytes_max - self._loaded_bytes, READ_AHEAD_BYTES)
                 close = max(close, begin + ahead // PIECE_BYTES * PIECE_BYTES)
-            missing = Missing(begin, min(close, self.size))
+            missing = PieceMissing(begin, min(close, self.size))
             if self._loaded_bytes + missing.end - missing.start > self._bytes_max:
-                raise TooMuch
+                raise ReadLimitExceeded
             raise missing
         data = b"".join(self._pieces[number] for number in range(first, last + 1))
         return data[start - first * PIECE_BYTES : end - first * PIECE_BYTES]
@@ -136,7 +136,9 @@ class FilePreview(msgspec.Struct, frozen=True):
     picture: bool = False
 
 
-def look(name: str, file: Pieces, width: int, height: int, *, text_bytes: int = TEXT_BYTES) -> FilePreview:
+def render_preview(
+    name: str, file: PartialFile, width: int, height: int, *, text_bytes: int = TEXT_BYTES
+) -> FilePreview:
     """Render a preview of the file called `name` for a window of `width` × `height` cells. May block for a while.
 
     `text_bytes` is how much of a text to show: from its start or, if negative, from its end. If it is below TEXT_BYTES,
@@ -160,7 +162,7 @@ def look(name: str, file: Pieces, width: int, height: int, *, text_bytes: int = 
     )
 
 
-def _render_image(file: Pieces, start: bytes, width: int, height: int, *, sharp: bool) -> FilePreview | None:
+def _render_image(file: PartialFile, start: bytes, width: int, height: int, *, sharp: bool) -> FilePreview | None:
     """Render the file as an image, or return None if it is not a readable image.
 
     Use the terminal's graphics protocol if it has one. Otherwise use half-block characters, where each cell shows two
@@ -188,10 +190,10 @@ def _render_image(file: Pieces, start: bytes, width: int, height: int, *, sharp:
             picture.draft("RGB", (2 * wanted[0], 2 * wanted[1]))  # decode a JPEG at a reduced size
             try:
                 upright = ImageOps.exif_transpose(small or picture)
-            except TooMuch:
+            except ReadLimitExceeded:
                 return FilePreview(what, _TOO_LARGE)
             if graphics is not None:
-                drawn = graphics.place(upright.convert("RGBA"), width, height)
+                drawn = graphics.add_image(upright.convert("RGBA"), width, height)
                 return FilePreview(what, [cell(line) for line in drawn], picture=True)
             scale = min(wanted[0] / upright.width, wanted[1] / upright.height)
             # At least one pixel each way, so that a very thin image stays visible.
@@ -260,7 +262,7 @@ def _merge_spans(spans: Sequence[Span]) -> Iterator[Span]:
     yield text, style
 
 
-def _render_archive(file: Pieces, start: bytes) -> FilePreview | None:
+def _render_archive(file: PartialFile, start: bytes) -> FilePreview | None:
     """List the names and sizes in a zip or tar archive, or return None if the file is not a readable archive.
 
     Compressed tar files are not listed, because they can only be read sequentially.
@@ -285,9 +287,9 @@ def _render_archive(file: Pieces, start: bytes) -> FilePreview | None:
     )
 
 
-def _list_tar(file: Pieces, entries: list[tuple[str, int]]) -> bool:
+def _list_tar(file: PartialFile, entries: list[tuple[str, int]]) -> bool:
     """Append the name and size of each tar member to `entries`. Returns False if a limit cut the listing short."""
-    with contextlib.suppress(TooMuch), tarfile.open(fileobj=file, mode="r:") as tar:
+    with contextlib.suppress(ReadLimitExceeded), tarfile.open(fileobj=file, mode="r:") as tar:
         for entry in tar:
             entries.append((entry.name + "/" * entry.isdir(), entry.size))
             if len(entries) > ARCHIVE_ENTRIES_MAX:
@@ -303,7 +305,7 @@ def _entry(entry: tuple[str, int]) -> Cell:
     return (f"{size_text:>9}  ", "dim"), (folder + slash, "dim"), (leaf, "")
 
 
-def _render_gzip(name: str, file: Pieces, start: bytes, text_bytes: int) -> FilePreview | None:
+def _render_gzip(name: str, file: PartialFile, start: bytes, text_bytes: int) -> FilePreview | None:
     """Render the start of a gzip-compressed text, such as a rotated log. Returns None for any other file."""
     if start[:2] != b"\x1f\x8b":
         return None
@@ -317,7 +319,7 @@ def _render_gzip(name: str, file: Pieces, start: bytes, text_bytes: int) -> File
     data = bytes(unpacked)
     if more:  # cut off at the limit, or the rest is damaged: drop the incomplete last line
         data = data[: data.rfind(b"\n") + 1] or data
-    whole = Pieces(len(data), len(data))
+    whole = PartialFile(len(data), len(data))
     whole.add(0, data)
     found = _render_text(name.removesuffix(".gz"), whole, data[:PIECE_BYTES], len(data)) if data else None
     if found is None:
@@ -325,7 +327,7 @@ def _render_gzip(name: str, file: Pieces, start: bytes, text_bytes: int) -> File
     return FilePreview(f"{'the first ' * more}{found.what}, compressed", found.lines, more)
 
 
-def _render_text(name: str, file: Pieces, start: bytes, text_bytes: int) -> FilePreview | None:
+def _render_text(name: str, file: PartialFile, start: bytes, text_bytes: int) -> FilePreview | None:
     known = _decode(start, whole=len(start) == file.size)
     if known is None:
         return None
@@ -346,7 +348,7 @@ def _render_text(name: str, file: Pieces, start: bytes, text_bytes: int) -> File
         text = text[: text.rfind("\n") + 1] or text
     lines = (
         _highlight(name, text)
-        if len(data) <= COLOURED_BYTES
+        if len(data) <= HIGHLIGHT_BYTES_MAX
         else [cell(_printable_line(line)) for line in text.splitlines()]
     )
     count = fmt.plural(len(lines), "line")

@@ -13,12 +13,12 @@ from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, cell, wrap_cell
 from dfs_tui.widgets.list_dialog import ListDialog
 from dfs_tui.widgets.table import VirtualTable
 
-Read = Callable[[int, int, int], Awaitable[FilePreview | str]]
-Adjacent = Callable[[int], tuple[str, Read] | None]
+ReadPreview = Callable[[int, int, int], Awaitable[FilePreview | str]]
+Adjacent = Callable[[int], tuple[str, ReadPreview] | None]
 _TEXT_BYTES_MAX = 16 << 20
 
 
-class LookTable(VirtualTable):
+class PreviewTable(VirtualTable):
     """The table that holds the lines of a preview. The left and right arrows switch to the previous and next file."""
 
     BINDINGS: ClassVar[list[BindingType]] = [
@@ -27,7 +27,7 @@ class LookTable(VirtualTable):
     ]
 
 
-class LookDialog(ListDialog[None]):
+class PreviewDialog(ListDialog[None]):
     """A full-screen dialog that shows the preview of a file.
 
     `read(width, height, text_bytes)` returns the preview or an error message. A negative `text_bytes` selects the end
@@ -44,8 +44,8 @@ class LookDialog(ListDialog[None]):
     ]
     kind = "-text"
 
-    def __init__(self, key: str, read: Read, glyphs: Glyphs, adjacent: Adjacent = lambda _: None) -> None:
-        super().__init__(key, LookTable("look", (Column("text", "", 20, flex=1),)), glyphs)
+    def __init__(self, key: str, read: ReadPreview, glyphs: Glyphs, adjacent: Adjacent = lambda _: None) -> None:
+        super().__init__(key, PreviewTable("look", (Column("text", "", 20, flex=1),)), glyphs)
         self._read, self._adjacent, self._text_bytes = read, adjacent, TEXT_BYTES
         self._lines: list[Cell] = []
         self._more = self._cut = False  # whether more of the file, or its other end, can be shown
@@ -68,7 +68,7 @@ class LookDialog(ListDialog[None]):
 
     def _space(self) -> tuple[int, int]:
         table = self.table
-        return table.name_width("text"), max(table.size.height - 2, 1)
+        return table.column_width("text"), max(table.size.height - 2, 1)
 
     def _reload(self) -> None:
         # Pass the function, not a coroutine, because the worker may be cancelled before it starts.
@@ -116,5 +116,5 @@ class LookDialog(ListDialog[None]):
         if (found := self._adjacent(step)) is not None:
             key, self._read = found
             self._text_bytes, self._reset_cursor = TEXT_BYTES, True
-            self.entitle(self.box, key)
+            self.set_frame_title(self.box, key)
             self._reload()

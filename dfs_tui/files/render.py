@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 from dfs_core.client import KeyDetail, KeyEntry
 from dfs_tui.cluster.render import why_empty
 from dfs_tui.cluster.state import node_names
-from dfs_tui.cluster.types import is_link
-from dfs_tui.files.state import ASKED_MAX
+from dfs_tui.cluster.types import is_symlink
+from dfs_tui.files.state import LOOKUPS_MAX
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Span, Tone, cell
@@ -37,7 +37,7 @@ def key_cells(entry: KeyEntry, wanted: int, wall_s: float, glyphs: Glyphs, *, st
     folder, slash, leaf = shown.rpartition("/")
     return {
         "key": ((folder + slash, "dim"), (leaf, quiet)),
-        "size": cell("link", "dim") if is_link(entry) else cell(fmt.size(entry.size), quiet),
+        "size": cell("link", "dim") if is_symlink(entry) else cell(fmt.size(entry.size), quiet),
         "copies": cell(fmt.printable(str(entry.copies)), "dim")
         if stale
         else charts.copies(entry.copies, wanted, glyphs),
@@ -58,10 +58,10 @@ def key_detail(entry: KeyEntry, view_model: ViewModel, width: int, height: int) 
     names = node_names(view_model.view)
     name = fmt.printable(entry.key)
     lines: list[Cell] = [cell(fmt.clip_middle(name, width, view_model.glyphs.ellipsis), "strong"), ()]
-    detail = view_model.facts
+    detail = view_model.key_detail
     known = detail if isinstance(detail, KeyDetail) and detail.entry.key == entry.key else None
     chunks = f"  ({fmt.plural(known.entry.chunks, 'chunk')})" if known is not None else ""
-    size = "a symlink; its target is shown below" if is_link(entry) else fmt.size(entry.size)
+    size = "a symlink; its target is shown below" if is_symlink(entry) else fmt.size(entry.size)
     lines.append((("size    ", "dim"), (size, ""), (chunks, "dim")))
     by = names.get(entry.stored_by) or fmt.short_id(entry.stored_by)
     age = fmt.age(view_model.wall_s - entry.stored_ms / 1000)
@@ -79,7 +79,7 @@ def key_detail(entry: KeyEntry, view_model: ViewModel, width: int, height: int) 
     if len(known.chunks) > 1:
         more += [(), *chunk_map(known, view_model.wanted.of(entry.key), view_model.glyphs, width)]
     more += [(), *_history(known.history, view_model)]
-    preview_lines, preview = max(height - len(lines) - len(more) - 2, height // 2, 1), view_model.looked
+    preview_lines, preview = max(height - len(lines) - len(more) - 2, height // 2, 1), view_model.preview
     if preview is None or isinstance(preview, str):
         what = "reading ..." if preview is None else fmt.printable(preview)
         # Reserve the preview's lines, so that the sections below do not move when it arrives.
@@ -171,9 +171,9 @@ def keys_empty(view_model: ViewModel) -> list[Cell]:
                 cell(f"{fmt.printable(odd)} was treated as part of a name.", "warn"),
                 cell(_COMPARISONS, "dim"),
             ]
-        if unknown := len(view_model.listed.unplaced):  # locations are fetched one key at a time
+        if unknown := len(view_model.listed.unlocated):  # locations are fetched one key at a time
             where = f"The locations of {fmt.plural(unknown, 'key')} are not known"
-            found.append(cell(f"{where}: only the first {ASKED_MAX} are looked up.", "warn"))
+            found.append(cell(f"{where}: only the first {LOOKUPS_MAX} are looked up.", "warn"))
         return [*found, (), cell("esc clears the filter", "dim")]
     if view_model.past is not None:
         none = "There are no deleted files." if view_model.past.deleted else "No files existed at that time."

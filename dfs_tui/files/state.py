@@ -10,7 +10,7 @@ import msgspec
 
 from dfs_core.client import KeyEntry
 from dfs_tui.cluster.events import KeyEvent, KeyRemoved, KeysListed, KeysRestarted, KeyStored
-from dfs_tui.files.key_table import KeyTable, Rows
+from dfs_tui.files.key_table import KeySequence, KeyTable
 from dfs_tui.widgets.filter import Filter, Ordering
 
 COLUMNS = ("key", "size", "copies", "age")
@@ -45,7 +45,7 @@ class Order(Ordering, frozen=True):
         """
         return Ordering(self.column, self.reverse != (self.column in ("size", "keys")))
 
-    def moves(self, before: KeyEntry, entry: KeyEntry) -> bool:
+    def may_reorder(self, before: KeyEntry, entry: KeyEntry) -> bool:
         """Return whether the change from `before` to `entry` can affect the key's position in this order."""
         number = _VALUES.get(self.column, (False, "key"))[1]
         return bool(getattr(before, number) != getattr(entry, number))
@@ -63,8 +63,8 @@ class Order(Ordering, frozen=True):
         return array("I", sorted(every, key=values.__getitem__, reverse=descending != self.reverse))
 
 
-ASKED_MAX = 200  # locations fetched per filter expression; each lookup is a request to all nodes
-KNOWN_MAX = 20_000  # cached key locations; the oldest are evicted first
+LOOKUPS_MAX = 200  # locations fetched per filter expression; each lookup is a request to all nodes
+LOCATIONS_MAX = 20_000  # cached key locations; the oldest are evicted first
 ID_PREFIX_MIN = 6  # the shortest prefix of a node id that a filter accepts
 
 
@@ -78,12 +78,12 @@ class KeyLocations:
     def __init__(self) -> None:
         self._cache: dict[str, tuple[int, int, frozenset[str]]] = {}
 
-    def learn(self, entry: KeyEntry, nodes: Iterable[str]) -> bool:
+    def record(self, entry: KeyEntry, nodes: Iterable[str]) -> bool:
         """Record the names and ids of the nodes that hold a copy of `entry`. Return whether the cache changed."""
         location = (entry.version, entry.copies, frozenset(node.casefold() for node in nodes))
         changed = self._cache.get(entry.key) != location
         self._cache[entry.key] = location
-        while len(self._cache) > KNOWN_MAX:
+        while len(self._cache) > LOCATIONS_MAX:
             del self._cache[next(iter(self._cache))]
         return changed
 
@@ -92,7 +92,7 @@ class KeyLocations:
         version, copies, nodes = self._cache.get(entry.key, (-1, -1, frozenset()))
         return nodes if (version, copies) == (entry.version, entry.copies) else None
 
-    def parted(
+    def split_by_location(
         self, names: Sequence[str], entries: Mapping[str, KeyEntry], wanted: Sequence[str]
     ) -> tuple[list[str], list[str]]:
         """Return two lists of keys from `names`: those held by every node in `wanted`, and those of unknown
@@ -113,7 +113,7 @@ def _is_among(wanted: str, nodes: frozenset[str]) -> bool:
     return wanted in nodes or (len(wanted) >= ID_PREFIX_MIN and any(node.startswith(wanted) for node in nodes))
 
 
-BURIED_MAX = 10_000  # removals to remember, so that a late report from a lagging node does not bring a key back
+TOMBSTONES_MAX = 10_000  # removals to remember, so that a late report from a lagging node does not bring a key back
 
 
 class KeyIndex:
@@ -128,8 +128,8 @@ class KeyIndex:
         self.filter = Filter()
         self.order = Order()
         self.loading = True
-        self.places = KeyLocations()
-        self.unplaced: list[str] = []  # keys hidden by a node filter because their location is unknown
+        self.locations = KeyLocations()
+        self.unlocated: list[str] = []  # keys hidden by a node filter because their location is unknown
         self.changes = 0  # counts changes to the entries, including their size or copies
         self.size_bytes = 0
         self.by_copies: dict[int, int] = {}  # number of copies -> number of keys that have so many
@@ -168,7 +168,7 @@ class KeyIndex:
                 self._put(entry)
             return
         self.changes += 1
-        begin = self.entries.place(entries[0].key) if entries else 0
+        begin = self.entries.position(entries[0].key) if entries else 0
         added = range(begin, begin + len(entries))  # read the numbers back from the table, which clamps them
         self.size_bytes += sum(self.entries.column("size", added))
         for copies, count in Counter(self.entries.column("copies", added)).items():
@@ -198,8 +198,8 @@ class KeyIndex:
         self.changes += 1
         self.size_bytes += entry.size
         self.by_copies[entry.copies] = self.by_copies.get(entry.copies, 0) + 1
-        self._needs_sort = self._needs_sort or before is None or self.order.moves(before, entry)
-        self._needs_filter = self._needs_filter or self.filter.looks_at_values
+        self._needs_sort = self._needs_sort or before is None or self.order.may_reorder(before, entry)
+        self._needs_filter = self._needs_filter or self.filter.depends_on_values
 
     def _uncount(self, entry: KeyEntry) -> None:
         self.size_bytes -= entry.size
@@ -213,7 +213,7 @@ class KeyIndex:
             if before is not None and before.version > event.version:
                 return
             self._tombstones[event.key] = event.version
-            while len(self._tombstones) > BURIED_MAX:
+            while len(self._tombstones) > TOMBSTONES_MAX:
                 del self._tombstones[next(iter(self._tombstones))]
         self._drop(event.key)
 
@@ -227,21 +227,21 @@ class KeyIndex:
 
     # -- filtering and sorting
 
-    def show(self, filtered: Filter, wall_s: float) -> None:
+    def set_filter(self, filtered: Filter, wall_s: float) -> None:
         """Set the filter and update `visible`."""
         if filtered.text != self.filter.text:
             self.filter = filtered
             self._needs_filter = True
-        self.settle(wall_s)
+        self.refresh(wall_s)
 
-    def arrange(self, order: Order, wall_s: float) -> None:
+    def set_order(self, order: Order, wall_s: float) -> None:
         """Set the sort order and update `visible`."""
         if order != self.order:
             self.order = order
             self._needs_sort = True
-        self.settle(wall_s)
+        self.refresh(wall_s)
 
-    def settle(self, wall_s: float) -> bool:
+    def refresh(self, wall_s: float) -> bool:
         """Recompute `visible` if the keys, the filter or the order have changed. Return whether it was recomputed."""
         if not self._needs_sort and not self._needs_filter:
             return False
@@ -253,18 +253,25 @@ class KeyIndex:
             found = self.filter.select(self.entries, wall_s)
             chosen = set(found) if self.order != Order() else ()
             shown = array("I", [at for at in self._all if at in chosen] if chosen else found)
-        self.visible, self.unplaced = Rows(self.entries, shown), []
+        self.visible, self.unlocated = KeySequence(self.entries, shown), []
         if self.filter.nodes:
-            self.visible, self.unplaced = self.places.parted(self.visible, self.entries, self.filter.nodes)
+            self.visible, self.unlocated = self.locations.split_by_location(
+                self.visible, self.entries, self.filter.nodes
+            )
         return True
 
-    def place(self, key: str, version: int, nodes: Sequence[str]) -> bool:
+    def record_location(self, key: str, version: int, nodes: Sequence[str]) -> bool:
         """Record that `nodes` hold copies of this version of `key`.
 
         Returns True if the next `refresh` may change which keys are visible.
         """
         entry = self.entries.get(key)
-        if entry is None or entry.version != version or not self.places.learn(entry, nodes) or not self.filter.nodes:
+        if (
+            entry is None
+            or entry.version != version
+            or not self.locations.record(entry, nodes)
+            or not self.filter.nodes
+        ):
             return False
         self._needs_filter = True
         return True
@@ -274,7 +281,7 @@ class KeyIndex:
         return self.entries.names(self.entries.below(folder))
 
 
-class Past(msgspec.Struct, frozen=True):
+class PastListing(msgspec.Struct, frozen=True):
     """A listing of the keys as they were at the Unix time `at_s` or, if `deleted` is set, of the deleted keys.
 
     `return_folder` is the folder to reopen when the view returns to the current keys.
@@ -283,4 +290,4 @@ class Past(msgspec.Struct, frozen=True):
     at_s: float
     keys: KeyIndex
     deleted: bool = False
-    left: str = ""
+    return_folder: str = ""

@@ -14,31 +14,31 @@ from msgspec.structs import replace
 
 from dfs_core.client import KeyDetail, KeyEntry, KeyPage, NotFound
 from dfs_core.client.filenames import FOLDER_PART, is_folder_key
-from dfs_core.client.summary_text import change_of_copies, verified_words
+from dfs_core.client.summary_text import change_of_copies, verification_summary
 from dfs_core.util.format import counted, shell_word
 from dfs_tui.cluster.events import CopiesChosen, KeyRemoved, KeysListed
-from dfs_tui.cluster.source import SourceError, Unanswered, copies_chosen
+from dfs_tui.cluster.source import SourceError, Unanswered, fetch_folder_copies
 from dfs_tui.cluster.types import Level
-from dfs_tui.files.state import Past
-from dfs_tui.files.undo import AT_ONCE, Group, made, removed, with_each
+from dfs_tui.files.state import PastListing
+from dfs_tui.files.undo import CONCURRENCY, Group, made, removed, run_for_each
 from dfs_tui.files.versions import TEXT_BYTES_MAX, Comparison, compare
 from dfs_tui.widgets import format as fmt
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
     from dfs_tui.app.event_bridge import Bridge
-    from dfs_tui.files.preview import FilePreview, Missing
+    from dfs_tui.files.preview import FilePreview, PieceMissing
 
 MAPPED_CHUNKS_MAX = 4096  # the copies of each chunk are fetched only up to this many chunks; more do not fit the map
 PREVIEW_BYTES_MAX = 64 << 20  # the most that a preview reads of an image or archive
 PART_BYTES = 1 << 20  # nodes report a larger read, or the read of a whole file, as a transfer
 VERIFY_TIMEOUT_S = 86400.0  # timeout for verifying a key, which reads every byte of every copy
-REMOVED_AT_ONCE = 1000  # keys per removal request
+REMOVE_BATCH_KEYS = 1000  # keys per removal request
 PAST_TIMEOUT_S = 120.0  # timeout per page of a past listing; for deleted keys, each key's history must be read
 HISTORY_DEPTH = 8  # versions to fetch before a tombstone; the first is enough unless it is a tombstone too
 
 
-async def _read_piece(client: Client, entry: KeyEntry, piece: Missing) -> bytes:
+async def _read_piece(client: Client, entry: KeyEntry, piece: PieceMissing) -> bytes:
     """Download one piece of a file for a preview.
 
     No single request covers the whole file, because older nodes would report that as a transfer.
@@ -51,9 +51,9 @@ async def _read_piece(client: Client, entry: KeyEntry, piece: Missing) -> bytes:
     return b"".join(await asyncio.gather(*parts))
 
 
-async def look_into(
+async def load_preview(
     entry: KeyEntry,
-    read: Callable[[Missing], Awaitable[bytes]],
+    read: Callable[[PieceMissing], Awaitable[bytes]],
     width: int,
     height: int,
     text_bytes: int,
@@ -63,20 +63,24 @@ async def look_into(
 
     `read` loads a piece of the file. It is called only for the pieces that the preview needs.
     """
-    from dfs_tui.files.preview import Missing, Pieces, look  # imported here: it loads the archive libraries
+    from dfs_tui.files.preview import (  # imported here: it loads the archive libraries
+        PartialFile,
+        PieceMissing,
+        render_preview,
+    )
 
-    file = Pieces(entry.size, bytes_max)
+    file = PartialFile(entry.size, bytes_max)
     while True:
         try:
-            return await asyncio.to_thread(look, entry.key, file, width, height, text_bytes=text_bytes)
-        except Missing as piece:
+            return await asyncio.to_thread(render_preview, entry.key, file, width, height, text_bytes=text_bytes)
+        except PieceMissing as piece:
             try:
                 file.add(piece.start, await read(piece))
             except SourceError as error:
                 return str(error)
 
 
-class FileWork:
+class FileOperations:
     """Runs the dashboard's file operations against one cluster and reports their results."""
 
     def __init__(self, bridge: Bridge) -> None:
@@ -84,28 +88,28 @@ class FileWork:
 
     async def inspect(self, key: str, version: int = 0) -> KeyDetail | str:
         """Return the details of a version of `key` (0 for the current one), or an error message."""
-        return await self.bridge.answer(self._inspect(key, version))
+        return await self.bridge.result_or_error(self._inspect(key, version))
 
     async def _inspect(self, key: str, version: int) -> KeyDetail:
-        found = await self.bridge.source.ask(lambda client: client.stat(key, version))
+        found = await self.bridge.source.call(lambda client: client.stat(key, version))
         if not 0 < found.entry.chunks <= MAPPED_CHUNKS_MAX:
             return found
-        return await self.bridge.source.ask(lambda client: client.stat(key, version, chunk_list=True))
+        return await self.bridge.source.call(lambda client: client.stat(key, version, chunk_list=True))
 
-    async def fill_past(self, past: Past) -> str:
+    async def load_past(self, past: PastListing) -> str:
         """Load the listing of past or deleted keys into `past.keys`. Return an error message, or "" on success."""
         after, read = "", partial(_deleted_after if past.deleted else _keys_after, at_s=past.at_s)
         try:
             while True:
-                page = await self.bridge.source.ask(partial(read, after=after), wait_s=PAST_TIMEOUT_S)
+                page = await self.bridge.source.call(partial(read, after=after), wait_s=PAST_TIMEOUT_S)
                 after = page.after
                 past.keys.apply([KeysListed(tuple(page.entries), complete=not after)], self.bridge.wall())
-                past.keys.settle(self.bridge.wall())
+                past.keys.refresh(self.bridge.wall())
                 if not after:
                     break
             if past.deleted:
                 return ""
-            if (since := (await self.bridge.source.ask(lambda client: client.kept_since())).timestamp()) > past.at_s:
+            if (since := (await self.bridge.source.call(lambda client: client.kept_since())).timestamp()) > past.at_s:
                 self.bridge.note(
                     Level.WARNING, f"Files from before {fmt.when(since)} may be missing: their versions have expired"
                 )
@@ -113,19 +117,19 @@ class FileWork:
             return str(error)
         return ""
 
-    async def look(
+    async def preview(
         self, entry: KeyEntry, width: int, height: int, text_bytes: int, bytes_max: int = PREVIEW_BYTES_MAX
     ) -> FilePreview | str:
         """Return the preview of a stored version for a window of this size, or an error message."""
 
-        def read(piece: Missing) -> Awaitable[bytes]:
-            return self.bridge.source.ask(partial(_read_piece, entry=entry, piece=piece))
+        def read(piece: PieceMissing) -> Awaitable[bytes]:
+            return self.bridge.source.call(partial(_read_piece, entry=entry, piece=piece))
 
-        return await look_into(entry, read, width, height, text_bytes, bytes_max)
+        return await load_preview(entry, read, width, height, text_bytes, bytes_max)
 
     async def history(self, key: str) -> list[KeyEntry] | str:
         """Return the versions of `key`, newest first, or an error message."""
-        found = await self.bridge.answer(self.bridge.source.ask(lambda client: client.page_history(key)))
+        found = await self.bridge.result_or_error(self.bridge.source.call(lambda client: client.page_history(key)))
         return found if isinstance(found, str) else found.entries
 
     async def compare(self, key: str, old: KeyEntry, new: KeyEntry) -> Comparison | str:
@@ -146,15 +150,15 @@ class FileWork:
         detail = await self._inspect(key, version.version)
         if version.size > TEXT_BYTES_MAX:
             return detail.entry, None
-        return detail.entry, await self.bridge.source.ask(lambda client: client.retrieve(key, version=version.version))
+        return detail.entry, await self.bridge.source.call(lambda client: client.retrieve(key, version=version.version))
 
     async def share(self, key: str) -> str:
         """Return a presigned URL from which anyone can download the file for 7 days, or "" after reporting an error."""
         from dfs_core.gateway.share_links import advice, link_to  # imported here: few sessions share files
 
-        with self.bridge.doing(f"dfs-core share {shell_word(key)}", f"{key} was not shared") as action:
-            link = await self.bridge.source.ask(lambda client: link_to(client, key))
-            action.said, action.outcome = advice(link), "link created"
+        with self.bridge.track_action(f"dfs-core share {shell_word(key)}", f"{key} was not shared") as action:
+            link = await self.bridge.source.call(lambda client: link_to(client, key))
+            action.message, action.outcome = advice(link), "link created"
             return link
         return ""
 
@@ -164,7 +168,7 @@ class FileWork:
         Returns "" if it has no effect on them, and None (after logging the error) if the request fails.
         """
         try:
-            return await self.bridge.source.ask(lambda client: change_of_copies(client, path, copies))
+            return await self.bridge.source.call(lambda client: change_of_copies(client, path, copies))
         except SourceError as error:
             self.bridge.note(Level.ERROR, f"The number of copies of {path} was not changed: {error}")
         return None
@@ -172,23 +176,23 @@ class FileWork:
     async def set_copies(self, path: str, copies: int) -> None:
         """Set the number of copies of a folder or key. If `copies` is 0, inherit the number from the parent folder."""
         again = f"copies {shell_word(path)} {copies or '--default'}"
-        with self.bridge.doing(
+        with self.bridge.track_action(
             f"dfs-core {again}", f"The number of copies of {path} was not changed", f":{again}"
         ) as action:
-            await self.bridge.source.ask(lambda client: client.set_copies(path, copies))
-            self.bridge.receive(CopiesChosen(await self.bridge.source.ask(copies_chosen)))
+            await self.bridge.source.call(lambda client: client.set_copies(path, copies))
+            self.bridge.receive(CopiesChosen(await self.bridge.source.call(fetch_folder_copies)))
             target = counted(copies, "copy") if copies else "as many copies as its parent folder"
-            action.said = f"{path} is now set to {target}; copies are added or removed in the background"
+            action.message = f"{path} is now set to {target}; copies are added or removed in the background"
 
     async def verify(self, keys: Sequence[str]) -> None:
         """Verify `keys` one at a time by reading all their copies, and report each result."""
         for key in keys:
             self.bridge.note(Level.INFO, f"Verifying {key} ...")
             again = f"verify {shell_word(key)}"
-            with self.bridge.doing(f"dfs-core {again}", f"{key} was not verified", f":{again}") as action:
-                found = await self.bridge.source.ask(methodcaller("verify", key), wait_s=VERIFY_TIMEOUT_S)
-                action.outcome, severity = verified_words(found)
-                action.said, action.failed = f"{key}: {action.outcome}", bool(severity)
+            with self.bridge.track_action(f"dfs-core {again}", f"{key} was not verified", f":{again}") as action:
+                found = await self.bridge.source.call(methodcaller("verify", key), wait_s=VERIFY_TIMEOUT_S)
+                action.outcome, severity = verification_summary(found)
+                action.message, action.failed = f"{key}: {action.outcome}", bool(severity)
                 action.level = {"bad": Level.ERROR, "warn": Level.WARNING}.get(severity, Level.INFO)
 
     async def remove(
@@ -199,12 +203,12 @@ class FileWork:
         `seen` maps keys to the current versions that the caller already knows; the others are looked up. Undo restores
         these versions.
         """
-        names, one, seen = fmt.listed(keys), len(keys) == 1, {**(seen or {})}
+        names, one, seen = fmt.names_or_count(keys), len(keys) == 1, {**(seen or {})}
         again = f":rm {shell_word(keys[0])}" if one else "To repeat it, mark the keys in Keys (4), then press ctrl+d."
         error_prefix = f"{names} {'was' if one else 'were'} not removed"
         with (
-            self.bridge.steps.changes(f"deletion of {names}") as changes,
-            self.bridge.doing(f"dfs-core rm {_quoted(keys)}", error_prefix, again) as action,
+            self.bridge.steps.record_changes(f"deletion of {names}") as changes,
+            self.bridge.track_action(f"dfs-core rm {_quoted(keys)}", error_prefix, again) as action,
         ):
             wanted = [*keys]
             for folder in folders:
@@ -213,44 +217,44 @@ class FileWork:
                 wanted += found
             await self._look_up([key for key in wanted if key not in seen], seen)
             try:
-                for start in range(0, len(wanted), REMOVED_AT_ONCE):
-                    group = wanted[start : start + REMOVED_AT_ONCE]
-                    done = await self.bridge.source.ask(partial(_remove, keys=group))
+                for start in range(0, len(wanted), REMOVE_BATCH_KEYS):
+                    group = wanted[start : start + REMOVE_BATCH_KEYS]
+                    done = await self.bridge.source.call(partial(_remove, keys=group))
                     changes += [{key: removed(seen[key])} for key in done if key in seen]
                     action.advance(start + len(group), len(wanted), "removed")
             except Unanswered:
                 changes += [{key: removed(seen[key])} for key in group if key in seen]
-                action.trouble = (
+                action.error_prefix = (
                     f"It is not known whether {names} {'was' if one else 'were'} removed; z undoes any removal"
                 )
                 raise
             except SourceError:
                 if changes:
-                    action.trouble = f"Only {len(changes):,} of {names} were removed; z restores them"
+                    action.error_prefix = f"Only {len(changes):,} of {names} were removed; z restores them"
                 raise
             gone = sum(not is_folder_key(key) for group in changes for key in group)
             action.outcome = f"{fmt.plural(gone, 'key')} removed"
-            action.said = f"{names} {'was' if one else 'were'} already removed"
+            action.message = f"{names} {'was' if one else 'were'} already removed"
             if gone:
-                action.said = f"Removed {names}; z restores {'it' if one else 'them'}"
+                action.message = f"Removed {names}; z restores {'it' if one else 'them'}"
 
     async def _look_up(self, keys: Sequence[str], seen: dict[str, int]) -> None:
         """Fetch the current version of each of `keys` into `seen`, skipping keys that do not exist."""
-        from dfs_core.client.folders.common import each, in_flight  # imported here for a faster start
+        from dfs_core.client.folders.common import as_async, run_concurrently  # imported here for a faster start
 
         async def one(key: str) -> None:
-            if version := await self.bridge.source.ask(partial(_current, key=key)):
+            if version := await self.bridge.source.call(partial(_current, key=key)):
                 seen[key] = version
 
-        await in_flight(each(keys), one, AT_ONCE)
+        await run_concurrently(as_async(keys), one, CONCURRENCY)
 
-    async def transfer_keys(self, named: Mapping[str, tuple[str, Sequence[str]]], *, moves: bool) -> None:
+    async def move_or_copy(self, named: Mapping[str, tuple[str, Sequence[str]]], *, moves: bool) -> None:
         """Move keys and folders as one undoable step, or copy them if `moves` is false.
 
         `named` maps each new name to a pair: the old name, and the keys to move (for a folder, all keys below it).
         """
-        did = f"{'move' if moves else 'copy'} of {fmt.listed([old for old, _ in named.values()])}"
-        with self.bridge.steps.changes(did) as changes:
+        did = f"{'move' if moves else 'copy'} of {fmt.names_or_count([old for old, _ in named.values()])}"
+        with self.bridge.steps.record_changes(did) as changes:
             await asyncio.gather(*(self._transfer(new, *old, moves, changes) for new, old in named.items()))
 
     async def _transfer(self, new: str, old: str, keys: Sequence[str], moves: bool, changes: list[Group]) -> None:
@@ -258,7 +262,7 @@ class FileWork:
         folder = old.endswith("/")
         command, did = ("mv", "moved") if moves else ("cp", "copied")
         line = f"dfs-core {command} {'-r ' * folder}{shell_word(old.rstrip('/'))} {shell_word(new)}"
-        with self.bridge.doing(
+        with self.bridge.track_action(
             line, f"{old} was not {did}", f":{command} {shell_word(old)} to {shell_word(new)}"
         ) as action:
             if not new or f"{new}/".startswith(old if folder else f"{old}/") or f"{new}/" == old:
@@ -276,17 +280,17 @@ class FileWork:
                 changes[-1][target] = made(stored.version, replaced)
 
             try:
-                await with_each(self.bridge, action, did, names, one)
+                await run_for_each(self.bridge, action, did, names, one)
             except Unanswered:
                 changes += [{name: removed(version)} for name, version in unanswered.items() if version]
                 if unanswered:
                     then = "z restores the old name and leaves the new one" if moves else "z does not remove the copy"
-                    action.trouble = f"It is not known whether {old} was {did} to {new}; {then}"
+                    action.error_prefix = f"It is not known whether {old} was {did} to {new}; {then}"
                 raise
             action.outcome = f"{fmt.plural(len(keys), 'key')} {did}"
-            action.said = f"{did.capitalize()} {old} to {new}{'/' * folder}; z undoes it"
+            action.message = f"{did.capitalize()} {old} to {new}{'/' * folder}; z undoes it"
 
-    async def _folder_entries(self, folder: str, past: Past | None = None) -> dict[str, int]:
+    async def _folder_entries(self, folder: str, past: PastListing | None = None) -> dict[str, int]:
         """Return the folder entries below `folder`, as a mapping from key to version.
 
         A folder entry is a key that only records a folder's permissions, or that an empty folder exists. With `past`,
@@ -295,7 +299,7 @@ class FileWork:
         found: dict[str, int] = {}
         after, deleted = folder, past is not None and past.deleted
         while after.startswith(folder):
-            page = await self.bridge.source.ask(partial(_folders_after, folder=folder, after=after, past=past))
+            page = await self.bridge.source.call(partial(_folders_after, folder=folder, after=after, past=past))
             for entry in page.entries:
                 if entry.key.startswith(folder) and is_folder_key(entry.key) and entry.removed == deleted:
                     found[entry.key] = 0 if deleted else entry.version
@@ -307,32 +311,32 @@ class FileWork:
         line = f"dfs-core restore {shell_word(key)}" + (f" --version {version}" if version else "")
         again = "z undoes and Z redoes; h on a key in Keys (4) restores any version."
         with (
-            self.bridge.steps.changes(f"restore of {key}") as changes,
-            self.bridge.doing(line, f"{key} was not restored", again) as action,
+            self.bridge.steps.record_changes(f"restore of {key}") as changes,
+            self.bridge.track_action(line, f"{key} was not restored", again) as action,
         ):
-            replaced = await self.bridge.source.ask(partial(_current, key=key))
+            replaced = await self.bridge.source.call(partial(_current, key=key))
             try:
-                stored = await self.bridge.source.ask(lambda client: client.restore(key, version))
+                stored = await self.bridge.source.call(lambda client: client.restore(key, version))
             except Unanswered:
-                action.trouble = f"It is not known whether {key} was restored; z does not undo that"
+                action.error_prefix = f"It is not known whether {key} was restored; z does not undo that"
                 raise
             changes.append({key: made(stored.version, replaced)})
             action.outcome = f"version #{stored.version}"
-            action.said = f"Restored {f'version #{version} of ' if version else ''}{key}; z undoes it"
+            action.message = f"Restored {f'version #{version} of ' if version else ''}{key}; z undoes it"
         return not action.failed
 
-    async def bring_back(self, keys: Sequence[str], folders: Sequence[str], past: Past) -> None:
+    async def restore_from(self, keys: Sequence[str], folders: Sequence[str], past: PastListing) -> None:
         """Restore `keys` to their versions in the listing `past`, as one undoable step.
 
         For each of `folders`, also restore the entries of its folder metadata.
         """
-        names = fmt.listed(keys)
+        names = fmt.names_or_count(keys)
         wanted = {key: past.keys.entries[key].version for key in keys}  # version 0 means undelete
         line = f"dfs-core restore {_quoted(keys)}"
         again = "z undoes and Z redoes; in Keys (4), press a for past keys or d for deleted ones."
         with (
-            self.bridge.steps.changes(f"restore of {names}") as changes,
-            self.bridge.doing(line, f"Not all of {names} was restored", again) as action,
+            self.bridge.steps.record_changes(f"restore of {names}") as changes,
+            self.bridge.track_action(line, f"Not all of {names} was restored", again) as action,
         ):
             for folder in folders:
                 wanted |= await self._folder_entries(folder, past)
@@ -344,17 +348,19 @@ class FileWork:
                     changes.append({key: made(stored.version, replaced)})
 
             try:
-                await with_each(self.bridge, action, "restored", [*wanted], one)
+                await run_for_each(self.bridge, action, "restored", [*wanted], one)
             except Unanswered:
-                action.trouble = f"It is not known whether all of {names} was restored; press R again to find out"
+                action.error_prefix = f"It is not known whether all of {names} was restored; press R again to find out"
                 raise
             finally:
                 if past.deleted:
                     gone = [KeyRemoved(key) for group in changes for key in group]
                     past.keys.apply(gone, self.bridge.wall())
-                    past.keys.settle(self.bridge.wall())
+                    past.keys.refresh(self.bridge.wall())
             action.outcome = f"{fmt.plural(len(keys), 'key')} restored"
-            action.said = f"Restored {names}; z undoes it" if changes else f"Nothing to restore: {names} did not change"
+            action.message = (
+                f"Restored {names}; z undoes it" if changes else f"Nothing to restore: {names} did not change"
+            )
 
 
 async def _keys_after(client: Client, after: str, at_s: float) -> KeyPage:
@@ -373,14 +379,14 @@ async def _deleted_after(client: Client, after: str, at_s: float) -> KeyPage:
             if last is not None:
                 found[removal.key] = replace(last, stored_ms=removal.stored_ms, copies=-1)
 
-    from dfs_core.client.folders.common import each, in_flight  # imported here for a faster start
+    from dfs_core.client.folders.common import as_async, run_concurrently  # imported here for a faster start
 
     removals = [entry for entry in page.entries if entry.removed]  # an older node returns the current keys instead
-    await in_flight(each(removals), look_up, AT_ONCE)
+    await run_concurrently(as_async(removals), look_up, CONCURRENCY)
     return KeyPage([found[entry.key] for entry in removals if entry.key in found], page.after, page.stale)
 
 
-async def _folders_after(client: Client, folder: str, after: str, past: Past | None) -> KeyPage:
+async def _folders_after(client: Client, folder: str, after: str, past: PastListing | None) -> KeyPage:
     if past is None:
         return await client.page_found(FOLDER_PART, after, folders=True)
     if past.deleted:

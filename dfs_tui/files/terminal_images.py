@@ -92,7 +92,7 @@ class Graphics:
         self._id_prefix = secrets.randbelow(255) + 1  # high byte of our image ids, to avoid those of other programs
         self._number = 15  # ids are sent as colours and start at 16, because colours 0-15 use other escape codes
 
-    def place(self, picture: Image, width: int, height: int) -> list[str]:
+    def add_image(self, picture: Image, width: int, height: int) -> list[str]:
         """Register an image and return the lines of placeholder characters that display it.
 
         The image is scaled to fit `width` × `height` cells. This is slow, and may be called from any thread.
@@ -122,7 +122,7 @@ class Graphics:
             self._placed = (*self._placed, placed)
         return ["".join(map(chr, range(start, start + columns))) for start in range(placed.first, placed.end, columns)]
 
-    def drawn(self, text: str) -> str:
+    def substitute(self, text: str) -> str:
         """Return `text` with its image placeholders replaced by the escape sequences that draw the images."""
         if not self._placed or not _PLACEHOLDER_RUN.search(text):
             return text
@@ -137,7 +137,7 @@ class Graphics:
             at = end
         return "".join([*pieces, text[at:]])
 
-    def cleared(self) -> str:
+    def clear(self) -> str:
         """Return the escape sequences that delete our images, to be written before another program gets the terminal.
 
         Each image is sent again the next time it is drawn.

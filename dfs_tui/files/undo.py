@@ -20,9 +20,9 @@ if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge, RunningAction
 
 UNDO_MAX = 20
-AT_ONCE = 256  # concurrent requests; the log commits this many in one batch
-TOLD_EVERY = 100  # a bulk action reports its progress after every this many keys
-KEPT_NAMED = 20  # keys listed by name when an undo skips some; the rest are only counted
+CONCURRENCY = 256  # concurrent requests; the log commits this many in one batch
+PROGRESS_EVERY = 100  # a bulk action reports its progress after every this many keys
+SKIPPED_NAMED = 20  # keys listed by name when an undo skips some; the rest are only counted
 Item = TypeVar("Item")
 
 
@@ -56,7 +56,7 @@ Group = dict[str, Change]  # changes that are undone together, such as the sourc
 class Step(NamedTuple):
     """One entry of the undo or redo stack. `description` names the action in messages, as in "move of a.txt"."""
 
-    did: str
+    description: str
     changes: Sequence[Group]
 
     @property
@@ -74,10 +74,10 @@ class Reversal:
 
     def __init__(self) -> None:
         self.changes: list[Group] = []
-        self.kept: list[str] = []  # keys that were skipped because they have changed since the step
+        self.skipped: list[str] = []  # keys that were skipped because they have changed since the step
         self.copied: dict[tuple[str, int], int] = {}  # (key, version) -> the new version that restored its content
 
-    async def take_back(self, client: Client, group: Group) -> None:
+    async def revert(self, client: Client, group: Group) -> None:
         """Restore the keys of `group` to their state before the step.
 
         Keys are removed from `group` as they are finished, so it ends up holding only those that need a retry. If any
@@ -99,7 +99,7 @@ class Reversal:
             try:
                 inverse[key] = await _revert_key(client, key, before, group[key].now)
             except VersionChanged:
-                self.kept.append(key)
+                self.skipped.append(key)
                 # Skip the group's other keys too, for both undo and redo: one of them may be the only remaining name of
                 # a moved file.
                 group.clear()
@@ -133,7 +133,7 @@ class Reversal:
             else:
                 skipped.append(key)
         if skipped:
-            self.kept += skipped
+            self.skipped += skipped
             group.clear()
             return []
         return plan
@@ -223,7 +223,7 @@ async def _revert_key(client: Client, key: str, before: KeyEntry | None, now: in
     return made(stored.version, now)
 
 
-class Steps:
+class UndoStack:
     """The undo and redo stacks for the changes that this dashboard has made to the keys of one cluster.
 
     The stacks are lost when the dashboard exits. After that, older versions can still be restored from each key's
@@ -237,12 +237,12 @@ class Steps:
         self._running: list[str] = []
 
     @property
-    def changing(self) -> str:
+    def busy_message(self) -> str:
         """A message that names a change to keys that is still running, or "" if there is none."""
         return self._running[0] if self._running else ""
 
     @contextmanager
-    def runs(self, message: str) -> Iterator[None]:
+    def running(self, message: str) -> Iterator[None]:
         self._running.append(message)
         try:
             yield
@@ -250,20 +250,20 @@ class Steps:
             self._running.remove(message)
 
     @contextmanager
-    def changes(self, description: str) -> Iterator[list[Group]]:
+    def record_changes(self, description: str) -> Iterator[list[Group]]:
         """Record an action as one undoable step. The `with` block appends its changes to the yielded list.
 
         The changes made so far can be undone even if the block fails. `description` names the action in messages.
         """
         done: list[Group] = []
-        with self.runs(f"The {description} is still running; press z when it is done."):
+        with self.running(f"The {description} is still running; press z when it is done."):
             try:
                 yield done
             finally:
                 if done:
-                    self.did(Step(description, done))
+                    self.push(Step(description, done))
 
-    def did(self, step: Step) -> None:
+    def push(self, step: Step) -> None:
         self._steps.append(step)
         del self._steps[:-UNDO_MAX]
         self._undone.clear()
@@ -276,13 +276,15 @@ class Steps:
         """Return the step that `redo` would repeat, or None if there is nothing to redo."""
         return self._undone[-1] if self._undone else None
 
-    def stored(self, names: str, made: Mapping[str, int], over: Mapping[str, int] = MappingProxyType({})) -> None:
+    def record_upload(
+        self, names: str, made: Mapping[str, int], over: Mapping[str, int] = MappingProxyType({})
+    ) -> None:
         """Record a finished upload as an undoable step, and tell the user.
 
         `names` describes the files in messages. `made` maps the keys to their new versions, and `over` to the versions
         that they replaced.
         """
-        self.did(Step(f"upload of {names}", [{key: Change(now, now, over.get(key, 0))} for key, now in made.items()]))
+        self.push(Step(f"upload of {names}", [{key: Change(now, now, over.get(key, 0))} for key, now in made.items()]))
         self.bridge.note(Level.INFO, f"{names} {'is' if len(made) == 1 else 'are'} stored; z undoes it")
 
     async def undo(self) -> None:
@@ -295,7 +297,9 @@ class Steps:
         If `step` is given and is no longer the next one to redo, only log a warning.
         """
         if step is not None and self.next_redo() is not step:
-            self.bridge.note(Level.WARNING, f"The {step.did} was not redone: another change was made in the meantime")
+            self.bridge.note(
+                Level.WARNING, f"The {step.description} was not redone: another change was made in the meantime"
+            )
             return
         await self._revert(self._undone, self._steps, ":redo", "Redid the {}", "; z undoes it")
 
@@ -304,24 +308,24 @@ class Steps:
 
         Only one reversal runs at a time, because the next one would expect versions that this one replaces.
         """
-        if self.changing or not steps:  # the user pressed the shortcut again before the first task had started
-            self.bridge.note(Level.WARNING, self.changing or "Nothing is left to undo or redo")
+        if self.busy_message or not steps:  # the user pressed the shortcut again before the first task had started
+            self.bridge.note(Level.WARNING, self.busy_message or "Nothing is left to undo or redo")
             return
         step, reversal = steps.pop(), Reversal()
         did = "undone" if steps is self._steps else "redone"
         with (
-            self.runs(f"The {step.did} is still being {did}."),
-            self.bridge.doing(line, f"The {step.did} was not {did}") as action,
+            self.running(f"The {step.description} is still being {did}."),
+            self.bridge.track_action(line, f"The {step.description} was not {did}") as action,
         ):
             try:
-                await with_each(self.bridge, action, did, step.changes, reversal.take_back)
+                await run_for_each(self.bridge, action, did, step.changes, reversal.revert)
             except SourceError as error:
                 if isinstance(error, Unanswered):
-                    action.trouble = (
-                        f"It is not known whether the {step.did} was {did}; press the key again to find out"
+                    action.error_prefix = (
+                        f"It is not known whether the {step.description} was {did}; press the key again to find out"
                     )
-                if reversal.kept:
-                    self.bridge.note(Level.WARNING, _skipped_message(reversal.kept))
+                if reversal.skipped:
+                    self.bridge.note(Level.WARNING, _skipped_message(reversal.skipped))
                 raise
             finally:
                 reversal.renumber(steps)
@@ -329,18 +333,18 @@ class Steps:
                     others.append(step._replace(changes=done))
                 if left := [group for group in step.changes if group]:
                     steps.append(step._replace(changes=left))
-            if reversal.kept and not done and not reversal.copied:
-                raise SourceError(_skipped_message(reversal.kept))
-            action.outcome = message.format(step.did)
-            if reversal.kept:
+            if reversal.skipped and not done and not reversal.copied:
+                raise SourceError(_skipped_message(reversal.skipped))
+            action.outcome = message.format(step.description)
+            if reversal.skipped:
                 action.level = Level.WARNING
-                action.outcome += f", in part: {_skipped_message(reversal.kept)}"
-            action.said = action.outcome + hint * bool(done)
-            if not done and not reversal.kept:
-                action.said = f"The {step.did} needs no change: its keys are already in the intended state"
+                action.outcome += f", in part: {_skipped_message(reversal.skipped)}"
+            action.message = action.outcome + hint * bool(done)
+            if not done and not reversal.skipped:
+                action.message = f"The {step.description} needs no change: its keys are already in the intended state"
 
 
-async def with_each(
+async def run_for_each(
     bridge: Bridge,
     action: RunningAction,
     did: str,
@@ -352,7 +356,7 @@ async def with_each(
     All items are attempted even if some fail. Afterwards, raises Unanswered if the outcome of any is unknown, or else
     SourceError if any has failed.
     """
-    from dfs_core.client.folders.common import each, in_flight  # imported here for a faster start
+    from dfs_core.client.folders.common import as_async, run_concurrently  # imported here for a faster start
 
     failed: list[str] = []
     done, kind = 0, SourceError
@@ -360,15 +364,15 @@ async def with_each(
     async def one(item: Item) -> None:
         nonlocal done, kind
         try:
-            await bridge.source.ask(lambda client: act(client, item))
+            await bridge.source.call(lambda client: act(client, item))
         except SourceError as error:
             failed.append(str(error))
             kind = Unanswered if isinstance(error, Unanswered) else kind
         done += 1
-        if done % TOLD_EVERY == 0:
+        if done % PROGRESS_EVERY == 0:
             action.advance(done, len(items), did)
 
-    await in_flight(each(items), one, AT_ONCE)
+    await run_concurrently(as_async(items), one, CONCURRENCY)
     if failed:
         for why in [*dict.fromkeys(failed)][1:UNDO_MAX]:
             bridge.note(Level.ERROR, why)
@@ -379,5 +383,5 @@ def _skipped_message(keys: Sequence[str]) -> str:
     """Return the message that an undo or redo has skipped `keys` because they have changed since the step."""
     if len(keys) == 1:
         return f"{keys[0]} has changed since then and was skipped"
-    more = [f"{len(keys) - KEPT_NAMED:,} more"] if len(keys) > KEPT_NAMED else []
-    return f"{fmt.named([*keys[:KEPT_NAMED], *more])} have changed since then and were skipped"
+    more = [f"{len(keys) - SKIPPED_NAMED:,} more"] if len(keys) > SKIPPED_NAMED else []
+    return f"{fmt.join_names([*keys[:SKIPPED_NAMED], *more])} have changed since then and were skipped"

@@ -21,7 +21,7 @@ from dfs_tui.widgets.text_lines import Lines
 
 if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
-    from dfs_tui.local_pane.view import MachineTable
+    from dfs_tui.local_pane.view import LocalTable
 
 
 _NO_SELECTION = (cell("Details of the selected key appear here.", "dim"),)
@@ -67,13 +67,13 @@ class KeysPane(Pane):
     def __init__(self) -> None:
         super().__init__(KeysTable("keys", KEY_COLUMNS, sorts="app"), Lines("key-detail", classes="panel"))
         self.table.stays_on_top = True  # the first files of a new cluster often arrive while the user watches
-        self.beside: MachineTable | None = None
+        self.local_table: LocalTable | None = None
         self._marked_cache_key: tuple[int, frozenset[str]] = (-1, frozenset())  # cache key of `_marked_bytes`
         self._marked_bytes = 0
 
     def main_table(self) -> VirtualTable:
         """Return the table of local files if it is shown and has the focus, otherwise the table of keys."""
-        local_table = self.beside
+        local_table = self.local_table
         return (
             local_table
             if local_table is not None and local_table.display and self.screen.focused is local_table
@@ -82,15 +82,15 @@ class KeysPane(Pane):
 
     def show(self, view_model: ViewModel) -> None:
         index, folders = view_model.listed, view_model.folders
-        wanted = folders.wanted = view_model.wanted
+        wanted = folders.target_copies = view_model.wanted
         stale = view_model.view.connection is not Connection.LIVE
-        one_folder = folders.shown(index)
+        one_folder = folders.is_shown(index)
         rows = folders.rows(index) if one_folder else index.visible
         self.table.marked = view_model.marks
         columns = FOLDER_COLUMNS if one_folder else KEY_COLUMNS
-        local_table = self.beside if self.beside is not None and self.beside.display else None
-        self.table.set_columns(local_table.columns_beside(columns) if local_table is not None else columns)
-        wide = self.table.name_width("key")
+        local_table = self.local_table if self.local_table is not None and self.local_table.display else None
+        self.table.set_columns(local_table.cluster_columns(columns) if local_table is not None else columns)
+        wide = self.table.column_width("key")
 
         def cells(row: str) -> Row:
             if one_folder:
@@ -99,7 +99,7 @@ class KeysPane(Pane):
                 found = key_cells(
                     index.entries[row], wanted.of(row), view_model.wall_s, view_model.glyphs, stale=stale, width=wide
                 )
-            return found if local_table is None else {**found, **local_table.cells_beside(row)}
+            return found if local_table is None else {**found, **local_table.cluster_cells(row)}
 
         order = folders.order if one_folder else index.order
         self.table.ordering = order.shown
@@ -157,7 +157,7 @@ class KeysPane(Pane):
             marked += f"{dot}range: v ends it"
         if index.filter:
             text = fmt.clip(fmt.printable(index.filter.text), 40, view_model.glyphs.ellipsis)
-            unknown = f"{dot}{fmt.count(len(index.unplaced))} unknown" if index.unplaced else ""
+            unknown = f"{dot}{fmt.count(len(index.unlocated))} unknown" if index.unlocated else ""
             return f"{fmt.count(len(index.visible))} of {total}{dot}/{text}{unknown}{marked}"
         if index.loading and index.entries:
             return f"loading, {total} so far{marked}"

@@ -22,28 +22,28 @@ from dfs_tui.files.state import Order
 from dfs_tui.keymap import MACHINE
 from dfs_tui.local_pane import tasks
 from dfs_tui.local_pane.render import summary
-from dfs_tui.local_pane.state import Comparison, MachineFolder
+from dfs_tui.local_pane.state import Comparison, LocalListing
 from dfs_tui.widgets import filter as filters
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.path_completion import expand, user_home
 
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
-    from dfs_tui.files.preview_dialog import Read
-    from dfs_tui.local_pane.tasks import Pair, SyncRequest
-    from dfs_tui.local_pane.view import MachineTable
+    from dfs_tui.files.preview_dialog import ReadPreview
+    from dfs_tui.local_pane.tasks import FolderPair, SyncRequest
+    from dfs_tui.local_pane.view import LocalTable
 
 RELOAD_S = 3.0  # minimum interval between reloads of the directory on screen
 RELOAD_FACTOR = 30.0  # the interval is also at least this many times the duration of the last read
 SLOW_READ_S = 0.3  # show "Reading ..." only if a read takes longer than this
 
 
-class Sides(Controller):
+class LocalPaneActions(Controller):
     """The controller for the local pane, and for comparing and syncing its directory with the open cluster folder."""
 
     def prepare(self) -> None:
-        self.table: MachineTable | None = None  # created when the pane is first shown
-        self.folder = MachineFolder()
+        self.table: LocalTable | None = None  # created when the pane is first shown
+        self.folder = LocalListing()
         self.reading = ""  # the directory that is being opened
         self.comparison: Comparison | None = None  # the comparison with the cluster that is on screen, if any
         self._read_at = self._took = 0.0
@@ -61,7 +61,7 @@ class Sides(Controller):
         if self.shown:
             self._hide()
         elif self.app.is_web:
-            self.say("In a browser, drop files on the window to store them; r downloads.", Level.WARNING)
+            self.show_message("In a browser, drop files on the window to store them; r downloads.", Level.WARNING)
         else:
             self.run(self._show(), "machine", "machine", exclusive=True)
 
@@ -73,21 +73,21 @@ class Sides(Controller):
         self.app.call_after_refresh(self.app.draw)
 
     async def _show(self) -> None:
-        from dfs_tui.local_pane.view import MachineTable  # imported here: most sessions do not need it
+        from dfs_tui.local_pane.view import LocalTable  # imported here: most sessions do not need it
 
         pane = self.app.keys.pane
         if self.table is None:
-            self.table = pane.beside = MachineTable(self)
+            self.table = pane.local_table = LocalTable(self)
             await pane.mount(self.table, before=pane.table)
         pane.add_class("-beside")
-        if self.app.views.room > 0:
+        if self.app.views.detail_size > 0:
             self.app.views.set_detail_size(0)  # the local pane takes the place of the detail box
         self.app.call_after_refresh(self._focus)
         if not self.folder.path:
-            last = expand(self.app.preferences.remembered.machine)
+            last = expand(self.app.preferences.saved_state.machine)
             for start in (last or ".", user_home(), "/"):
                 with contextlib.suppress(SourceError):
-                    await self._read(await tasks.nearest_folder(start))
+                    await self._read(await tasks.nearest_directory(start))
                     return
 
     def _focus(self) -> None:
@@ -108,7 +108,7 @@ class Sides(Controller):
         try:
             await self._read(path, at)
         except SourceError as error:
-            self.say(str(error), Level.WARNING)
+            self.show_message(str(error), Level.WARNING)
 
     async def _read(self, path: str, at: str = "") -> None:
         """Read the directory `path` and show it. Raises SourceError if it cannot be read."""
@@ -119,18 +119,18 @@ class Sides(Controller):
         filtered = filters.parse("") if is_new else folder.index.filter
         self._is_reading = True
         try:
-            with self.patiently(path) if is_new else contextlib.nullcontext():
-                index = await tasks.read_folder(path, folder.index.order, filtered, self.bridge.wall())
+            with self.notify_if_slow(path) if is_new else contextlib.nullcontext():
+                index = await tasks.read_directory(path, folder.index.order, filtered, self.bridge.wall())
         finally:
             self._is_reading, self.reading = False, ""
             self._read_at, self._took = self.bridge.now(), self.bridge.now() - began
         before = folder.path
-        folder.path, folder.index, folder.trouble = path, index, ""
+        folder.path, folder.index, folder.error = path, index, ""
         marks = self.bridge.row_marks[MACHINE]
         if is_new:
-            marks.drop()
+            marks.reset()
             shown = f"{fmt.tilde(path).rstrip('/')}/"
-            self.app.transfers.downloads = shown
+            self.app.transfers.download_dir = shown
             self.app.preferences.change(machine=shown)
             self._follow_local(before)
         elif marks:
@@ -140,25 +140,25 @@ class Sides(Controller):
             self.app.draw()
 
     @contextlib.contextmanager
-    def patiently(self, path: str) -> Iterator[None]:
+    def notify_if_slow(self, path: str) -> Iterator[None]:
         """Show the message "Reading PATH ..." if the block takes longer than a moment."""
         shown = fmt.tilde(path)
-        later = self.app.set_timer(SLOW_READ_S, lambda: self.say(f"Reading {shown} ..."))
+        later = self.app.set_timer(SLOW_READ_S, lambda: self.show_message(f"Reading {shown} ..."))
         try:
             yield
         finally:
             later.stop()
 
-    def read_when_due(self) -> None:
+    def reload_when_due(self) -> None:
         """Reload the directory on screen if the reload interval has passed, unless the previous reload failed."""
         if self._compared_with is not self.bridge:  # the user has switched to another cluster
             self.comparison = None
         interval_s = max(RELOAD_S, RELOAD_FACTOR * self._took)
         due = self.shown and self.app.view_name == "keys" and self.bridge.now() - self._read_at >= interval_s
-        if due and not self.folder.trouble:
-            self.read_again()
+        if due and not self.folder.error:
+            self.reload()
 
-    def read_again(self) -> None:
+    def reload(self) -> None:
         """Reload the directory on screen now, unless a read is already in progress."""
         if self.shown and self.folder.path and not self._is_reading:
             self._is_reading = True
@@ -169,8 +169,8 @@ class Sides(Controller):
         try:
             await self._read(folder.path)
         except SourceError as error:
-            folder.trouble = str(error)
-            self.say(f"{error}; ctrl+r tries again", Level.WARNING)
+            folder.error = str(error)
+            self.show_message(f"{error}; ctrl+r tries again", Level.WARNING)
 
     # -- navigation
 
@@ -189,24 +189,24 @@ class Sides(Controller):
     def do_look_here(self) -> None:
         row = self.table.cursor_id if self.table is not None else ""
         if row == PARENT or row.endswith("/") or not row:
-            self.say("There is no file to preview.", Level.WARNING)
+            self.show_message("There is no file to preview.", Level.WARNING)
             return
-        from dfs_tui.files.preview_dialog import LookDialog
+        from dfs_tui.files.preview_dialog import PreviewDialog
 
-        self.show_dialog(LookDialog(*self._preview_source(row), self.glyphs, self._adjacent_preview))
+        self.show_dialog(PreviewDialog(*self._preview_source(row), self.glyphs, self._adjacent_preview))
 
-    def _preview_source(self, row: str) -> tuple[str, Read]:
+    def _preview_source(self, row: str) -> tuple[str, ReadPreview]:
         path = self.folder.path_of(row)
-        return fmt.tilde(path), partial(tasks.look, path, self.folder.index.entries[row])
+        return fmt.tilde(path), partial(tasks.preview_file, path, self.folder.index.entries[row])
 
-    def _adjacent_preview(self, step: int) -> tuple[str, Read] | None:
+    def _adjacent_preview(self, step: int) -> tuple[str, ReadPreview] | None:
         row = self.table.step_to_file(step) if self.table is not None else ""
         return self._preview_source(row) if row else None
 
     def do_leave_here(self) -> None:
         folder = Path(self.folder.path)
         if folder == folder.parent:
-            self.say("This is the root directory.", Level.WARNING)
+            self.show_message("This is the root directory.", Level.WARNING)
         else:
             self._go(str(folder.parent), f"{key_part(folder.name)}/")
 
@@ -221,7 +221,7 @@ class Sides(Controller):
             if opened is not None and self.bridge.keys.entries.below(opened):
                 self.app.folders.open(opened)
 
-    def follow_store(self, left: str, opened: str) -> None:
+    def follow_cluster(self, left: str, opened: str) -> None:
         """During a comparison, make the local pane follow the cluster pane from the folder `left` to `opened`."""
         found = self.comparison
         if found is not None and found.path_for(left) == self.folder.path and (path := found.path_for(opened)):
@@ -233,12 +233,12 @@ class Sides(Controller):
 
     def sort(self, order: Order) -> None:
         """Sort the local pane in the given order."""
-        self.folder.index.arrange(order, self.bridge.wall())
+        self.folder.index.set_order(order, self.bridge.wall())
         self.app.draw()
 
     def filter_by(self, text: str) -> None:
         """Filter the local pane by the expression `text`."""
-        self.folder.index.show(filters.parse(text), self.bridge.wall())
+        self.folder.index.set_filter(filters.parse(text), self.bridge.wall())
 
     def selected_paths(self) -> list[str]:
         """Return the paths of the marked local files and directories, or else of the one under the cursor."""
@@ -258,7 +258,7 @@ class Sides(Controller):
 
     # -- comparing
 
-    def _pair(self) -> Pair | None:
+    def _pair(self) -> FolderPair | None:
         """Return the local directory and the cluster folder to compare or sync, normally the two that are open.
 
         If the cluster pane is at the top level, pair a top-level folder with the local directory of the same name.
@@ -268,19 +268,19 @@ class Sides(Controller):
         if not self.folder.path:
             why_not = "The local directory is still being read."
         if why_not:
-            self.say(why_not, Level.WARNING)
+            self.show_message(why_not, Level.WARNING)
             return None
         key, path = self.bridge.folders.path, self.folder.path
         if not key:
             row, own = self.app.pane.main_table().cursor_id, f"{key_part(Path(path).name)}/"
             on_both = row in self.folder.index.entries and bool(self.bridge.keys.entries.below(row))
             if not on_both and self.bridge.keys.entries.below(own) and (self.app.list_name == MACHINE or row == own):
-                return tasks.Pair(path, own)
+                return tasks.FolderPair(path, own)
             if not row.endswith("/"):
-                self.say("Open a folder in the cluster, or select one that both sides have.", Level.WARNING)
+                self.show_message("Open a folder in the cluster, or select one that both sides have.", Level.WARNING)
                 return None
             key, path = row, self.folder.path_of(row)
-        return tasks.Pair(path, key)
+        return tasks.FolderPair(path, key)
 
     def do_compare(self) -> None:
         if (pair := self._pair()) is not None:
@@ -292,7 +292,7 @@ class Sides(Controller):
         """Show the comparison `found` in both panes, until the user switches to another cluster."""
         self.comparison, self._compared_with = found, self.bridge
 
-    def _compare(self, pair: Pair) -> None:
+    def _compare(self, pair: FolderPair) -> None:
         self.show_comparison(found := Comparison(pair.path, pair.key))
         self.run(self._run_comparison(self.bridge, found), "compare", "compare", exclusive=True)
         self.app.draw()
@@ -317,7 +317,7 @@ class Sides(Controller):
         """Repeat the comparison that is on screen, if any. Called after this dashboard has changed files."""
         before = self.comparison
         if before is not None and self._compared_with is self.bridge:
-            self._compare(tasks.Pair(before.path, before.key))
+            self._compare(tasks.FolderPair(before.path, before.key))
 
     # -- syncing
 
@@ -326,26 +326,28 @@ class Sides(Controller):
         if pair is None:
             return
         if why_not:
-            self.say(why_not, Level.WARNING)
+            self.show_message(why_not, Level.WARNING)
             return
         from dfs_tui.local_pane.sync_dialog import SyncDialog  # imported on first use, for a faster start
 
         direction = "up" if self.app.list_name == MACHINE else "down"
-        dialog = SyncDialog(pair, direction, partial(tasks.preview, self.bridge, pair), self.glyphs)
+        dialog = SyncDialog(pair, direction, partial(tasks.preview_sync, self.bridge, pair), self.glyphs)
         self.ask(dialog, lambda wanted: self._synchronise(pair, *wanted))
 
-    def _synchronise(self, pair: Pair, request: SyncRequest, sizes: Mapping[str, int], confirmed: int = 0) -> None:
+    def _synchronise(
+        self, pair: FolderPair, request: SyncRequest, sizes: Mapping[str, int], confirmed: int = 0
+    ) -> None:
         self.run(self._run_sync(self.bridge, pair, request, sizes, confirmed), "synchronise", "transfers")
 
     async def _run_sync(
-        self, bridge: Bridge, pair: Pair, request: SyncRequest, sizes: Mapping[str, int], confirmed: int
+        self, bridge: Bridge, pair: FolderPair, request: SyncRequest, sizes: Mapping[str, int], confirmed: int
     ) -> None:
         question = await tasks.synchronise(bridge, pair, request, sizes, confirmed)
-        self.read_again()
+        self.reload()
         self.compare_again()
         if question is None:
             return
-        text = [tasks.fact_of(str(question)), "", f"{question.wish[:1].upper()}{question.wish[1:]}?"]
+        text = [tasks.without_advice(str(question)), "", f"{question.wish[:1].upper()}{question.wish[1:]}?"]
         text += ["", "To bring them back instead, press esc, then ctrl+s, and reverse the direction."]
         proceed = ("y", "Yes, continue", lambda: self._synchronise(pair, request, {}, question.count))
         missed = f"{pair.shown}: some changes need your confirmation; press ctrl+s to sync again."

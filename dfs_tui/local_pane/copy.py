@@ -23,7 +23,7 @@ from dfs_tui.cluster.types import Level
 from dfs_tui.files.state import parent_of
 from dfs_tui.keymap import MACHINE
 from dfs_tui.transfers import scan
-from dfs_tui.transfers.state import RetrieveRequested, StoreRequested
+from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.upload_plan import Conflict, plan
 from dfs_tui.widgets import format as fmt
 
@@ -33,13 +33,13 @@ if TYPE_CHECKING:
 OVERWRITE_CHOICES = (("r", "replace", "Replace"), ("k", "keep", "Keep the old"), ("b", "both", "Keep both"))
 
 
-class Copying(Controller):
+class PaneCopy(Controller):
     """The controller that copies the marked rows of the focused pane, or the row under its cursor, to the other
     pane.
     """
 
     def do_store_these(self) -> None:
-        if paths := self.app.sides.selected_paths():
+        if paths := self.app.local_pane.selected_paths():
             self.app.transfers.open_store(paths, self.bridge.folders.path)
         else:
             self.app.transfers.open_store()
@@ -51,22 +51,22 @@ class Copying(Controller):
             self._copy_to_local()
 
     def _copy_to_cluster(self) -> None:
-        paths = self.app.sides.selected_paths()
-        why_not = self.app.sides.why_no_folder() or self.app.transfers.why_not_store()
+        paths = self.app.local_pane.selected_paths()
+        why_not = self.app.local_pane.why_no_folder() or self.app.transfers.why_not_store()
         if why_not or not paths:
-            self.say(why_not or "There is no file to copy.", Level.WARNING)
+            self.show_message(why_not or "There is no file to copy.", Level.WARNING)
         else:
             self.run(self._scan(self.bridge, paths, self.bridge.folders.path), "copy", "transfers")
 
     async def _scan(self, bridge: Bridge, paths: Sequence[str], folder: str) -> None:
         """Scan the local `paths` and upload them to `folder`. If any of their keys exist, ask the user first."""
-        with self.app.sides.patiently(paths[0]):
-            found = await bridge.answer(scan.scan(paths))
+        with self.app.local_pane.notify_if_slow(paths[0]):
+            found = await bridge.result_or_error(scan.scan(paths))
         if isinstance(found, str):
-            self.say(found, Level.ERROR)
+            self.show_message(found, Level.ERROR)
             return
         if not found.files and not found.skipped:
-            self.say("There is no file to copy.", Level.WARNING)
+            self.show_message("There is no file to copy.", Level.WARNING)
             return
         there = bridge.keys.entries
         made = plan(found, folder, there)
@@ -84,27 +84,27 @@ class Copying(Controller):
                 chosen = made.only([file for file in made.files if file.key not in there])
             if chosen.files:
                 origin = paths[0] if len(paths) == 1 else ""
-                self.run(self._store(bridge, StoreRequested(chosen, origin, folder)), "copy")
+                self.run(self._store(bridge, UploadRequest(chosen, origin, folder)), "copy")
             self.app.lists.unmark()
 
         about = "Only files that differ get a new version; z undoes it."
         self._confirm_overwrite(taken, "in the cluster", about, store)
 
-    async def _store(self, bridge: Bridge, request: StoreRequested) -> None:
+    async def _store(self, bridge: Bridge, request: UploadRequest) -> None:
         there, keys = bridge.keys.entries, [file.key for file in request.plan.files]
         over = {key: there[key].version for key in keys if key in there}
         made: dict[str, int] = {}
         try:
-            await bridge.own.store(request, made)
+            await bridge.own_transfers.store(request, made)
         finally:
             if made:
-                bridge.steps.stored(fmt.listed(list(made), "files"), made, over)
-        self.app.sides.compare_again()
+                bridge.steps.record_upload(fmt.names_or_count(list(made), "files"), made, over)
+        self.app.local_pane.compare_again()
 
     def _copy_to_local(self) -> None:
-        entries, into = self.app.keys.selected_entries(), self.app.sides.folder.path
+        entries, into = self.app.keys.selected_entries(), self.app.local_pane.folder.path
         if not entries or not into:
-            self.say("There is no file to copy.", Level.WARNING)
+            self.show_message("There is no file to copy.", Level.WARNING)
             return
         from dfs_tui.transfers.retrieve_dialog import (
             shared_folder,  # imported here, because its module also loads the dialog
@@ -113,20 +113,20 @@ class Copying(Controller):
         shared = shared_folder([entry.key for entry in entries])
         base = f"{into.rstrip('/')}/"
         requests = [
-            RetrieveRequested(entry.key, entry.size, base + parent_of(entry.key[len(shared) :]), base=base)
+            DownloadRequest(entry.key, entry.size, base + parent_of(entry.key[len(shared) :]), base=base)
             for entry in entries
         ]
         names = [key[len(shared) :] for key in self.app.keys.selected()]
         paths = [str(Path(into, *map(file_name, name.split("/")))) for name in names]
         self.run(self._download(requests, paths), "copy", "transfers")
 
-    async def _download(self, requests: Sequence[RetrieveRequested], paths: list[str]) -> None:
+    async def _download(self, requests: Sequence[DownloadRequest], paths: list[str]) -> None:
         """Start the downloads in `requests`. If any of the local `paths` exist, ask the user first."""
         try:
-            with self.app.sides.patiently(self.app.sides.folder.path):
-                taken = await local_fs.existing(paths)
+            with self.app.local_pane.notify_if_slow(self.app.local_pane.folder.path):
+                taken = await local_fs.existing_paths(paths)
         except SourceError as error:
-            self.say(str(error), Level.ERROR)
+            self.show_message(str(error), Level.ERROR)
             return
 
         def retrieve(choice: str) -> None:
@@ -142,8 +142,8 @@ class Copying(Controller):
         for task in workers:
             with contextlib.suppress(WorkerFailed, WorkerCancelled):
                 await task.wait()
-        self.app.sides.read_again()
-        self.app.sides.compare_again()
+        self.app.local_pane.reload()
+        self.app.local_pane.compare_again()
 
     def _confirm_overwrite(self, taken: Sequence[str], where: str, about: str, act: Callable[[str], None]) -> None:
         """Ask the user what to do about the existing files in `taken`, and call `act` with the answer.
@@ -154,6 +154,6 @@ class Copying(Controller):
             act("")
             return
         title = f"Replace this file {where}?" if len(taken) == 1 else f"Replace {fmt.count(len(taken))} files {where}?"
-        text = [*self.app.keys.named(taken), "", about]
+        text = [*self.app.keys.key_lines(taken), "", about]
         answers = [(key, label, partial(act, choice)) for key, choice, label in OVERWRITE_CHOICES]
         self.confirm(title, text, *answers, danger=True)

@@ -7,11 +7,11 @@ from dataclasses import replace
 
 from dfs_tui.files.folders import PARENT
 from dfs_tui.files.state import KeyIndex
-from dfs_tui.local_pane.state import Comparison, Like
+from dfs_tui.local_pane.state import CompareResult, Comparison
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import NOTHING, Cell, Column, Glyphs, Row, cell
+from dfs_tui.widgets.cells import EMPTY_CELL, Cell, Column, Glyphs, Row, cell
 
-MACHINE_COLUMNS = (
+LOCAL_COLUMNS = (
     Column("key", "NAME", 20, flex=1),
     Column("size", "SIZE", 9, align="right"),
     Column("age", "AGE", 6, align="right", priority=2),
@@ -20,7 +20,7 @@ _COMPARED = Column("like", "", 7)
 _NAME_WIDTH = 13  # minimum width of the name column while the comparison column is shown
 
 
-def compared(columns: Sequence[Column]) -> tuple[Column, ...]:
+def with_comparison_column(columns: Sequence[Column]) -> tuple[Column, ...]:
     """Return `columns` with a column for the comparison result inserted after the name.
 
     On a narrow screen, the later columns are hidden first to leave space for it.
@@ -30,26 +30,28 @@ def compared(columns: Sequence[Column]) -> tuple[Column, ...]:
     return (replace(name, width=_NAME_WIDTH), _COMPARED, *rest)
 
 
-def like_cell(like: Like | None, *, machine: bool) -> Cell:
+def comparison_cell(like: CompareResult | None, *, machine: bool) -> Cell:
     """Return the comparison cell of a file or folder, such as "newer" or "only".
 
     The word describes the local side if `machine` is true, otherwise the cluster's side.
     """
     if like is None:
-        return NOTHING
-    if like is Like.SAME:
+        return EMPTY_CELL
+    if like is CompareResult.SAME:
         return cell("same", "dim")
-    if like is (Like.HERE if machine else Like.THERE):
+    if like is (CompareResult.HERE if machine else CompareResult.THERE):
         return cell("only", "accent")
-    changes = like & ~Like.SAME
-    if changes is (Like.NEWER if machine else Like.OLDER):
+    changes = like & ~CompareResult.SAME
+    if changes is (CompareResult.NEWER if machine else CompareResult.OLDER):
         return cell("newer", "good")
-    if changes is (Like.OLDER if machine else Like.NEWER):
+    if changes is (CompareResult.OLDER if machine else CompareResult.NEWER):
         return cell("older", "warn")
     return cell("differs", "warn")
 
 
-def machine_cells(row: str, index: KeyIndex, like: Like | None, wall_s: float, glyphs: Glyphs, width: int) -> Row:
+def local_cells(
+    row: str, index: KeyIndex, like: CompareResult | None, wall_s: float, glyphs: Glyphs, width: int
+) -> Row:
     """Return the cells of a file or directory in the local pane. Directories are shown without a size."""
     if row == PARENT:
         return {"key": cell("../", "dim")}
@@ -58,8 +60,8 @@ def machine_cells(row: str, index: KeyIndex, like: Like | None, wall_s: float, g
     shown = fmt.clip_middle(name, width - is_folder, glyphs.ellipsis) if width else name
     return {
         "key": cell(f"{shown}/", "strong") if is_folder else cell(shown),
-        "like": like_cell(like, machine=True),
-        "size": NOTHING if is_folder else cell(fmt.size(entry.size)),
+        "like": comparison_cell(like, machine=True),
+        "size": EMPTY_CELL if is_folder else cell(fmt.size(entry.size)),
         "age": cell(fmt.age(max(wall_s - entry.stored_ms / 1000, 0.0)), "dim"),
     }
 
@@ -67,12 +69,12 @@ def machine_cells(row: str, index: KeyIndex, like: Like | None, wall_s: float, g
 def summary(found: Comparison) -> str:
     """Summarise a comparison in one line, such as "3 same, 1 only here"."""
     words = {
-        Like.SAME: "same",
-        Like.NEWER: "newer here",
-        Like.OLDER: "newer in the cluster",
-        Like.OTHER: "changed",
-        Like.HERE: "only here",
-        Like.THERE: "only in the cluster",
+        CompareResult.SAME: "same",
+        CompareResult.NEWER: "newer here",
+        CompareResult.OLDER: "newer in the cluster",
+        CompareResult.OTHER: "changed",
+        CompareResult.HERE: "only here",
+        CompareResult.THERE: "only in the cluster",
     }
     counted = [f"{fmt.count(found.counts[like])} {word}" for like, word in words.items() if found.counts[like]]
     counted += [f"{fmt.count(found.failed)} could not be read"] if found.failed else []

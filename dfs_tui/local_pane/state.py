@@ -14,7 +14,7 @@ from dfs_tui.files.state import KeyIndex, leaf_of, parent_of
 SORTS = ("key", "size", "age")
 
 
-class MachineFolder:
+class LocalListing:
     """The listing of one local directory, held in a `KeyIndex` so that it is sorted and filtered like keys.
 
     Names are encoded as in keys, and those of directories end in a slash. `error` is set if the last reload failed, in
@@ -24,7 +24,7 @@ class MachineFolder:
     def __init__(self) -> None:
         self.path = ""  # "" until the first directory has been read
         self.index = KeyIndex()
-        self.trouble = ""
+        self.error = ""
         self._rows: Sequence[str] = ()
         self._cached_visible: Sequence[str] | None = None
 
@@ -44,7 +44,7 @@ class MachineFolder:
         return posixpath.join(self.path, file_name(row.rstrip("/")))
 
 
-class Like(Flag):
+class CompareResult(Flag):
     """The result of comparing a local file with the cluster's version. A folder has the union of its files' flags."""
 
     SAME = auto()
@@ -60,12 +60,12 @@ class Comparison:
 
     def __init__(self, path: str, key: str) -> None:
         self.path, self.key = path, key
-        self.counts: Counter[Like] = Counter()  # number of files per result
+        self.counts: Counter[CompareResult] = Counter()  # number of files per result
         self.failed = 0
         self.at_s = 0.0  # when the comparison finished; 0 while it is running
-        self._results: dict[str, Like] = {}  # by path relative to the two compared folders
+        self._results: dict[str, CompareResult] = {}  # by path relative to the two compared folders
 
-    def note(self, key: str, like: Like) -> None:
+    def record(self, key: str, like: CompareResult) -> None:
         """Record the result for the file `key`, and add it to the flags of all folders above the file."""
         name = key[len(self.key) :]
         self._results[name] = like
@@ -78,11 +78,11 @@ class Comparison:
                 return  # all folders above this one have the flag too
             self._results[name] = like if before is None else before | like
 
-    def in_store(self, row: str) -> Like | None:
+    def in_cluster(self, row: str) -> CompareResult | None:
         """Return the result for a key or folder in the cluster, or None if it has not been compared."""
         return self._results.get(row[len(self.key) :]) if row.startswith(self.key) else None
 
-    def on_machine(self, folder: str, row: str) -> Like | None:
+    def on_machine(self, folder: str, row: str) -> CompareResult | None:
         """Return the result for the entry `row` of the local directory `folder`, or None if it has not been
         compared.
         """

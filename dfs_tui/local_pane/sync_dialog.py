@@ -9,10 +9,10 @@ from typing import ClassVar
 from textual.binding import Binding, BindingType
 
 from dfs_core.client.filenames import is_folder_key
-from dfs_core.client.folders.sync_run import Synced
-from dfs_core.client.summary_text import SYNCHRONISED
-from dfs_tui.local_pane.tasks import Pair, Preview, SyncRequest, done_words
-from dfs_tui.transfers.retrieve_dialog import chosen
+from dfs_core.client.folders.sync_run import SyncOutcome
+from dfs_core.client.summary_text import SYNC_ACTION_WORDS
+from dfs_tui.local_pane.tasks import FolderPair, SyncPreview, SyncRequest, describe_steps
+from dfs_tui.transfers.retrieve_dialog import option_line
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
 from dfs_tui.widgets.list_dialog import ListDialog
@@ -43,15 +43,19 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
     kind = "-text"
 
     def __init__(
-        self, pair: Pair, direction: str, dry_run: Callable[[SyncRequest], Awaitable[Preview | str]], glyphs: Glyphs
+        self,
+        pair: FolderPair,
+        direction: str,
+        dry_run: Callable[[SyncRequest], Awaitable[SyncPreview | str]],
+        glyphs: Glyphs,
     ) -> None:
         self._above, self._below = Lines("sync-above"), Lines("sync-below")
         table = VirtualTable("sync", _COLUMNS)
         super().__init__(f"Synchronise {pair.shown}", table, glyphs, above=self._above, below=self._below, keys="")
         self._pair, self._dry_run = pair, dry_run
         self._request = SyncRequest(direction)
-        self._preview: Preview | str | None = None  # None while the dry run is in progress
-        self._steps: dict[str, Synced] = {}
+        self._preview: SyncPreview | str | None = None  # None while the dry run is in progress
+        self._steps: dict[str, SyncOutcome] = {}
 
     def on_mount(self) -> None:
         super().on_mount()
@@ -70,15 +74,15 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
         self._start_preview()
 
     def choose(self, row: str) -> None:
-        if isinstance(self._preview, Preview) and self._steps:
+        if isinstance(self._preview, SyncPreview) and self._steps:
             self.dismiss((self._request, {step.key: step.size for step in self._transfer_steps()}))
 
     def key_enter(self) -> None:
         """Close the dialog on enter if there is nothing to sync. An empty table does not handle enter itself."""
-        if isinstance(self._preview, Preview) and not self._steps:
+        if isinstance(self._preview, SyncPreview) and not self._steps:
             self.dismiss(None)
 
-    def _transfer_steps(self) -> list[Synced]:
+    def _transfer_steps(self) -> list[SyncOutcome]:
         return [step for step in self._steps.values() if step.act in ("store", "retrieve")]
 
     # -- the preview
@@ -90,7 +94,7 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
 
     async def _load_preview(self, request: SyncRequest) -> None:
         self._preview = await self._dry_run(request)
-        if isinstance(self._preview, Preview):
+        if isinstance(self._preview, SyncPreview):
             files = (step for step in self._preview.steps if not is_folder_key(step.key))
             self._steps = {str(number): step for number, step in enumerate(files)}
         self._draw()
@@ -98,8 +102,8 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
     def _draw(self) -> None:
         found = self._preview
         removes = ("remove nothing", _REMOVE_LABELS[self._request.direction])
-        way = chosen("tab", _DIRECTION_LABELS, _DIRECTIONS.index(self._request.direction))
-        self._above.set_lines([way, chosen("x  ", removes, int(self._request.removes))])
+        way = option_line("tab", _DIRECTION_LABELS, _DIRECTIONS.index(self._request.direction))
+        self._above.set_lines([way, option_line("x  ", removes, int(self._request.removes))])
         if found is None:
             nothing = cell("comparing ...", "accent")
         elif isinstance(found, str):
@@ -114,13 +118,13 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
 
     def _footer_lines(self) -> list[Cell]:
         lines: list[Cell] = []
-        if isinstance(self._preview, Preview):
+        if isinstance(self._preview, SyncPreview):
             notes = [cell(fmt.printable(text), "warn") for text in self._preview.notes[:NOTES_SHOWN]]
             lines += self.paragraphs(notes, self.size.width - 12)
         if self._steps:
             counts = Counter(step.act for step in self._steps.values())
             size = fmt.size(sum(step.size for step in self._transfer_steps()))
-            lines.append(cell(f"It will {done_words(counts, would=True)}; {size} to move.", "strong"))
+            lines.append(cell(f"It will {describe_steps(counts, would=True)}; {size} to move.", "strong"))
         go = [("enter", "Synchronise")] if self._steps else []
         return [(), *lines, self.buttons([*go, ("tab", "Direction"), ("x", "Removing"), ("esc", "Cancel")])]
 
@@ -130,9 +134,9 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
         name = step.key.removeprefix(self._pair.key)
         if step.act == "rename":
             name = f"{step.other.rpartition('/')[2]} {self.glyphs.into} {name}"
-        newer = isinstance(self._preview, Preview) and step.key in self._preview.newer
+        newer = isinstance(self._preview, SyncPreview) and step.key in self._preview.newer
         return {
-            "act": cell(words.get(step.act, SYNCHRONISED[step.act][1]), _TONES.get(step.act, "")),
+            "act": cell(words.get(step.act, SYNC_ACTION_WORDS[step.act][1]), _TONES.get(step.act, "")),
             "name": (("replaces a newer one: " * newer, "warn"), (fmt.printable(name), "")),
             "size": cell(fmt.size(step.size), "dim"),
         }

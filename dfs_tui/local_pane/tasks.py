@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client import KeyEntry
 from dfs_core.client.filenames import key_part
-from dfs_core.client.summary_text import SYNCHRONISED
+from dfs_core.client.summary_text import SYNC_ACTION_WORDS
 from dfs_core.util.format import shell_word
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.events import KeysListed, TransferAdvanced, TransferEnded, TransferQueued
@@ -20,8 +20,8 @@ from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.types import Direction as Way
 from dfs_tui.cluster.types import Level, TransferState
 from dfs_tui.files.state import KeyIndex, Order
-from dfs_tui.files.tasks import look_into
-from dfs_tui.local_pane.state import Comparison, Like
+from dfs_tui.files.tasks import load_preview
+from dfs_tui.local_pane.state import CompareResult, Comparison
 from dfs_tui.widgets import format as fmt
 
 if TYPE_CHECKING:
@@ -29,19 +29,19 @@ if TYPE_CHECKING:
     from dfs_core.client.folders.check import Mismatch
     from dfs_core.client.folders.plan import Step
     from dfs_core.client.folders.sync import Synchroniser, Unconfirmed
-    from dfs_core.client.folders.sync_run import Synced
+    from dfs_core.client.folders.sync_run import SyncOutcome
     from dfs_tui.app.event_bridge import Bridge
-    from dfs_tui.files.preview import FilePreview, Missing
+    from dfs_tui.files.preview import FilePreview, PieceMissing
     from dfs_tui.widgets.filter import Filter
 
 SYNC_TIMEOUT_S = 7 * 86400.0  # timeout for a comparison or sync, which may have to read or send every file
-PROBLEMS_NOTED_MAX = 20
+PROBLEMS_LOGGED_MAX = 20
 
 
 # -- local directories
 
 
-async def read_folder(path: str, order: Order, filtered: Filter, wall_s: float) -> KeyIndex:
+async def read_directory(path: str, order: Order, filtered: Filter, wall_s: float) -> KeyIndex:
     """List the local directory `path`, sorted and filtered.
 
     Raises SourceError if it cannot be read or the disk does not respond in time.
@@ -56,9 +56,9 @@ def _read_folder(path: str, order: Order, filtered: Filter, wall_s: float) -> Ke
     except OSError as error:
         raise SourceError(f"{path}: {error.strerror or error}") from error
     index = KeyIndex()
-    index.arrange(order, wall_s)
+    index.set_order(order, wall_s)
     index.apply([KeysListed(tuple(found), complete=True)], wall_s)
-    index.show(filtered, wall_s)
+    index.set_filter(filtered, wall_s)
     return index
 
 
@@ -77,16 +77,16 @@ def _entries(listed: Iterator[os.DirEntry[str]]) -> Iterator[KeyEntry]:
         yield KeyEntry(f"{name}/" if is_folder else name, 0, size, 0, 0, at_ms, 0, copies=-1)
 
 
-async def look(path: str, entry: KeyEntry, width: int, height: int, text_bytes: int) -> FilePreview | str:
+async def preview_file(path: str, entry: KeyEntry, width: int, height: int, text_bytes: int) -> FilePreview | str:
     """Return the preview of a local file for a window of this size, or an error message."""
 
-    def read(piece: Missing) -> Awaitable[bytes]:
+    def read(piece: PieceMissing) -> Awaitable[bytes]:
         return local_fs.with_deadline(local_fs.DISK_TIMEOUT_S, lambda: _read_piece(path, piece))
 
-    return await look_into(entry, read, width, height, text_bytes)
+    return await load_preview(entry, read, width, height, text_bytes)
 
 
-def _read_piece(path: str, piece: Missing) -> bytes:
+def _read_piece(path: str, piece: PieceMissing) -> bytes:
     try:
         # Without O_NONBLOCK, opening a named pipe would hang.
         with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:
@@ -99,7 +99,7 @@ def _read_piece(path: str, piece: Missing) -> bytes:
     return found
 
 
-async def nearest_folder(path: str) -> str:
+async def nearest_directory(path: str) -> str:
     """Return `path` if it is a directory, otherwise its nearest existing ancestor.
 
     Raises SourceError if the disk does not respond in time, or if `path` is relative and the working directory is gone.
@@ -127,15 +127,19 @@ class _ComparisonWatcher:
         self._bridge, self._found = bridge, found
 
     def same(self, found: Found) -> None:
-        self._found.note(found.key, Like.SAME)
+        self._found.record(found.key, CompareResult.SAME)
 
-    def unlike(self, difference: Mismatch) -> None:
-        changed = {"folder": Like.NEWER, "store": Like.OLDER}.get(difference.newer, Like.OTHER)
-        self._found.note(difference.key, {"added": Like.HERE, "removed": Like.THERE}.get(difference.kind, changed))
+    def differs(self, difference: Mismatch) -> None:
+        changed = {"folder": CompareResult.NEWER, "store": CompareResult.OLDER}.get(
+            difference.newer, CompareResult.OTHER
+        )
+        self._found.record(
+            difference.key, {"added": CompareResult.HERE, "removed": CompareResult.THERE}.get(difference.kind, changed)
+        )
 
     def failed(self, problem: Problem) -> None:
         self._found.failed += 1
-        if self._found.failed <= PROBLEMS_NOTED_MAX:
+        if self._found.failed <= PROBLEMS_LOGGED_MAX:
             self._bridge.note(Level.WARNING, f"Not compared: {problem.text}")
 
 
@@ -146,29 +150,29 @@ async def compare(bridge: Bridge, found: Comparison, summarise: Callable[[Compar
     log.
     """
     shown = fmt.tilde(found.path)
-    line, again = f"dfs-core check {fmt.in_a_shell(shown)} {shell_word(found.key)}", "In Keys (4), = compares again."
-    with bridge.doing(line, f"{shown} was not compared", again) as action:
-        await nearest_folder(found.path)  # fails quickly if the disk does not respond
-        await bridge.source.ask(lambda client: _compare(client, bridge, found), wait_s=SYNC_TIMEOUT_S)
+    line, again = f"dfs-core check {fmt.quote_path(shown)} {shell_word(found.key)}", "In Keys (4), = compares again."
+    with bridge.track_action(line, f"{shown} was not compared", again) as action:
+        await nearest_directory(found.path)  # fails quickly if the disk does not respond
+        await bridge.source.call(lambda client: _compare(client, bridge, found), wait_s=SYNC_TIMEOUT_S)
         found.at_s = bridge.wall()
         action.outcome = summarise(found)
-        action.said = f"{shown} and {found.key}: {action.outcome}"
+        action.message = f"{shown} and {found.key}: {action.outcome}"
 
 
 async def _compare(client: Client, bridge: Bridge, found: Comparison) -> None:
     from dfs_core.client.folders.check import check_folder  # imported here: loading SQLite would slow the start
-    from dfs_core.client.folders.store import remembering
+    from dfs_core.client.folders.store import open_stat_cache
     from dfs_core.client.tree import Root
 
-    async with remembering(client, is_needed=True) as seen:
+    async with open_stat_cache(client, is_needed=True) as seen:
         root = Root(found.path, found.key.rstrip("/"), folder=True)
-        await check_folder(client, root, _ComparisonWatcher(bridge, found), seen=seen)
+        await check_folder(client, root, _ComparisonWatcher(bridge, found), stat_cache=seen)
 
 
 # -- syncing
 
 
-class Pair(NamedTuple):
+class FolderPair(NamedTuple):
     """A local directory (`path`) and the cluster folder to compare or sync it with (`key`, ending in a slash)."""
 
     path: str
@@ -185,17 +189,17 @@ class SyncRequest(NamedTuple):
     direction: str
     removes: bool = False
 
-    def line(self, pair: Pair) -> str:
+    def line(self, pair: FolderPair) -> str:
         """Return the equivalent `dfs-core sync` command line for `pair`."""
         way = "" if self.direction == "up" else f" --{self.direction}"
-        shown = fmt.in_a_shell(fmt.tilde(pair.path))
+        shown = fmt.quote_path(fmt.tilde(pair.path))
         return f"dfs-core sync {shown} {shell_word(pair.key)}{way}{' --delete' * self.removes}"
 
 
-class Preview(NamedTuple):
+class SyncPreview(NamedTuple):
     """The result of a sync's dry run: the planned steps, and notes about needed confirmations and unreadable files."""
 
-    steps: list[Synced]
+    steps: list[SyncOutcome]
     notes: list[str]
     newer: Collection[str] = ()  # keys that would be overwritten by a local file with an older mtime
     kept: int = 0  # files that exist only at the destination and would be kept
@@ -208,7 +212,7 @@ class _SyncWatcher:
     """
 
     def __init__(self, report: Callable[[int], None]) -> None:
-        self.steps: list[Synced] = []
+        self.steps: list[SyncOutcome] = []
         self.counts: Counter[str] = Counter()
         self.notes: list[str] = []
         self.problems: list[str] = []
@@ -220,7 +224,7 @@ class _SyncWatcher:
         self.notes.clear()
         self.problems.clear()
 
-    def synced(self, done: Synced, sent: int) -> None:
+    def synced(self, done: SyncOutcome, sent: int) -> None:
         self.counts[done.act] += 1
         self.steps.append(done)
 
@@ -228,7 +232,7 @@ class _SyncWatcher:
         self.problems.append(problem.text)
 
     def noted(self, path: str, text: str) -> None:
-        self.notes.append(fact_of(text))
+        self.notes.append(without_advice(text))
 
     def begins(self, total: int) -> None:
         """Ignore the total, which is already known from the preview."""
@@ -241,7 +245,7 @@ class _SyncWatcher:
 
 def _synchroniser(
     client: Client,
-    pair: Pair,
+    pair: FolderPair,
     request: SyncRequest,
     watcher: _SyncWatcher,
     *,
@@ -258,7 +262,7 @@ def _synchroniser(
     return Synchroniser(client, Path(pair.path), pair.key, options, watcher)
 
 
-async def preview(bridge: Bridge, pair: Pair, request: SyncRequest) -> Preview | str:
+async def preview_sync(bridge: Bridge, pair: FolderPair, request: SyncRequest) -> SyncPreview | str:
     """Do a dry run of the sync and return what it would change, or an error message."""
     from dfs_core.client.folders.change_detection import newer_side
 
@@ -267,22 +271,22 @@ async def preview(bridge: Bridge, pair: Pair, request: SyncRequest) -> Preview |
 
     async def run(client: Client) -> None:
         synchroniser = await asyncio.to_thread(_synchroniser, client, pair, request, watcher, dry_run=True)
-        synchroniser.begins = planned.extend
+        synchroniser.on_plan = planned.extend
         await synchroniser.run()
 
-    async def ask() -> Preview:
-        await nearest_folder(pair.path)  # fails quickly if the disk does not respond
-        await bridge.source.ask(run, wait_s=SYNC_TIMEOUT_S)
-        kept = sum(step.act == "keep" and not step.is_folder for step in planned)
+    async def ask() -> SyncPreview:
+        await nearest_directory(pair.path)  # fails quickly if the disk does not respond
+        await bridge.source.call(run, wait_s=SYNC_TIMEOUT_S)
+        kept = sum(step.action == "keep" and not step.is_folder for step in planned)
         both = [(found, entry) for (_, found, entry), act, _ in planned if act == "store" and found and entry]
         newer = {entry.key for found, entry in both if newer_side(found, entry) == "store"}
-        return Preview(watcher.steps, [*watcher.notes, *watcher.problems], newer, kept)
+        return SyncPreview(watcher.steps, [*watcher.notes, *watcher.problems], newer, kept)
 
-    return await bridge.answer(ask())
+    return await bridge.result_or_error(ask())
 
 
 async def synchronise(
-    bridge: Bridge, pair: Pair, request: SyncRequest, sizes: Mapping[str, int], confirmed: int = 0
+    bridge: Bridge, pair: FolderPair, request: SyncRequest, sizes: Mapping[str, int], confirmed: int = 0
 ) -> Unconfirmed | None:
     """Sync `pair` as a transfer that can be paused and cancelled. Running it again continues where it stopped.
 
@@ -293,7 +297,7 @@ async def synchronise(
     """
     from dfs_core.client.folders.sync import Unconfirmed
 
-    name, way = bridge.own.new_id(), Way.RETRIEVE if request.direction == "down" else Way.STORE
+    name, way = bridge.own_transfers.new_id(), Way.RETRIEVE if request.direction == "down" else Way.STORE
     shown = fmt.tilde(pair.path)
     size_bytes, files = sum(sizes.values()), max(len(sizes), 1)
     bridge.receive(TransferQueued(name, way, pair.key, size_bytes, files, frozenset(sizes), shown))
@@ -309,25 +313,27 @@ async def synchronise(
         except Unconfirmed as question:
             questions.append(question)
 
-    with bridge.doing(
+    with bridge.track_action(
         request.line(pair), f"{pair.shown} are not in sync yet", "ctrl+s in Keys (4) resumes the sync."
     ) as action:
         try:
-            with bridge.own.under_way(name) as gate:
+            with bridge.own_transfers.track_running(name) as gate:
                 bridge.receive(TransferAdvanced(name, 0, 0))
-                await gate.run_unpaused(lambda: bridge.source.ask(run, wait_s=SYNC_TIMEOUT_S))
+                await gate.run_unpaused(lambda: bridge.source.call(run, wait_s=SYNC_TIMEOUT_S))
         except asyncio.CancelledError:
             bridge.receive(
-                TransferEnded(name, TransferState.CANCELLED, f"{done_words(watcher.counts)} before the cancellation")
+                TransferEnded(
+                    name, TransferState.CANCELLED, f"{describe_steps(watcher.counts)} before the cancellation"
+                )
             )
             raise
         except SourceError as error:
             bridge.receive(TransferEnded(name, TransferState.FAILED, f"{error}. ctrl+s in Keys resumes the sync"))
             raise
-        for text in (*watcher.notes, *watcher.problems)[:PROBLEMS_NOTED_MAX]:
+        for text in (*watcher.notes, *watcher.problems)[:PROBLEMS_LOGGED_MAX]:
             bridge.note(Level.WARNING, text)
-        action.outcome = done_words(watcher.counts)
-        action.said = f"{pair.shown}: {action.outcome} in {fmt.duration(time.monotonic() - began)}"
+        action.outcome = describe_steps(watcher.counts)
+        action.message = f"{pair.shown}: {action.outcome} in {fmt.duration(time.monotonic() - began)}"
         if watcher.problems:
             action.failed, action.level = True, Level.ERROR
             action.outcome = f"{fmt.plural(len(watcher.problems), 'file')} not synced: {watcher.problems[0]}"
@@ -336,13 +342,13 @@ async def synchronise(
     return questions[0] if questions else None
 
 
-def fact_of(warning: str) -> str:
+def without_advice(warning: str) -> str:
     """Return a warning of the sync's delete guard without its closing advice about command-line options."""
     return warning.partition(". With --")[0]
 
 
-def done_words(counts: Counter[str], *, would: bool = False) -> str:
+def describe_steps(counts: Counter[str], *, would: bool = False) -> str:
     """Summarise the steps of a sync in one line: as done or, if `would` is set, as planned."""
-    words = {act: forms[would] for act, forms in SYNCHRONISED.items()}
+    words = {act: forms[would] for act, forms in SYNC_ACTION_WORDS.items()}
     parts = [f"{words[act]} {fmt.plural(counts[act], 'file')}" for act in words if counts[act]]
     return ", ".join(parts) or "nothing had to be done"

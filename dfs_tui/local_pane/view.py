@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from dfs_tui.files.view import KeysTable
-from dfs_tui.local_pane.render import MACHINE_COLUMNS, compared, like_cell, machine_cells
+from dfs_tui.local_pane.render import LOCAL_COLUMNS, comparison_cell, local_cells, with_comparison_column
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Row, cell
 from dfs_tui.widgets.messages import ActionRequested, CursorMoved
@@ -14,14 +14,14 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from dfs_tui.app.view_model import ViewModel
-    from dfs_tui.local_pane.actions import Sides
+    from dfs_tui.local_pane.actions import LocalPaneActions
 
 
-class MachineTable(KeysTable):
+class LocalTable(KeysTable):
     """The table of local files. It displays the state of the `LocalPaneActions` controller."""
 
-    def __init__(self, controller: Sides) -> None:
-        super().__init__("machine", MACHINE_COLUMNS, sorts="app")
+    def __init__(self, controller: LocalPaneActions) -> None:
+        super().__init__("machine", LOCAL_COLUMNS, sorts="app")
         self._controller = controller
 
     def action_leave_folder(self) -> None:
@@ -34,14 +34,14 @@ class MachineTable(KeysTable):
 
     # -- additions to the cluster's table
 
-    def columns_beside(self, columns: Sequence[Column]) -> Sequence[Column]:
+    def cluster_columns(self, columns: Sequence[Column]) -> Sequence[Column]:
         """Return the cluster table's `columns`, plus the comparison column while a comparison is shown."""
-        return columns if self._controller.comparison is None else compared(columns)
+        return columns if self._controller.comparison is None else with_comparison_column(columns)
 
-    def cells_beside(self, row: str) -> Row:
+    def cluster_cells(self, row: str) -> Row:
         """Return the comparison cell to add to `row` of the cluster's table, or {} if no comparison is shown."""
         found = self._controller.comparison
-        return {} if found is None else {"like": like_cell(found.in_store(row), machine=False)}
+        return {} if found is None else {"like": comparison_cell(found.in_cluster(row), machine=False)}
 
     # -- drawing
 
@@ -51,12 +51,12 @@ class MachineTable(KeysTable):
         index, glyphs = folder.index, view_model.glyphs
         marks = view_model.row_marks["machine"]
         self.marked = marks
-        self.set_columns(MACHINE_COLUMNS if found is None else compared(MACHINE_COLUMNS))
-        wide = self.name_width("key")
+        self.set_columns(LOCAL_COLUMNS if found is None else with_comparison_column(LOCAL_COLUMNS))
+        wide = self.column_width("key")
 
         def cells(row: str) -> Row:
             like = found.on_machine(folder.path, row) if found is not None else None
-            return machine_cells(row, index, like, view_model.wall_s, glyphs, wide)
+            return local_cells(row, index, like, view_model.wall_s, glyphs, wide)
 
         self.ordering = index.order.shown
         shown = fmt.clip_middle(fmt.printable(fmt.tilde(folder.path or self._controller.reading)), 40, glyphs.ellipsis)

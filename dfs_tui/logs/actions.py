@@ -19,7 +19,7 @@ from dfs_tui.logs.state import LEVELS, WINDOWS
 from dfs_tui.logs.view import LogsPane
 from dfs_tui.nodes.state import row_id
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Item
+from dfs_tui.widgets.cells import MenuItem
 from dfs_tui.widgets.confirm_dialogs import MenuDialog
 from dfs_tui.widgets.path_dialogs import ask_file
 from dfs_tui.widgets.text_dialog import TextDialog
@@ -30,12 +30,12 @@ if TYPE_CHECKING:
 _TIMES = {"clock": "the time of day", "exact": "date and time", "ago": "the age of each line", "none": "no times"}
 
 
-class Logs(Controller):
+class LogActions(Controller):
     """The controller of the Logs view."""
 
     @property
     def pane(self) -> LogsPane:
-        return self.app.main(LogsPane, "#logs")
+        return self.app.main_widget(LogsPane, "#logs")
 
     def show_log_of(self, row: str) -> None:
         """Open the Logs view at the time of the incident step in the timeline row `row`."""
@@ -61,7 +61,7 @@ class Logs(Controller):
 
     def do_window(self) -> None:
         items = [
-            Item(key, key, label.capitalize(), "and nothing older" if seconds else "")
+            MenuItem(key, key, label.capitalize(), "and nothing older" if seconds else "")
             for key, seconds, label in WINDOWS
         ]
         shown = next((key for key, seconds, _ in WINDOWS if seconds == self.bridge.log.window_s), "0")
@@ -80,7 +80,7 @@ class Logs(Controller):
     def do_wrap(self) -> None:
         pane = self.pane
         line, followed = pane.line, pane.follows
-        pane.look = replace(pane.look, wrapped=not pane.look.wrapped)
+        pane.options = replace(pane.options, wrapped=not pane.options.wrapped)
         self.app.draw()
         if followed:
             pane.follow(on=True)
@@ -90,9 +90,9 @@ class Logs(Controller):
 
     def do_times(self) -> None:
         pane = self.pane
-        times = TIMES[(TIMES.index(pane.look.times) + 1) % len(TIMES)]
-        pane.look = replace(pane.look, times=times)
-        self.say(f"The log shows {_TIMES[times]}.")
+        times = TIMES[(TIMES.index(pane.options.times) + 1) % len(TIMES)]
+        pane.options = replace(pane.options, times=times)
+        self.show_message(f"The log shows {_TIMES[times]}.")
 
     def do_place_mark(self) -> None:
         self.bridge.log.mark(self.bridge.wall())
@@ -107,13 +107,13 @@ class Logs(Controller):
     def do_save_log(self) -> None:
         log = self.bridge.log
         if not log.visible:
-            self.say("There are no lines to save.")
+            self.show_message("There are no lines to save.")
         elif self.app.is_web:
             self.app.deliver_text(io.StringIO(log.text), save_filename=log_name(self.bridge.wall()))
         else:
             text = log.text  # captured now, because new lines may arrive while the user types the path
-            destination, name = self.app.transfers.downloads, log_name(self.bridge.wall())
-            dialog = ask_file(len(log.visible), destination, name, local_fs.list_folder, self.glyphs)
+            destination, name = self.app.transfers.download_dir, log_name(self.bridge.wall())
+            dialog = ask_file(len(log.visible), destination, name, local_fs.list_directory, self.glyphs)
             self.ask(dialog, lambda destination: self.run(save_log(self.bridge, destination, text), "save"))
 
 
@@ -125,7 +125,7 @@ def log_name(wall_s: float) -> str:
 async def save_log(bridge: Bridge, destination: str, text: str) -> None:
     """Write `text` to the file or directory `destination` without overwriting any file, and report the result."""
     try:
-        wanted = await local_fs.target_for(destination, log_name(bridge.wall()), IfExists.NUMBER)
+        wanted = await local_fs.prepare_target(destination, log_name(bridge.wall()), IfExists.NUMBER)
         path = await local_fs.write_file(wanted, text)
     except SourceError as error:
         bridge.note(Level.ERROR, f"could not save the log: {error}")

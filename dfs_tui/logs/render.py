@@ -35,7 +35,7 @@ HOME_LOG_COLUMNS = (Column("time", "TIME", 8), Column("text", "WHAT HAPPENED", 1
 LEVEL_TONES: dict[Level, Tone] = {Level.INFO: "dim", Level.WARNING: "warn", Level.ERROR: "bad"}
 
 
-class LogLook(msgspec.Struct, frozen=True):
+class LogOptions(msgspec.Struct, frozen=True):
     """The display options of the Logs view: the format of timestamps, and whether long lines are wrapped."""
 
     times: Times = "clock"
@@ -73,7 +73,7 @@ class LogRows:
             ids += [f"{name}+{number}" for number in range(1, len(self._pieces_of(lines[name])))]
         self.ids = ids
 
-    def cells(self, line: LogLine, row: str, options: LogLook, wall_s: float, glyphs: Glyphs) -> Row:
+    def cells(self, line: LogLine, row: str, options: LogOptions, wall_s: float, glyphs: Glyphs) -> Row:
         """Return the cells of the row with id `row`, which is the first row of `line` or one of its continuation
         rows.
         """

@@ -10,7 +10,7 @@ import msgspec
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.types import Level
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.filter import Filter, parted
+from dfs_tui.widgets.filter import Filter, split_terms
 
 LINES_MAX = 5000  # about an hour on a busy cluster; older lines are in the nodes' own logs
 LEVELS = tuple(Level)  # from least to most severe
@@ -89,7 +89,7 @@ class EventLog:
     def show(self, text: str, level: Level) -> None:
         """Show only the lines that match the words of the filter `text` and have at least the severity `level`."""
         # Words only: node and age have their own shortcuts
-        self.filter, self.level = parted(text, lambda _: None)[0], level
+        self.filter, self.level = split_terms(text, lambda _: None)[0], level
         self.visible = [line.id for line in self.lines.values() if self._matches(line)]
 
     def show_node(self, node: str) -> None:
@@ -101,9 +101,9 @@ class EventLog:
         """Show only the lines of the last `window_s` seconds before `wall_s`, or all lines if `window_s` is 0."""
         self.window_s = window_s
         self.show(self.filter.text, self.level)
-        self.pass_time(wall_s)
+        self.hide_expired(wall_s)
 
-    def pass_time(self, wall_s: float) -> None:
+    def hide_expired(self, wall_s: float) -> None:
         """Hide the lines that have fallen out of the time window, given the current time `wall_s`."""
         if self.window_s:
             oldest = wall_s - self.window_s  # check every line: clocks differ, so they may be out of order
@@ -137,7 +137,7 @@ class EventLog:
             return False
         if self.node and line.node != self.node:
             return False
-        return self.filter.fits(f"{line.node} {line.text}")
+        return self.filter.matches_words(f"{line.node} {line.text}")
 
 
 def file_line(line: LogLine) -> str:

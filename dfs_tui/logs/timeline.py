@@ -19,7 +19,7 @@ from dfs_core.client import NodeStatus
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.state import ClusterView, Connection, node_names
 from dfs_tui.cluster.types import Level
-from dfs_tui.nodes.state import NodeRow, NodeState, making, node_rows, takers
+from dfs_tui.nodes.state import NodeRow, NodeState, count_writable, is_creating_nodes, node_rows
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
 
@@ -99,7 +99,7 @@ class IncidentTotals:
         self._back_name, self._back_recovered, self._recovered_since, self._recovered_reported = name, 0, now, True
         return self._back is not None
 
-    def bringing(self, waiting: Sequence[tuple[int, str]]) -> None:
+    def note_slowest(self, waiting: Sequence[tuple[int, str]]) -> None:
         """Record the node with the longest repair queue as the slowest. `waiting` holds (queue length, node name)
         pairs.
         """
@@ -107,7 +107,7 @@ class IncidentTotals:
         if longest[0] > 0:
             self.slowest = longest[1]
 
-    def take_free(self, now: float, *, over: bool = False) -> str:
+    def take_recovered_message(self, now: float, *, over: bool = False) -> str:
         """Return a message about the chunks that needed no repair because a node came back.
 
         Each count is reported once, when it has been stable for `SETTLED_S` or the incident is `over`. At other times,
@@ -176,10 +176,10 @@ class Incident:
     title: str
     begun_at: float
     wall_s: float
-    moments: list[IncidentStep] = field(default_factory=list)
+    steps: list[IncidentStep] = field(default_factory=list)
     healed_at: float = 0.0
     outcome: str = ""
-    reckoning: IncidentTotals = field(default_factory=IncidentTotals)
+    totals: IncidentTotals = field(default_factory=IncidentTotals)
     changed_at: float = 0.0  # when a node last became unreachable or came back
     unhealthy_seen: bool = False  # whether a health check has found a problem since the last node became unreachable
     reported: set[str] = field(default_factory=set)
@@ -201,7 +201,7 @@ class Timeline:
         self._history_node = ""  # the one node whose recorded events are used
         self._now = self._wall_s = 0.0  # the time of the view being processed
 
-    def recall(self, notes: Iterable[Noted], opened_s: float) -> None:
+    def load_history(self, notes: Iterable[Noted], opened_s: float) -> None:
         """Reconstruct past incidents from events that a node recorded before `opened_s`, when the dashboard was
         opened.
         """
@@ -221,7 +221,7 @@ class Timeline:
         begun_s, healed_s = past[0][0].wall_s, past[-1][0].wall_s
         title = next((matched["lost"] for _, matched in past if matched["lost"]), "the cluster")
         incident = Incident(title, begun_s - opened_s, begun_s, healed_at=healed_s - opened_s)
-        incident.moments = [
+        incident.steps = [
             IncidentStep(next(self._ids), note.wall_s - opened_s, note.wall_s, *_SIGNS[note.level], note.text)
             for note, _ in past
         ]
@@ -241,11 +241,11 @@ class Timeline:
         """Compare `view` with the previous one, and open, extend or close an incident accordingly."""
         self._now, self._wall_s = now, wall_s
         rows = node_rows(view)
-        if view.connection is Connection.LIVE and (self.current is not None or not making(view)):
+        if view.connection is Connection.LIVE and (self.current is not None or not is_creating_nodes(view)):
             self._watch_nodes(view, rows)
             self._watch_health(view, rows)
         elif self.current is not None:
-            self.current.reckoning.blind = True
+            self.current.totals.blind = True
         self._states = {row.id: row.state for row in rows}
 
     # -- nodes
@@ -263,7 +263,7 @@ class Timeline:
                 self._add_step(sign, tone, f"{row.name} {text}")
                 self._reset_node(row.node)
             elif row.state is NodeState.UP and self.current is not None:
-                back = self.current.reckoning.returned(row.node, row.name, self._now)
+                back = self.current.totals.returned(row.node, row.name, self._now)
                 status = "is up again: its copies are available" if back else "is up and accepts copies"
                 self._add_step("up", "good", f"{row.name} {status}")
                 self.current.changed_at = self._now
@@ -277,7 +277,7 @@ class Timeline:
         seen = [(each.node, p.liveness, p.member_state) for each in others for p in each.peers if p.node == row.node]
         doubts = sorted(names.get(node, fmt.short_id(node)) for node, liveness, _ in seen if liveness == "suspect")
         if doubts:
-            text = f"{row.name} is suspected by {fmt.listed(doubts, 'nodes')}"
+            text = f"{row.name} is suspected by {fmt.names_or_count(doubts, 'nodes')}"
             self._add_step("suspect", "warn", text, once=f"suspect {row.node}")
         down = sum(liveness == "down" for _, liveness, _ in seen)
         if down and 2 * down > len(seen):
@@ -285,7 +285,7 @@ class Timeline:
             self._add_step("down", "bad", text, once=f"down {row.node}")
         if any(state == "out" for _, _, state in seen):
             newest = view.freshest
-            free = newest is None or takers(rows) >= newest.report.copies
+            free = newest is None or count_writable(rows) >= newest.report.copies
             goes_on = "its copies are rebuilt elsewhere" if free else "no node can take its copies; start it or add one"
             self._add_step("attention", "warn", f"{row.name} is out: {goes_on}", once=f"out {row.node}")
 
@@ -313,7 +313,7 @@ class Timeline:
         counted_at = newest.at - max(report.health_age_s, 0.0)
         fresh = counted_at >= incident.changed_at
         incident.unhealthy_seen |= bad and fresh
-        totals = incident.reckoning
+        totals = incident.totals
         held = {row.node: row.chunks for row in rows if row.state is NodeState.UP and row.chunks >= 0}
         totals.observe(report, held, [row.node for row in rows if row.state in _AWAY], self._now)
         if report.under_chunks:
@@ -326,14 +326,16 @@ class Timeline:
             self._add_step("repair", "accent", f"repair started: {left} to make ({size})", once="repair")
         if report.repair.left:
             names, others = node_names(view), [received.report for received in view.reports.values()]
-            totals.bringing([(each.resync_length, names.get(each.node, fmt.short_id(each.node))) for each in others])
+            totals.note_slowest(
+                [(each.resync_length, names.get(each.node, fmt.short_id(each.node))) for each in others]
+            )
         away = any(row.state in _AWAY or row.state is NodeState.STARTING for row in rows)
         noticed = incident.unhealthy_seen or any(tag.startswith("out ") for tag in incident.reported)
         over = not bad and fresh and (noticed or not away)
-        if free := totals.take_free(self._now, over=over):
+        if free := totals.take_recovered_message(self._now, over=over):
             self._add_step("done", "good", free)
         if over:
-            incident.outcome = incident.reckoning.summary(self._now - incident.begun_at)
+            incident.outcome = incident.totals.summary(self._now - incident.begun_at)
             self._add_step("done", "good", incident.outcome)
             incident.healed_at = self._now
             self._ended.append(incident)
@@ -351,16 +353,16 @@ class Timeline:
         added.
         """
         incident = self.current
-        if incident is None or (once and once in incident.reported) or len(incident.moments) >= STEPS_MAX:
+        if incident is None or (once and once in incident.reported) or len(incident.steps) >= STEPS_MAX:
             return
         if once:
             incident.reported.add(once)
-        incident.moments.append(IncidentStep(next(self._ids), self._now, self._wall_s, sign, tone, text))
+        incident.steps.append(IncidentStep(next(self._ids), self._now, self._wall_s, sign, tone, text))
 
     def rows(self) -> Iterator[tuple[Incident, IncidentStep]]:
         """Yield every step with its incident: the newest incident first, and its steps in chronological order."""
         for incident in reversed(self.incidents):
-            for step in incident.moments:
+            for step in incident.steps:
                 yield incident, step
 
 

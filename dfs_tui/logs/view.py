@@ -14,12 +14,12 @@ from dfs_tui.cluster.render import why_empty
 from dfs_tui.cluster.state import ClusterView, node_names
 from dfs_tui.cluster.types import Level
 from dfs_tui.logs.activity import ACTIVITY_COLUMNS, activity_cells, activity_empty
-from dfs_tui.logs.render import LogLook, LogRows, line_of, log_empty
+from dfs_tui.logs.render import LogOptions, LogRows, line_of, log_empty
 from dfs_tui.logs.state import WINDOWS, EventLog
 from dfs_tui.logs.timeline import TIMELINE_LONG_COLUMNS, incident_step_cells, timeline_empty
 from dfs_tui.nodes.state import NAME_MAX, row_id
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Row, cell, text_of, widened
+from dfs_tui.widgets.cells import Row, cell, text_of, widen_column
 from dfs_tui.widgets.table import VirtualTable
 
 if TYPE_CHECKING:
@@ -38,8 +38,8 @@ class LogsPane(Pane):
     reported = False
 
     def __init__(self) -> None:
-        super().__init__(VirtualTable("logs", LogLook().columns, follow="end"))
-        self.look = LogLook()
+        super().__init__(VirtualTable("logs", LogOptions().columns, follow="end"))
+        self.options = LogOptions()
         self._rows = LogRows()
         self._view = ClusterView()
         self._log = EventLog()
@@ -76,11 +76,11 @@ class LogsPane(Pane):
             self.table.action_edge(1)
 
     def show(self, view_model: ViewModel) -> None:
-        log, glyphs, options = view_model.log, view_model.glyphs, self.look
+        log, glyphs, options = view_model.log, view_model.glyphs, self.options
         self._view, self._log = view_model.view, log
-        log.pass_time(view_model.wall_s)
-        self.table.set_columns(widened(options.columns, "node", node_names(view_model.view).values(), NAME_MAX))
-        width = self.table.name_width("text") if options.wrapped else 0
+        log.hide_expired(view_model.wall_s)
+        self.table.set_columns(widen_column(options.columns, "node", node_names(view_model.view).values(), NAME_MAX))
+        width = self.table.column_width("text") if options.wrapped else 0
         self._rows.lay_out(log.lines, log.visible, width)
 
         def cells(row: str) -> Row:

@@ -16,11 +16,11 @@ from msgspec.structs import replace
 
 from dfs_core.client import LayoutPreviewed, MemberChange, OperatorStatus
 from dfs_tui.cluster import local_fs
-from dfs_tui.cluster.controller import BEGUN, Controller
+from dfs_tui.cluster.controller import TASK_ORIGIN, Controller
 from dfs_tui.cluster.events import OperatorsListed
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import SAFE, node_names
-from dfs_tui.cluster.types import RESTING, Level, NewNode, NodeProposal
+from dfs_tui.cluster.types import NOT_RUNNING, Level, NewNode, NodeProposal
 from dfs_tui.nodes.new_node_form import AddRequested
 from dfs_tui.nodes.render import (
     SHARES_MAX,
@@ -31,7 +31,7 @@ from dfs_tui.nodes.render import (
     preview_line,
     preview_lines,
 )
-from dfs_tui.nodes.state import GONE, NodeRow, NodeState, node_rows, takers
+from dfs_tui.nodes.state import GONE, NodeRow, NodeState, count_writable, node_rows
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, cell
 from dfs_tui.widgets.confirm_dialogs import MenuDialog, ask_name
@@ -52,7 +52,7 @@ Text = list[str | Cell]
 PreviewOrError = LayoutPreviewed | str
 
 
-class Nodes(Controller):
+class NodeActions(Controller):
     """The controller for actions on nodes.
 
     An action applies to the marked nodes, or to the node under the cursor if none is marked. Nodes are passed by id, so
@@ -64,7 +64,7 @@ class Nodes(Controller):
         rows = {row.id: row for row in node_rows(self.bridge.view)}
         found = [rows[row] for row in self.app.lists.selected_rows() if row in rows]
         if not found:
-            self.say("No node is selected.", Level.WARNING)
+            self.show_message("No node is selected.", Level.WARNING)
         return found
 
     def _selected_local(
@@ -84,13 +84,13 @@ class Nodes(Controller):
             message = (
                 f"{_names(found)} {was} never created: press a to edit and retry {what}, ctrl+d to discard {what}."
             )
-            self.say(message, Level.WARNING)
+            self.show_message(message, Level.WARNING)
         elif found and not local:
             was, where = ("was", "it where it runs") if one else ("were", "them where they run")
-            self.say(f"{_names(found)} {was} not started on this machine: {verb} {where}.", Level.WARNING)
+            self.show_message(f"{_names(found)} {was} not started on this machine: {verb} {where}.", Level.WARNING)
         elif local and not matching:
             does = ("is" if one else "are") + (" already running" if gone else " not running")
-            self.say(f"{_names(local)} {does}.", Level.WARNING)
+            self.show_message(f"{_names(local)} {does}.", Level.WARNING)
         return matching
 
     def _run_node(self, what: str, name: str) -> None:
@@ -124,17 +124,21 @@ class Nodes(Controller):
         """
         wanted = int(words[0]) if words and words[0].isdecimal() else (0 if words else NODES_DEFAULT)
         local = self.bridge.view.local
-        stopped = [name for name, node in local.items() if node.state in RESTING and node.wish is None]
-        running = sum(node.state not in RESTING for node in local.values())
-        if not self.app.offers("add"):
-            self.say("Cannot start nodes: this dashboard was opened with --read-only.", Level.WARNING)
+        stopped = [name for name, node in local.items() if node.state in NOT_RUNNING and node.wish is None]
+        running = sum(node.state not in NOT_RUNNING for node in local.values())
+        if not self.app.is_available("add"):
+            self.show_message("Cannot start nodes: this dashboard was opened with --read-only.", Level.WARNING)
         elif not self.bridge.view.can_run_nodes:
-            self.say("The nodes of this cluster run elsewhere: start them on their own machines.", Level.WARNING)
+            self.show_message(
+                "The nodes of this cluster run elsewhere: start them on their own machines.", Level.WARNING
+            )
         elif not 1 <= wanted <= NODES_MAX or len(words) > 1:
-            self.say(f"Give the number of nodes to run, such as ':up 5' (at most {NODES_MAX}).", Level.WARNING)
+            self.show_message(f"Give the number of nodes to run, such as ':up 5' (at most {NODES_MAX}).", Level.WARNING)
         elif running >= wanted:
             more = "; ':node stop' or ':node rm' reduces the number" if running > wanted else ""
-            self.say(f"{running} {'node is' if running == 1 else 'nodes are'} already running{more}.", Level.WARNING)
+            self.show_message(
+                f"{running} {'node is' if running == 1 else 'nodes are'} already running{more}.", Level.WARNING
+            )
         else:
             starts = stopped[: wanted - running]
             work = bring_up(self.bridge, starts, wanted - running - len(starts))
@@ -161,7 +165,7 @@ class Nodes(Controller):
             return found
         if len(gone) == 1:
             return gone
-        self.say(f"{_names(found)} is already running; select one of {_names(gone)} to start.", Level.WARNING)
+        self.show_message(f"{_names(found)} is already running; select one of {_names(gone)} to start.", Level.WARNING)
         return []
 
     def _consequences(self, rows: Sequence[NodeRow]) -> Consequences:
@@ -184,7 +188,7 @@ class Nodes(Controller):
         if not found:
             return
         after = self._consequences(found)
-        whose = fmt.named([f"{row.name} (pid {row.pid})" for row in found])
+        whose = fmt.join_names([f"{row.name} (pid {row.pid})" for row in found])
         one = len(found) == 1
         keeps, counts = ("keeps its data", "its chunks count") if one else ("keep their data", "their chunks count")
         text = [
@@ -221,18 +225,18 @@ class Nodes(Controller):
         if found:
             self.run(self._show_log(found[0].id), "log")
         elif not rows:
-            self.say("No node is selected.", Level.WARNING)
+            self.show_message("No node is selected.", Level.WARNING)
 
     async def _show_log(self, name: str) -> None:
         log = await node_log(self.bridge, name)
         if isinstance(log, str):
-            self.say(f"The log of {name} cannot be read: {log}", Level.ERROR)
+            self.show_message(f"The log of {name} cannot be read: {log}", Level.ERROR)
             return
         lines = [log_line(line) for line in log]
-        dialog = TextDialog(f"Log of {name}", lines, self.glyphs, start="end", again="r reloads")
-        if origin := BEGUN.get():
+        dialog = TextDialog(f"Log of {name}", lines, self.glyphs, start="end", reload_hint="r reloads")
+        if origin := TASK_ORIGIN.get():
             # Open it even if keys were pressed since: it only shows text
-            BEGUN.set(origin._replace(key_at=self.app.key_at))
+            TASK_ORIGIN.set(origin._replace(key_at=self.app.key_at))
         self.ask(dialog, lambda _: self.run(self._show_log(name), "log"))
 
     def do_actions(self) -> None:
@@ -246,28 +250,30 @@ class Nodes(Controller):
         self.ask(MenuDialog(f"What to do with {_names(found)}", items, self.glyphs), self.app.do)
 
     def do_add(self) -> None:
-        if not self.edit_unmade(self.app.pane.selected_node()):
+        if not self.edit_failed_node(self.app.pane.selected_node()):
             self.open_add(NewNode())
 
-    def open_add(self, new: NewNode, trouble: str = "") -> None:
+    def open_add(self, new: NewNode, error: str = "") -> None:
         """Open the dialog for adding a node, prefilled from `new`. `error` is the reason why an earlier attempt
         failed.
         """
         if not self.bridge.view.can_run_nodes:
-            self.say("Add a node on its own machine, with an invitation from 'dfs-core invite'.", Level.WARNING)
+            self.show_message(
+                "Add a node on its own machine, with an invitation from 'dfs-core invite'.", Level.WARNING
+            )
             return
         from dfs_tui.nodes.add_dialog import AddNodeDialog
 
         dialog = AddNodeDialog(
             new,
             propose=partial(propose_node, self.bridge),
-            list_folder=local_fs.list_folder,
+            list_directory=local_fs.list_directory,
             glyphs=self.glyphs,
-            trouble=trouble,
+            error=error,
         )
         self.ask(dialog, lambda wanted: self.run(add_node(self.bridge, wanted), "add", "nodes"))
 
-    def edit_unmade(self, name: str) -> bool:
+    def edit_failed_node(self, name: str) -> bool:
         """Reopen the add dialog for a node whose creation failed, with its values and the error.
 
         Returns False if `name` is not such a node, or the dashboard is read-only.
@@ -283,7 +289,7 @@ class Nodes(Controller):
     def _members(self, rows: Sequence[NodeRow]) -> list[NodeRow]:
         found = [row for row in rows if row.node]
         if not found:
-            self.say("No member of the cluster is selected.", Level.WARNING)
+            self.show_message("No member of the cluster is selected.", Level.WARNING)
         return found
 
     def _preview(self, rows: Sequence[NodeRow], state: str, ask: Callable[[list[NodeRow], Text], None]) -> None:
@@ -299,9 +305,9 @@ class Nodes(Controller):
         found: list[tuple[NodeRow, PreviewOrError]] = []
         for row in rows:
             change = MemberChange(row.node, state=state)
-            result = await self.bridge.answer(self.bridge.source.ask(methodcaller("preview_layout", change)))
+            result = await self.bridge.result_or_error(self.bridge.source.call(methodcaller("preview_layout", change)))
             if isinstance(result, LayoutPreviewed) and result.refused:
-                self.say(f"{row.name} cannot be {state}: {result.refused}", Level.WARNING)
+                self.show_message(f"{row.name} cannot be {state}: {result.refused}", Level.WARNING)
                 return
             found.append((row, result))
         ask([row for row, _ in found], self._preview_text(found))
@@ -315,7 +321,7 @@ class Nodes(Controller):
         result = found[0][1]
         if isinstance(result, str):
             return [cell(f"Could not preview the change: {fmt.printable(result)}", "warn")]
-        repair_rate = max((sample.repair for sample in self.bridge.picture(self.glyphs).samples), default=0.0)
+        repair_rate = max((sample.repair for sample in self.bridge.view_model(self.glyphs).samples), default=0.0)
         shares = SHARES_MAX if self.app.size.height >= HEIGHT_FOR_SHARES else 0
         return list(preview_lines(result, node_names(self.bridge.view), repair_rate, shares))
 
@@ -324,7 +330,7 @@ class Nodes(Controller):
 
         Each node is previewed on its own, so this count is the only check of their combined effect.
         """
-        left, wanted = self._left_without(chosen), self.bridge.picture(self.glyphs).copies_wanted
+        left, wanted = self._left_without(chosen), self.bridge.view_model(self.glyphs).copies_wanted
         if left >= wanted:
             return [cell("Each figure is for one node alone; together they move more.", "dim")]
         return [cell(f"Only {fmt.plural(left, 'node')} would be left to hold {wanted} copies: too few.", "bad")]
@@ -332,7 +338,7 @@ class Nodes(Controller):
     def _left_without(self, chosen: Sequence[NodeRow]) -> int:
         """Return how many nodes other than `chosen` can accept copies."""
         ids = {row.id for row in chosen}
-        return takers(row for row in node_rows(self.bridge.view) if row.id not in ids)
+        return count_writable(row for row in node_rows(self.bridge.view) if row.id not in ids)
 
     # -- draining
 
@@ -353,12 +359,12 @@ class Nodes(Controller):
             self._preview(chosen, "joined" if undo else "draining", self._ask_undrain if undo else self._ask_drain)
         elif found:
             message = f"{'is' if len(found) == 1 else 'are'} {'not being drained' if undo else 'already being drained'}"
-            self.say(f"{_names(found)} {message}.", Level.WARNING)
+            self.show_message(f"{_names(found)} {message}.", Level.WARNING)
 
     def _ask_drain(self, rows: list[NodeRow], preview: Text) -> None:
         names, one = _names(rows), len(rows) == 1
         goes = f"Everything on {names} is copied to the other nodes, then deleted from {'it' if one else 'them'}."
-        if one and self._left_without(rows) < self.bridge.picture(self.glyphs).copies_wanted:
+        if one and self._left_without(rows) < self.bridge.view_model(self.glyphs).copies_wanted:
             goes = f"The copies on {names} will be dropped: no other node can take them."
         text: Text = [
             goes,
@@ -419,7 +425,7 @@ class Nodes(Controller):
 
 
 def _names(rows: Sequence[NodeRow]) -> str:
-    return fmt.named([row.name for row in rows])
+    return fmt.join_names([row.name for row in rows])
 
 
 def _it(rows: Sequence[NodeRow]) -> str:
@@ -444,43 +450,43 @@ async def run_node(bridge: Bridge, what: str, name: str) -> None:
         "forget": (lambda nodes: nodes.remove(name), f"Discarded {name}: it was never created", f"{name} was kept"),
     }
     operation, done, error_prefix = operations[what]
-    with bridge.doing(f":node {'remove' if what == 'forget' else what} {name}", error_prefix) as doing:
+    with bridge.track_action(f":node {'remove' if what == 'forget' else what} {name}", error_prefix) as doing:
         if what == "remove" and len(name) == NODE_ID_LENGTH:
-            await bridge.source.ask(lambda client: client.remove_member(name))
+            await bridge.source.call(lambda client: client.remove_member(name))
         else:
             await bridge.source.manage(operation)
-        doing.said = done
+        doing.message = done
 
 
 async def freeze_node(bridge: Bridge, name: str, pid: int, for_s: float) -> None:
     """Suspend a local node's process for `for_s` seconds. It resumes immediately if this task is cancelled."""
     bridge.note(Level.WARNING, f"{name} is frozen for {for_s:.0f} s (SIGSTOP)")
     line = f"kill -STOP {pid}; sleep {for_s:.0f}; kill -CONT {pid}  # {name}"
-    with bridge.doing(line, f"{name} was not frozen") as doing:
+    with bridge.track_action(line, f"{name} was not frozen") as doing:
         await bridge.source.manage(lambda nodes: nodes.freeze(name, for_s))
-        doing.said = f"{name} has resumed"
+        doing.message = f"{name} has resumed"
 
 
 async def drain_node(bridge: Bridge, node: str, name: str, *, undo: bool) -> None:
     """Start draining a local or remote node, or cancel its drain if `undo` is true."""
     change = MemberChange(node, state="joined" if undo else "draining")
     error_prefix = f"{name} is {'still draining' if undo else 'not draining'}"
-    with bridge.doing(f":node {'undrain' if undo else 'drain'} {name}", error_prefix) as doing:
-        await bridge.source.ask(lambda client: client.change_layout(change))
-        doing.said = f"{name} {'is no longer draining' if undo else 'is draining: its chunks move to the others'}"
+    with bridge.track_action(f":node {'undrain' if undo else 'drain'} {name}", error_prefix) as doing:
+        await bridge.source.call(lambda client: client.change_layout(change))
+        doing.message = f"{name} {'is no longer draining' if undo else 'is draining: its chunks move to the others'}"
 
 
 async def propose_node(bridge: Bridge, new: NewNode) -> NodeProposal | str:
     """Preview adding the node `new`. Return the proposal with any problems found, or an error message if that fails."""
-    return await bridge.answer(bridge.source.manage(lambda nodes: nodes.propose(new)))
+    return await bridge.result_or_error(bridge.source.manage(lambda nodes: nodes.propose(new)))
 
 
 async def add_node(bridge: Bridge, wanted: AddRequested) -> None:
     """Create a local node, join it to the cluster and start it. Its row shows the progress, or the error."""
     bridge.note(Level.INFO, f"Adding {wanted.new.name or 'a node'} ...")
-    with bridge.doing(wanted.line, "no node was added") as doing:
+    with bridge.track_action(wanted.line, "no node was added") as doing:
         doing.outcome = await bridge.source.manage(lambda nodes: nodes.add(wanted.new))
-        doing.said = f"Added {doing.outcome}"
+        doing.message = f"Added {doing.outcome}"
 
 
 async def bring_up(bridge: Bridge, stopped: Sequence[str], new: int) -> None:
@@ -497,17 +503,17 @@ async def bring_up(bridge: Bridge, stopped: Sequence[str], new: int) -> None:
             bridge.note(Level.INFO, f"Added {done[-1]}")
 
     advice = "Give the number of nodes to run, such as :up 3"
-    with bridge.doing(f":up, {_describe_bring_up(stopped, new)}", "not all nodes are up", advice) as doing:
+    with bridge.track_action(f":up, {_describe_bring_up(stopped, new)}", "not all nodes are up", advice) as doing:
         try:
             await bridge.source.manage(start)
         except SourceError as error:
             raise SourceError(f"{', '.join(done)} up, then: {error}" if done else str(error)) from error
-        doing.said = f"{', '.join(done)} {'is' if len(done) == 1 else 'are'} now running"
+        doing.message = f"{', '.join(done)} {'is' if len(done) == 1 else 'are'} now running"
 
 
 async def node_log(bridge: Bridge, name: str) -> tuple[str, ...] | str:
     """Return the last lines of a local node's log file, or an error message if it cannot be read."""
-    return await bridge.answer(bridge.source.manage(lambda nodes: nodes.log(name, LOG_LINES)))
+    return await bridge.result_or_error(bridge.source.manage(lambda nodes: nodes.log(name, LOG_LINES)))
 
 
 async def list_operators(bridge: Bridge) -> None:
@@ -519,7 +525,7 @@ async def list_operators(bridge: Bridge) -> None:
         return tuple(replace(one, invited_by=names.get(one.invited_by, fmt.short_id(one.invited_by))) for one in found)
 
     with suppress(SourceError):
-        bridge.receive(OperatorsListed(await bridge.source.ask(named)))
+        bridge.receive(OperatorsListed(await bridge.source.call(named)))
 
 
 def _describe_bring_up(stopped: Sequence[str], new: int) -> str:

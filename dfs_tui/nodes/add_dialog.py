@@ -16,11 +16,11 @@ from textual.containers import Horizontal
 from textual.widgets import Input
 
 from dfs_tui.cluster.types import NewNode, NodeProposal
-from dfs_tui.nodes.new_node_form import FIELDS, AddRequested, command_line, fields_of, folded, read_fields
+from dfs_tui.nodes.new_node_form import FIELDS, AddRequested, command_line, fields_of, read_fields, wrap_command
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, cell
 from dfs_tui.widgets.dialog import MARGIN, Dialog
-from dfs_tui.widgets.fields import DropInput, ListFolder, PathInput
+from dfs_tui.widgets.fields import DropInput, ListDirectory, PathInput
 from dfs_tui.widgets.path_dialogs import choice_lines
 from dfs_tui.widgets.text_lines import Lines
 
@@ -41,8 +41,8 @@ class NextPathInput(PathInput):
 
     BINDINGS: ClassVar[list[BindingType]] = [Binding("tab", "complete_or_next", show=False)]
 
-    def __init__(self, list_folder: ListFolder, *, value: str = "", id: str | None = None) -> None:  # noqa: A002
-        super().__init__(list_folder, value=value, id=id)
+    def __init__(self, list_directory: ListDirectory, *, value: str = "", id: str | None = None) -> None:  # noqa: A002
+        super().__init__(list_directory, value=value, id=id)
         self._completed = value
 
     def action_complete_or_next(self) -> None:
@@ -67,7 +67,7 @@ class AddNodeDialog(Dialog[AddRequested]):
     ]
 
     def __init__(
-        self, new: NewNode, *, propose: Propose, list_folder: ListFolder, glyphs: Glyphs, trouble: str = ""
+        self, new: NewNode, *, propose: Propose, list_directory: ListDirectory, glyphs: Glyphs, error: str = ""
     ) -> None:
         """`new` holds the initial values of the fields. `error` is the reason why an earlier attempt with them
         failed.
@@ -75,7 +75,7 @@ class AddNodeDialog(Dialog[AddRequested]):
         super().__init__(glyphs)
         self._replaces = new.replaces
         self._propose = propose
-        self._error = trouble
+        self._error = error
         self._proposal: NodeProposal | None = None
         self._choices: Sequence[str] = ()
         self._check_error = ""  # why the last validation could not be run
@@ -83,7 +83,7 @@ class AddNodeDialog(Dialog[AddRequested]):
         self.command = ""  # the equivalent command, as it is shown
         values = fields_of(new)
         self._fields: dict[str, Input] = {
-            name: NextPathInput(list_folder, value=values[name], id=f"add-{name}")
+            name: NextPathInput(list_directory, value=values[name], id=f"add-{name}")
             if name == "folder"
             else DropInput(
                 value=values[name], id=f"add-{name}", compact=True, select_on_focus=False, password=name == "invitation"
@@ -120,7 +120,7 @@ class AddNodeDialog(Dialog[AddRequested]):
     def on_drop_input_pasted(self, message: DropInput.Pasted) -> None:
         message.stop()
         is_invitation = message.field is self._fields["invitation"]  # an email client may have wrapped it
-        message.field.take_text("".join(message.text.split()) if is_invitation else message.text)
+        message.field.insert_pasted("".join(message.text.split()) if is_invitation else message.text)
 
     def on_descendant_focus(self) -> None:
         self._choices = ()
@@ -181,7 +181,7 @@ class AddNodeDialog(Dialog[AddRequested]):
         self._about.set_lines([*head, ()])
         root = self._proposal.root if self._proposal is not None else ""
         self.command = command_line(new, root)
-        command = [cell(line, "accent") for line in folded(self.command, WIDTH)]
+        command = [cell(line, "accent") for line in wrap_command(self.command, WIDTH)]
         enter = [] if errors else [("enter", "Add it")]
         keys = self.buttons([*enter, ("tab", "next field"), ("esc", "Cancel")])
         self._below.set_lines(

@@ -17,7 +17,7 @@ from dfs_tui.nodes.state import GONE, NodeRow
 from dfs_tui.nodes.traffic import LoadHistory
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Span, Tone, cell
-from dfs_tui.widgets.charts import rows_of
+from dfs_tui.widgets.charts import graph_rows
 
 HIGH, FULL = 75, 90  # percent
 _GAP = 2
@@ -155,7 +155,7 @@ MEASURES = (
 )
 
 
-def limits(rows: Sequence[NodeRow]) -> str:
+def overload_summary(rows: Sequence[NodeRow]) -> str:
     """Return a summary of the overloaded machines, such as "n1: memory 95 %", or an empty string if there are none."""
     found = [
         f"{fmt.printable(name)}: {measure.title.lower()} {round(measure.value(load))} %"
@@ -331,7 +331,7 @@ def node_load_lines(
     return lines[:height]
 
 
-def load_words(load: Load, glyphs: Glyphs) -> str:
+def load_summary(load: Load, glyphs: Glyphs) -> str:
     """Summarise a machine's load in one line, for windows that are too narrow for graphs."""
     if load.processor < 0:
         return _NOT_REPORTED
@@ -371,7 +371,7 @@ def _curves(
     values = [max(measure.value(each), 0.0) for each in samples[-capacity:]]
     if 0 < len(values) < capacity:
         values = [values[at * len(values) // capacity] for at in range(capacity)]
-    drawn = rows_of(values, width, height, 100.0 if measure.is_share else top, glyphs)
+    drawn = graph_rows(values, width, height, 100.0 if measure.is_share else top, glyphs)
     for at, curve in enumerate(drawn):
         reached = 100 * (height - at) / height if height > 1 else measure.value(load)
         high: Tone = "bad" if reached > FULL else "warn" if reached > HIGH else "good"

@@ -12,7 +12,7 @@ import msgspec
 
 from dfs_core.util.format import shell_line
 from dfs_tui.cluster.types import NewNode
-from dfs_tui.widgets.filter import size_of
+from dfs_tui.widgets.filter import parse_size
 from dfs_tui.widgets.format import printable
 
 FIELDS = ("name", "folder", "port", "capacity", "invitation")
@@ -28,7 +28,7 @@ def read_fields(typed: Mapping[str, str], replaces: str = "") -> tuple[NewNode, 
     port = int(text["port"]) if text["port"].isascii() and text["port"].isdecimal() else 0
     if text["port"] and not port:
         errors["port"] = "the port must be a number, like 7421"
-    capacity = size_of(text["capacity"]) if text["capacity"] else 0
+    capacity = parse_size(text["capacity"]) if text["capacity"] else 0
     if capacity is None or (text["capacity"] and not capacity):
         errors["capacity"] = "the size must be a number and a unit, like 500G or 1.5T"
     new = NewNode(text["name"], text["folder"], port, capacity or 0, text["invitation"], replaces)
@@ -41,12 +41,12 @@ def fields_of(new: NewNode) -> dict[str, str]:
         "name": new.name,
         "folder": new.folder,
         "port": str(new.port or ""),
-        "capacity": size_words(new.capacity_bytes) if new.capacity_bytes else "",
+        "capacity": exact_size(new.capacity_bytes) if new.capacity_bytes else "",
         "invitation": new.invitation,
     }
 
 
-def size_words(size_bytes: int) -> str:
+def exact_size(size_bytes: int) -> str:
     """Format a size exactly, without rounding, in the syntax of the command line (such as "500G")."""
     for unit, letter in _UNITS:
         if size_bytes and size_bytes % unit == 0:
@@ -63,7 +63,7 @@ def command_line(new: NewNode, root: str = "") -> str:
         ("--name", new.name),
         ("--folder", new.folder),
         ("--port", str(new.port or "")),
-        ("--capacity", size_words(new.capacity_bytes) if new.capacity_bytes else ""),
+        ("--capacity", exact_size(new.capacity_bytes) if new.capacity_bytes else ""),
         ("--join", "-" if new.invitation else ""),
         ("--root", root),
     )
@@ -72,7 +72,7 @@ def command_line(new: NewNode, root: str = "") -> str:
     return shell_line(words)
 
 
-def folded(command: str, width: int) -> list[str]:
+def wrap_command(command: str, width: int) -> list[str]:
     """Wrap a command into lines of at most `width` characters, breaking between options where possible."""
     lines: list[str] = []
     for part in command.replace(" --", "\n--").split("\n"):
@@ -85,7 +85,7 @@ def folded(command: str, width: int) -> list[str]:
     return lines
 
 
-def read_words(words: Sequence[str]) -> NewNode | str:
+def parse_add_arguments(words: Sequence[str]) -> NewNode | str:
     """Parse the arguments of `:node add`. Return the new node, or an error message."""
     typed: dict[str, str] = {}
     left = list(words)

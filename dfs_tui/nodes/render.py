@@ -12,11 +12,11 @@ from dfs_core.client import LayoutPreviewed, NodeStatus, OperatorStatus
 from dfs_core.client.summary_text import Effect, changed_shares, effects_of
 from dfs_tui.cluster.render import why_empty
 from dfs_tui.cluster.state import ClusterView, Connection
-from dfs_tui.nodes.state import EDITS, GONE, NodeRow, NodeState
-from dfs_tui.nodes.traffic import Moved
+from dfs_tui.nodes.state import EDIT_HINT, GONE, NodeRow, NodeState
+from dfs_tui.nodes.traffic import NodeRates
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Cell, Column, Glyphs, Item, Row, Span, Tone, cell
+from dfs_tui.widgets.cells import Cell, Column, Glyphs, MenuItem, Row, Span, Tone, cell
 
 if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
@@ -70,7 +70,7 @@ def _state(state: NodeState, glyphs: Glyphs) -> Span:
 
 
 def node_cells(
-    row: NodeRow, glyphs: Glyphs, moved: Moved | None = None, *, changeable: bool = True, way: int = 0
+    row: NodeRow, glyphs: Glyphs, rates: NodeRates | None = None, *, changeable: bool = True, trend: int = 0
 ) -> Row:
     """Return the cells of one row of the node table.
 
@@ -89,13 +89,13 @@ def node_cells(
         "=id": cell(row.node),  # not shown, but filters can match it
         "state": ((state, "dim" if row.stale else tone),),
         **_address(row, row_tone, changeable=changeable),
-        "chunks": ((chunks, row_tone), (glyphs.way(way), "accent")),
+        "chunks": ((chunks, row_tone), (glyphs.trend(trend), "accent")),
         "=chunks": cell(chunks),
         "bytes": cell(fmt.size(row.size_bytes) if row.size_bytes >= 0 else glyphs.dash, row_tone),
         "free": cell(fmt.size(row.free_bytes) if row.free_bytes > 0 else glyphs.dash, row_tone or "dim"),
         "peers": cell(f"{row.peers_up}/{row.peers}" if row.peers >= 0 else glyphs.dash, peers_tone),
         "role": cell("leader" if row.leader else row.role, row_tone or "dim"),
-        **_speed(row, moved, glyphs, row_tone),
+        **_speed(row, rates, glyphs, row_tone),
         "up": cell(fmt.age(row.up_s) if row.up_s > 0 and row.state not in GONE else glyphs.dash, row_tone or "dim"),
         "pid": cell(str(row.pid) if row.pid and row.state not in GONE else glyphs.dash, "dim"),
         "cpu": _share(row.load.processor, glyphs, row_tone),
@@ -108,12 +108,12 @@ def _share(percent: int, glyphs: Glyphs, row_tone: Tone) -> Cell:
     return cell(f"{percent}%", row_tone) if percent >= 0 else cell(glyphs.dash, "dim")
 
 
-def _speed(row: NodeRow, rates: Moved | None, glyphs: Glyphs, row_tone: Tone) -> Row:
+def _speed(row: NodeRow, rates: NodeRates | None, glyphs: Glyphs, row_tone: Tone) -> Row:
     if rates is None or row.stale or row.state in GONE:
         return dict.fromkeys(("taken", "handed", "rtt"), cell(glyphs.dash, "dim"))
     return {
-        "taken": _rate(rates.taken.per_s),
-        "handed": _rate(rates.handed.per_s),
+        "taken": _rate(rates.received.per_s),
+        "handed": _rate(rates.sent.per_s),
         "rtt": cell(fmt.milliseconds(rates.rtt_ms) or glyphs.dash, row_tone),
     }
 
@@ -149,7 +149,7 @@ def node_detail(row: NodeRow, view_model: ViewModel, load: str = "") -> list[Cel
     report = next((t.report for t in view_model.view.reports.values() if t.report.node == row.node), None)
     lines: list[Cell] = [(("state     ", "dim"), _state(row.state, glyphs))]
     if row.wish is not None:
-        why = fmt.wrap(row.note.removeprefix(EDITS), _WIDTH)
+        why = fmt.wrap(row.note.removeprefix(EDIT_HINT), _WIDTH)
         lines += [(("          ", ""), (line, "warn")) for line in why]
     elif row.note:
         lines.append((("          ", ""), (fmt.printable(row.note), "good" if row.safe else "warn")))
@@ -204,7 +204,7 @@ _EFFECT_WIDTH = 9
 def preview_lines(
     found: LayoutPreviewed,
     names: Mapping[str, str],
-    seen_bytes_s: float = 0.0,
+    recent_bytes_s: float = 0.0,
     shares_max: int = SHARES_MAX,
 ) -> list[Cell]:
     """Return the lines that describe the effects of a previewed layout change.
@@ -213,8 +213,10 @@ def preview_lines(
     listed with the amount that they would store.
     """
     effects = effects_of(found)
-    if found.moved_bytes and seen_bytes_s > 0:
-        takes = f"about {fmt.duration(found.moved_bytes / seen_bytes_s)} at the recent rate of {fmt.rate(seen_bytes_s)}"
+    if found.moved_bytes and recent_bytes_s > 0:
+        takes = (
+            f"about {fmt.duration(found.moved_bytes / recent_bytes_s)} at the recent rate of {fmt.rate(recent_bytes_s)}"
+        )
         effects.insert(1, Effect("takes", takes))
     shares = changed_shares(found, lambda node: names.get(node, fmt.short_id(node)))
     effects += shares[:shares_max]
@@ -245,12 +247,12 @@ def _effect(name: str, value: str, tone: Tone = "") -> Cell:
 _LOG_TONES: dict[str, Tone] = {"ERROR": "bad", "WARN": "warn", "INFO": "", "DEBUG": "dim"}
 
 
-def node_items(rows: Sequence[NodeRow], *, can_run_nodes: bool) -> list[Item]:
+def node_items(rows: Sequence[NodeRow], *, can_run_nodes: bool) -> list[MenuItem]:
     """Return the action menu for `rows`. An action that applies to none of them is disabled, with the reason."""
     if all(row.wish is not None for row in rows):
         return [
-            Item("add", "a", "Try again", "edit its settings, then retry"),
-            Item("remove_node", "ctrl+d", "Discard", "it was never created"),
+            MenuItem("add", "a", "Try again", "edit its settings, then retry"),
+            MenuItem("remove_node", "ctrl+d", "Discard", "it was never created"),
         ]
     one = len(rows) == 1
     local = [row for row in rows if row.local and row.wish is None and can_run_nodes]
@@ -258,13 +260,13 @@ def node_items(rows: Sequence[NodeRow], *, can_run_nodes: bool) -> list[Item]:
     runs = "" if any(row.state in GONE for row in local) else "already running"
     ended = "" if any(row.state not in GONE for row in local) else "not running"
     return [
-        Item("start", "S", "Start", "its process; its copies are available again", elsewhere or runs),
-        Item("stop", "H", "Stop", "cleanly; it keeps its data", elsewhere or ended),
-        Item("restart", "ctrl+t", "Restart", "stop and start", elsewhere),
-        Item("kill", "K", "Kill", "abruptly, as a crash would (SIGKILL)", elsewhere or ended),
-        Item("drain", "D", "Drain", "move all data off it, or cancel the drain"),
-        Item("node_log", "l", "Log", "show the end of its log file", elsewhere),
-        Item("remove_node", "ctrl+d", "Remove", "permanently; deletes a local node's data"),
+        MenuItem("start", "S", "Start", "its process; its copies are available again", elsewhere or runs),
+        MenuItem("stop", "H", "Stop", "cleanly; it keeps its data", elsewhere or ended),
+        MenuItem("restart", "ctrl+t", "Restart", "stop and start", elsewhere),
+        MenuItem("kill", "K", "Kill", "abruptly, as a crash would (SIGKILL)", elsewhere or ended),
+        MenuItem("drain", "D", "Drain", "move all data off it, or cancel the drain"),
+        MenuItem("node_log", "l", "Log", "show the end of its log file", elsewhere),
+        MenuItem("remove_node", "ctrl+d", "Remove", "permanently; deletes a local node's data"),
     ]
 
 
@@ -292,7 +294,7 @@ def consequences(view: ClusterView, *rows: NodeRow, moving: int = 0) -> Conseque
     report = newest.report
     lines: list[str] = []
     grave = False
-    names = fmt.named([row.name for row in rows])
+    names = fmt.join_names([row.name for row in rows])
     chunks = sum(max(row.chunks, 0) for row in rows)
     if chunks:
         size = fmt.size(sum(max(row.size_bytes, 0) for row in rows))

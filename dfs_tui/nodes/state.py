@@ -9,9 +9,9 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs_core.client import Load, PeerStatus
-from dfs_tui.cluster.state import ClusterView, Connection, Link, Reported
-from dfs_tui.cluster.trends import Counted
-from dfs_tui.cluster.types import LocalNode, NewNode, ProcessState, address_of, filled
+from dfs_tui.cluster.state import ClusterView, Connection, Link, ReceivedReport
+from dfs_tui.cluster.trends import CounterId
+from dfs_tui.cluster.types import LocalNode, NewNode, ProcessState, address_of, with_defaults
 from dfs_tui.widgets import format as fmt
 
 
@@ -63,7 +63,7 @@ class NodeRow(msgspec.Struct, frozen=True):
     wish: NewNode | None = None  # the requested settings, if creating the node failed
 
 
-EDITS = "a edits it: "  # precedes the reason why creating a node failed, because the end of the row may be cut off
+EDIT_HINT = "a edits it: "  # precedes the reason why creating a node failed, because the end of the row may be cut off
 _PROCESS_STATES = {
     ProcessState.STARTING: NodeState.STARTING,
     ProcessState.STOPPING: NodeState.STOPPING,
@@ -78,7 +78,7 @@ _LIVENESS = {
     "down": NodeState.DOWN,
 }
 # Nodes in these states should be responding, but are not.
-SILENT = frozenset((NodeState.SUSPECT, NodeState.DOWN, NodeState.FAILED, NodeState.UNKNOWN))
+UNRESPONSIVE = frozenset((NodeState.SUSPECT, NodeState.DOWN, NodeState.FAILED, NodeState.UNKNOWN))
 GONE = frozenset((NodeState.DOWN, NodeState.STOPPED, NodeState.KILLED, NodeState.FAILED, NodeState.OUT))
 _RESPONDING = (NodeState.UP, NodeState.DRAINING)
 _last: tuple[ClusterView | None, list[NodeRow]] = (None, [])  # cache: one redraw needs the same rows seven times
@@ -110,7 +110,7 @@ def _rows_of(view: ClusterView) -> list[NodeRow]:
     return [replace(row, leader=row.node == leader != "" and row.state in _RESPONDING, stale=stale) for row in rows]
 
 
-def takers(rows: Iterable[NodeRow]) -> int:
+def count_writable(rows: Iterable[NodeRow]) -> int:
     """Return how many of these nodes can accept new copies now."""
     return sum(row.state is NodeState.UP and row.capacity_bytes > 0 for row in rows)
 
@@ -132,14 +132,14 @@ def _is_being_created(view: ClusterView, report: PeerStatus) -> bool:
     that no node has reached yet, or by its listen address: on a busy machine, other nodes may mark it down before it
     has started.
     """
-    if not making(view):
+    if not is_creating_nodes(view):
         return False
     address = address_of(report)
     never_seen = report.liveness == "unknown" and address.startswith("127.0.0.1:")
     return never_seen or address in {local.listen for local in view.local.values() if not local.node}
 
 
-def making(view: ClusterView) -> bool:
+def is_creating_nodes(view: ClusterView) -> bool:
     """Return whether any local node is still being created, that is, has no node id yet and has not failed."""
     return any(not local.node and local.wish is None for local in view.local.values())
 
@@ -157,7 +157,7 @@ def _peer_reports(view: ClusterView) -> dict[str, PeerStatus]:
             else:  # a node that has just started has no numbers for an unreachable peer
                 found[peer.node] = replace(peer, chunks=previous.chunks, bytes=previous.bytes, free=previous.free)
         if report.node not in found:
-            found[report.node] = filled(PeerStatus, node=report.node, liveness="self", addresses=[report.listen])
+            found[report.node] = with_defaults(PeerStatus, node=report.node, liveness="self", addresses=[report.listen])
     return found
 
 
@@ -169,7 +169,7 @@ def _local_row(view: ClusterView, local: LocalNode, peer: PeerStatus | None) -> 
         if peer is not None and peer.member_state == "draining":
             state = NodeState.DRAINING
     elif local.wish is not None:
-        state, note = NodeState.UNMADE, f"{EDITS}{local.error}"
+        state, note = NodeState.UNMADE, f"{EDIT_HINT}{local.error}"
     else:
         state, note = _PROCESS_STATES[local.state], local.error
     row = NodeRow(
@@ -186,7 +186,7 @@ def _local_row(view: ClusterView, local: LocalNode, peer: PeerStatus | None) -> 
     return _with_numbers(view, row, received if state in _RESPONDING else None, received, peer)
 
 
-def _running_state(link: Link | None, received: Reported | None) -> tuple[NodeState, str]:
+def _running_state(link: Link | None, received: ReceivedReport | None) -> tuple[NodeState, str]:
     if link is None:
         return NodeState.STARTING, "listening"
     if not link.up:
@@ -200,7 +200,7 @@ def _running_state(link: Link | None, received: Reported | None) -> tuple[NodeSt
     return (NodeState.STOPPING, "") if received.report.state == "stopping" else (NodeState.UP, "")
 
 
-def _other_row(view: ClusterView, peer: PeerStatus, own: tuple[str, Reported] | None) -> NodeRow:
+def _other_row(view: ClusterView, peer: PeerStatus, own: tuple[str, ReceivedReport] | None) -> NodeRow:
     state = _LIVENESS.get(peer.liveness, NodeState.UNKNOWN)
     if peer.member_state == "out":
         state = NodeState.OUT
@@ -227,7 +227,11 @@ def _other_row(view: ClusterView, peer: PeerStatus, own: tuple[str, Reported] | 
 
 
 def _with_numbers(
-    view: ClusterView, row: NodeRow, live: Reported | None, received: Reported | None, peer: PeerStatus | None
+    view: ClusterView,
+    row: NodeRow,
+    live: ReceivedReport | None,
+    received: ReceivedReport | None,
+    peer: PeerStatus | None,
 ) -> NodeRow:
     """Return `row` with its numbers filled in.
 
@@ -261,7 +265,7 @@ def _with_numbers(
 NAME_MAX = 20  # maximum width of a name in a table; longer names are clipped
 
 
-def node_counts(view: ClusterView) -> dict[Counted, int]:
+def node_counts(view: ClusterView) -> dict[CounterId, int]:
     """Return the chunk count of each responding node, for the trend arrows.
 
     Other nodes are left out: their count comes from peers and may differ, which would look like a change.

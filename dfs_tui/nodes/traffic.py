@@ -11,18 +11,18 @@ from msgspec.structs import replace
 
 from dfs_core.client import Load
 from dfs_core.util.rate import Rate
-from dfs_tui.cluster.state import ClusterView, Reported
+from dfs_tui.cluster.state import ClusterView, ReceivedReport
 
 SAMPLE_S = 2.0  # the interval at which nodes measure their load
 SHOWN_S = 600.0  # no graph shows a longer history
 ROUND_TRIPS_MAX = 120
 
 
-class Moved(msgspec.Struct, frozen=True):
+class NodeRates(msgspec.Struct, frozen=True):
     """A node's receive and send rates, and the mean round-trip time from other nodes to it (-1 if unknown)."""
 
-    taken: Rate
-    handed: Rate
+    received: Rate
+    sent: Rate
     rtt_ms: float = -1.0
 
 
@@ -32,7 +32,7 @@ class LoadHistory:
     def __init__(self) -> None:
         self._changes: dict[str, deque[tuple[float, Load]]] = {}
 
-    def note(self, node: str, at: float, load: Load) -> None:
+    def record(self, node: str, at: float, load: Load) -> None:
         """Record the load that `node` had at time `at`, and drop history older than `SHOWN_S`."""
         changes = self._changes.setdefault(node, deque())
         if not changes or (changes[-1][1] != load and changes[-1][0] <= at):
@@ -60,9 +60,9 @@ class Traffic:
     """
 
     def __init__(self) -> None:
-        self._last: dict[str, Reported] = {}
+        self._last: dict[str, ReceivedReport] = {}
         self._round_trips: dict[tuple[str, str], deque[float]] = {}
-        self._rates: dict[str, Moved] = {}
+        self._rates: dict[str, NodeRates] = {}
         self.load = LoadHistory()
 
     def observe(self, view: ClusterView) -> None:
@@ -72,28 +72,28 @@ class Traffic:
                 self._last[link] = received
                 self._record_report(received)
 
-    def _record_report(self, received: Reported) -> None:
+    def _record_report(self, received: ReceivedReport) -> None:
         report = received.report
         for peer in report.peers:
             # A node's own report is fresher than its peers'
             if peer.liveness == "self" or peer.node not in self._rates:
-                self.load.note(peer.node, received.at, peer.load)
+                self.load.record(peer.node, received.at, peer.load)
             if peer.rtt_ms >= 0 and peer.liveness == "up":
                 history = self._round_trips.setdefault((report.node, peer.node), deque(maxlen=ROUND_TRIPS_MAX))
                 history.append(peer.rtt_ms)
         before = self._rates.get(report.node)
         if before is None:
             taken = Rate.begin(received.at, report.stored_bytes)
-            self._rates[report.node] = Moved(taken, Rate.begin(received.at, report.served_bytes))
+            self._rates[report.node] = NodeRates(taken, Rate.begin(received.at, report.served_bytes))
         else:
-            taken = before.taken.observe(received.at, report.stored_bytes)
-            self._rates[report.node] = Moved(taken, before.handed.observe(received.at, report.served_bytes))
+            taken = before.received.observe(received.at, report.stored_bytes)
+            self._rates[report.node] = NodeRates(taken, before.sent.observe(received.at, report.served_bytes))
 
     def round_trips(self, node: str, peer: str) -> Sequence[float]:
         """Return the recent round-trip times in ms that `node` reported to `peer` (both node ids), oldest first."""
         return self._round_trips.get((node, peer), ())
 
-    def moved(self, node: str) -> Moved | None:
+    def rates(self, node: str) -> NodeRates | None:
         """Return the transfer rates and round-trip time of the node with this id. Returns None if it has not reported
         yet.
         """

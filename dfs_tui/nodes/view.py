@@ -9,11 +9,11 @@ from textual.app import ComposeResult
 from textual.containers import Container
 
 from dfs_tui.cluster.pane import Pane
-from dfs_tui.nodes.load_graphs import limits, load_words, node_load_lines, running
+from dfs_tui.nodes.load_graphs import load_summary, node_load_lines, overload_summary, running
 from dfs_tui.nodes.render import NODE_COLUMNS_WIDE, node_cells, node_detail, nodes_empty, operator_lines
 from dfs_tui.nodes.state import NAME_MAX, NodeRow, node_rows
-from dfs_tui.nodes.traffic import Moved
-from dfs_tui.widgets.cells import Cell, Column, Row, cell, widened
+from dfs_tui.nodes.traffic import NodeRates
+from dfs_tui.widgets.cells import Cell, Column, Row, cell, widen_column
 from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import Lines
 
@@ -25,19 +25,22 @@ _NO_SELECTION = (cell("Details of the selected node appear here.", "dim"),)
 
 
 def list_nodes(
-    pane: Pane, view_model: ViewModel, columns: Sequence[Column], moved: Callable[[str], Moved | None] = lambda _: None
+    pane: Pane,
+    view_model: ViewModel,
+    columns: Sequence[Column],
+    rates: Callable[[str], NodeRates | None] = lambda _: None,
 ) -> tuple[dict[str, NodeRow], str]:
     """Fill the pane's table with all nodes. Return the rows by id, and a text that says how many are marked."""
     rows = {row.id: row for row in node_rows(view_model.view)}
 
     def cells(name: str) -> Row:
-        way = view_model.way(("node", name))
+        way = view_model.direction(("node", name))
         return node_cells(
-            rows[name], view_model.glyphs, moved(rows[name].node), changeable=view_model.changeable, way=way
+            rows[name], view_model.glyphs, rates(rows[name].node), changeable=view_model.changeable, trend=way
         )
 
-    marked = pane.carry_marks(pane.table, view_model, rows)
-    pane.table.set_columns(widened(columns, "node", [f"{row.name}  " for row in rows.values()], NAME_MAX))
+    marked = pane.show_marks(pane.table, view_model, rows)
+    pane.table.set_columns(widen_column(columns, "node", [f"{row.name}  " for row in rows.values()], NAME_MAX))
     pane.table.set_rows(list(rows), cells, empty=nodes_empty(view_model))
     return rows, marked
 
@@ -62,18 +65,20 @@ class NodesPane(Pane):
             yield self.load
 
     def show(self, view_model: ViewModel) -> None:
-        rows, marked = list_nodes(self, view_model, NODE_COLUMNS_WIDE, view_model.traffic.moved)
-        self.table.set_title("Nodes", marked or limits([*rows.values()]))
+        rows, marked = list_nodes(self, view_model, NODE_COLUMNS_WIDE, view_model.traffic.rates)
+        self.table.set_title("Nodes", marked or overload_summary([*rows.values()]))
         chosen = rows.get(self.table.cursor_id)
         self.detail.set_title(chosen.name if chosen is not None else "")
         width, height = self.load.size
         lines: Sequence[Cell] = _NO_SELECTION
         if chosen is not None:
             lines = node_detail(
-                chosen, view_model, "" if width or not running([chosen]) else load_words(chosen.load, view_model.glyphs)
+                chosen,
+                view_model,
+                "" if width or not running([chosen]) else load_summary(chosen.load, view_model.glyphs),
             )
         if width:
-            self.load.set_title("Load", limits([chosen]) if chosen is not None else "")
+            self.load.set_title("Load", overload_summary([chosen]) if chosen is not None else "")
             history = view_model.traffic.load
             graphs = chosen and node_load_lines(chosen, history, view_model.now, width, height, view_model.glyphs)
             self.load.set_lines(graphs or ())

@@ -22,7 +22,7 @@ BANS = {"B": (600.0, "10m"), "h": (3600.0, "1h"), "d": (86400.0, "24h")}  # ban 
 LinkAction = Callable[["Bridge", PeerLink], Coroutine[Any, Any, None]]
 
 
-class Links(Controller):
+class PeerActions(Controller):
     """The controller of the Peers view. An action applies to the marked connections, or to the one under the cursor."""
 
     def _links(self) -> list[PeerLink]:
@@ -31,15 +31,15 @@ class Links(Controller):
         found = [known[row] for row in self.app.lists.selected_rows() if row in known]
         live = [link for link in found if not link.stale]
         if not found:
-            self.say("No connection is selected.", Level.WARNING)
+            self.show_message("No connection is selected.", Level.WARNING)
         elif not live:
-            silent = fmt.named(sorted({link.seen_by for link in found}))
+            silent = fmt.join_names(sorted({link.seen_by for link in found}))
             many = silent != found[0].seen_by
             reason = "are not responding, so their" if many else "is not responding, so its"
-            self.say(f"{silent} {reason} connections cannot be changed.", Level.WARNING)
+            self.show_message(f"{silent} {reason} connections cannot be changed.", Level.WARNING)
         return live
 
-    def obey_command(self, words: tuple[str, ...]) -> None:
+    def run_command(self, words: tuple[str, ...]) -> None:
         """Run `:peers disconnect|ban|allow NODE PEER` by selecting that connection and performing the matching
         action.
         """
@@ -47,11 +47,13 @@ class Links(Controller):
         self.app.enter("peers")
         found = [link for link in peer_links(self.bridge.view) if (link.seen_by, link.name) == (by, name)]
         if not found or not self.app.pane.main_table().select(found[0].id):
-            self.say(f"There is no connection from {by} to {name}.", Level.WARNING)
+            self.show_message(f"There is no connection from {by} to {name}.", Level.WARNING)
         elif action != "disconnect" and (action == "allow") != bool(found[0].peer.banned_s):
-            self.say(f"{by} has {'already' if found[0].peer.banned_s else 'not'} banned {name}.", Level.WARNING)
+            self.show_message(
+                f"{by} has {'already' if found[0].peer.banned_s else 'not'} banned {name}.", Level.WARNING
+            )
         else:
-            self.bridge.row_marks["peers"].drop()
+            self.bridge.row_marks["peers"].reset()
             self.app.perform("disconnect" if action == "disconnect" else "ban")
 
     def _for_each(self, links: Sequence[PeerLink], act: LinkAction) -> None:
@@ -92,8 +94,8 @@ class Links(Controller):
 async def disconnect(bridge: Bridge, link: PeerLink) -> None:
     """Make the reporting node drop its connection to the peer. Both nodes then reconnect."""
     with _track_action(bridge, link, "disconnect") as doing:
-        await bridge.source.ask(lambda client: client.disconnect_peer(link.nodes[1]), link.via)
-        doing.said = f"{link.seen_by} dropped its connection to {link.name}; they will reconnect"
+        await bridge.source.call(lambda client: client.disconnect_peer(link.nodes[1]), link.via)
+        doing.message = f"{link.seen_by} dropped its connection to {link.name}; they will reconnect"
 
 
 async def ban(bridge: Bridge, link: PeerLink, length: tuple[float, str]) -> None:
@@ -103,17 +105,17 @@ async def ban(bridge: Bridge, link: PeerLink, length: tuple[float, str]) -> None
     """
     for_s, duration = length
     with _track_action(bridge, link, "ban", f" --for {duration}") as doing:
-        await bridge.source.ask(lambda client: client.ban_peer(link.nodes[1], for_s), link.via)
-        doing.said, doing.level = f"{link.seen_by} refuses {link.name} for {duration}; B lifts it", Level.WARNING
+        await bridge.source.call(lambda client: client.ban_peer(link.nodes[1], for_s), link.via)
+        doing.message, doing.level = f"{link.seen_by} refuses {link.name} for {duration}; B lifts it", Level.WARNING
 
 
 async def allow(bridge: Bridge, link: PeerLink) -> None:
     """Lift the reporting node's ban on the peer."""
     with _track_action(bridge, link, "allow") as doing:
-        await bridge.source.ask(lambda client: client.allow_peer(link.nodes[1]), link.via)
-        doing.said = f"{link.seen_by} accepts {link.name} again"
+        await bridge.source.call(lambda client: client.allow_peer(link.nodes[1]), link.via)
+        doing.message = f"{link.seen_by} accepts {link.name} again"
 
 
 def _track_action(bridge: Bridge, link: PeerLink, what: str, more: str = "") -> AbstractContextManager[RunningAction]:
     line = f"dfs-core peers {what} {fmt.short_id(link.nodes[1])}{more}  # on {link.seen_by}"
-    return bridge.doing(line, f"{link.seen_by} to {link.name}", f":peers {what} {link.seen_by} {link.name}")
+    return bridge.track_action(line, f"{link.seen_by} to {link.name}", f":peers {what} {link.seen_by} {link.name}")

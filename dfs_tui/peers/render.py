@@ -70,7 +70,7 @@ def ban_left(link: PeerLink) -> str:
     return f"banned, {fmt.duration(link.peer.banned_s)} left"
 
 
-def ban_words(view: ClusterView) -> list[str]:
+def describe_bans(view: ClusterView) -> list[str]:
     """Return one line of text for each active ban in the cluster."""
     if not any(peer.banned_s for received in view.reports.values() for peer in received.report.peers):
         return []
@@ -234,7 +234,7 @@ _NAME_WIDTH = 8
 _SIGN_TONES: dict[str, Tone] = {"self": "dim", "up": "good", "suspect": "warn", "down": "bad"}
 
 
-def reach_lines(reach: Reachability, glyphs: Glyphs) -> list[Cell]:
+def reachability_lines(reach: Reachability, glyphs: Glyphs) -> list[Cell]:
     """Return a summary of connectivity, followed by a matrix that shows how each node sees every other node."""
     if not reach.nodes:
         return [cell("Shown as soon as a node answers.", "dim")]
@@ -257,7 +257,7 @@ def reach_lines(reach: Reachability, glyphs: Glyphs) -> list[Cell]:
 
 
 def _connectivity_summary(reach: Reachability, glyphs: Glyphs) -> list[Cell]:
-    parts = reach.parts()
+    parts = reach.groups()
     lines: list[Cell] = []
     if len(parts) > 1:
         message = " | ".join(" ".join(fmt.printable(name) for name in part) for part in parts)

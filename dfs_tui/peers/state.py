@@ -53,7 +53,7 @@ class Reachability(msgspec.Struct, frozen=True):
     nodes: tuple[str, ...]
     seen: dict[tuple[str, str], str]
 
-    def parts(self) -> list[tuple[str, ...]]:
+    def groups(self) -> list[tuple[str, ...]]:
         """Split the reporting nodes into groups that are joined by working two-way connections, largest group first."""
         left = {node for node in self.nodes if any(pair[0] == node for pair in self.seen)}
         found: list[tuple[str, ...]] = []
@@ -79,7 +79,7 @@ class Reachability(msgspec.Struct, frozen=True):
         )
 
 
-def reach_of(view: ClusterView) -> Reachability:
+def reachability_of(view: ClusterView) -> Reachability:
     """Build the reachability matrix from the reports of the nodes that are currently responding."""
     names = node_names(view)
     seen: dict[tuple[str, str], str] = {}

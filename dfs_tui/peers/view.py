@@ -10,7 +10,7 @@ from dfs_tui.nodes.state import NAME_MAX, row_id
 from dfs_tui.peers.render import PEER_COLUMNS, link_detail, peer_cells, peers_empty
 from dfs_tui.peers.state import peer_links
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Cell, Row, cell, widened
+from dfs_tui.widgets.cells import Cell, Row, cell, widen_column
 from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import Lines
 
@@ -35,9 +35,9 @@ class PeersPane(Pane):
             for name, link in links.items()
         }
         up = sum(link.peer.liveness == "up" for link in links.values())
-        marked = self.carry_marks(self.table, view_model, links)
+        marked = self.show_marks(self.table, view_model, links)
         names = [f"{link.seen_by} {view_model.glyphs.into} {link.name}" for link in links.values()]
-        self.table.set_columns(widened(PEER_COLUMNS, "link", names, 2 * NAME_MAX))
+        self.table.set_columns(widen_column(PEER_COLUMNS, "link", names, 2 * NAME_MAX))
         self.table.set_title("Peers", marked or (f"{up} of {len(links)} connections up" if links else ""))
         traffic = view_model.traffic
 

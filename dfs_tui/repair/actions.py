@@ -9,35 +9,35 @@ from typing import TYPE_CHECKING
 
 from dfs_core.client import Freeable, WorkerStatus
 from dfs_core.client.summary_text import FREEABLE, HARMLESS
-from dfs_tui.cluster.connect import is_elsewhere
+from dfs_tui.cluster.connect import is_remote
 from dfs_tui.cluster.controller import Controller
 from dfs_tui.cluster.events import RepairLimitAsked
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.types import Level, Sheet
-from dfs_tui.repair.render import limit_words, next_limit
+from dfs_tui.repair.render import format_limit, next_limit
 from dfs_tui.repair.state import (
-    EVERY,
+    ALL_WORKERS,
     WorkerAt,
     WorkerRequest,
-    done_words,
-    line_of,
+    command_line_of,
     pace_items,
     parse_worker_request,
+    result_message,
     worker_items,
     worker_nodes,
     worker_rows,
 )
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.confirm_dialogs import MenuDialog
-from dfs_tui.widgets.filter import size_of
+from dfs_tui.widgets.filter import parse_size
 
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
 
-LIMIT = "repair_bytes_s"  # the name of the cluster setting that limits the repair rate
+LIMIT_SETTING = "repair_bytes_s"  # the name of the cluster setting that limits the repair rate
 
 
-class Repair(Controller):
+class RepairActions(Controller):
     """The controller of the Repair view. A worker action applies to the marked workers, or to the one under the
     cursor.
     """
@@ -52,7 +52,7 @@ class Repair(Controller):
         rows = worker_rows(self.bridge.view)
         found = [row for row in self.app.lists.selected_rows() if row in rows]
         if not found:
-            self.say("No worker is selected.", Level.WARNING)
+            self.show_message("No worker is selected.", Level.WARNING)
         return {_worker_at(row, rows[row]): rows[row][1] for row in found}
 
     def _matching_workers(self, worker: str, node: str = "") -> list[WorkerAt]:
@@ -60,7 +60,7 @@ class Repair(Controller):
         empty.
         """
         every = [_worker_at(row, entry) for row, entry in worker_rows(self.bridge.view).items()]
-        return [at for at in every if worker in (EVERY, at.worker) and node in ("", at.node)]
+        return [at for at in every if worker in (ALL_WORKERS, at.worker) and node in ("", at.node)]
 
     def do_pause_worker(self) -> None:
         found = self._workers()
@@ -97,7 +97,7 @@ class Repair(Controller):
         rows = worker_rows(self.bridge.view)
         row = self.app.pane.main_table().cursor_id
         if row not in rows:
-            self.say("No worker is selected.", Level.WARNING)
+            self.show_message("No worker is selected.", Level.WARNING)
             return
         at = _worker_at(row, rows[row])
         items = worker_items(at, paused=rows[row][1].paused, nodes=len(worker_nodes(self.bridge.view)))
@@ -113,20 +113,20 @@ class Repair(Controller):
             nodes = worker_nodes(self.bridge.view) if everywhere else [(at.link, at.node)]
             self.run(scrub(self.bridge, nodes, everywhere=everywhere), "scrub")
         elif action in ("collect", "free"):
-            self.obey_worker_command(action, ())
+            self.run_worker_command(action, ())
         else:
             self._set(action, workers, everywhere=everywhere)
 
     async def _free(self) -> None:
         """Show what can be deleted to free up space, and delete it if the user confirms."""
-        found = await self.bridge.answer(self.bridge.source.ask(lambda client: client.free()))
+        found = await self.bridge.result_or_error(self.bridge.source.call(lambda client: client.free()))
         if isinstance(found, str):
-            self.say(found, Level.WARNING)
+            self.show_message(found, Level.WARNING)
             return
         available = [each for each in found.kinds if each.count]
         harmless = [each for each in available if each.kind in HARMLESS]
         if not available:
-            self.say("Nothing can be deleted to free up space.")
+            self.show_message("Nothing can be deleted to free up space.")
             return
         lines = [
             f"{each.kind}: {fmt.size(each.bytes)}. You would lose: {FREEABLE[each.kind][1]}." for each in available
@@ -140,10 +140,10 @@ class Repair(Controller):
         answers += [("A", "Free all", partial(delete, available))] if len(harmless) < len(available) else []
         self.confirm("Free up space?", lines, *answers, danger=True)
 
-    def obey_worker_command(self, name: str, words: tuple[str, ...]) -> None:
+    def run_worker_command(self, name: str, words: tuple[str, ...]) -> None:
         """Run the command `:workers ACTION WORKER [NODE]`, `:scrub [NODE]`, `:collect` or `:free`."""
-        if not self.app.offers("pause_worker"):
-            self.say("This dashboard was opened with --read-only.", Level.WARNING)
+        if not self.app.is_available("pause_worker"):
+            self.show_message("This dashboard was opened with --read-only.", Level.WARNING)
         elif name == "collect":
             self.run(collect(self.bridge), "collect")
         elif name == "free":
@@ -153,23 +153,23 @@ class Repair(Controller):
             if nodes:
                 self.run(scrub(self.bridge, nodes, everywhere=not words), "scrub")
             else:
-                self.say(self._unknown_node_message(words[0] if words else ""), Level.WARNING)
+                self.show_message(self._unknown_node_message(words[0] if words else ""), Level.WARNING)
         else:
             self._run_workers_command(words)
 
     def _run_workers_command(self, words: tuple[str, ...]) -> None:
         request = parse_worker_request(words)
         if isinstance(request, str):
-            self.say(request, Level.WARNING)
+            self.show_message(request, Level.WARNING)
             return
         chosen = self._matching_workers(request.worker, request.node)
         if chosen:
             self.run(set_workers(self.bridge, request, chosen), "workers")
-        elif not self._matching_workers(EVERY, request.node):
-            self.say(self._unknown_node_message(request.node), Level.WARNING)
+        elif not self._matching_workers(ALL_WORKERS, request.node):
+            self.show_message(self._unknown_node_message(request.node), Level.WARNING)
         else:
-            names = ", ".join(sorted({at.worker for at in self._matching_workers(EVERY)}))
-            self.say(f"There is no worker {request.worker}; choose from {names}.", Level.WARNING)
+            names = ", ".join(sorted({at.worker for at in self._matching_workers(ALL_WORKERS)}))
+            self.show_message(f"There is no worker {request.worker}; choose from {names}.", Level.WARNING)
 
     @staticmethod
     def _unknown_node_message(node: str) -> str:
@@ -182,9 +182,9 @@ class Repair(Controller):
 
         newest = self.bridge.view.freshest
         if newest is None:
-            self.say("No node answers.", Level.WARNING)
+            self.show_message("No node answers.", Level.WARNING)
             return
-        read = None if self.app.is_web else partial(recovery_sheet, self.bridge, self.app.clusters.place)
+        read = None if self.app.is_web else partial(recovery_sheet, self.bridge, self.app.clusters.location)
         dialog = SheetDialog(read, self.glyphs, confirmed=newest.report.recovery_confirmed)
         self.ask(dialog, lambda _: self.run(confirm_recovery(self.bridge), "confirm"))
 
@@ -195,11 +195,11 @@ class Repair(Controller):
 
     async def set_repair_rate(self, rate: str) -> None:
         """Run the command `:repair RATE`, which sets the repair rate limit."""
-        bytes_s = size_of(rate)
+        bytes_s = parse_size(rate)
         if bytes_s is None:
-            self.say(f"'{rate}' is not a rate: use 80M for 80 MiB/s, or 0 for no limit.", Level.WARNING)
+            self.show_message(f"'{rate}' is not a rate: use 80M for 80 MiB/s, or 0 for no limit.", Level.WARNING)
         elif self.app.read_only:
-            self.say("This dashboard was opened with --read-only.", Level.WARNING)
+            self.show_message("This dashboard was opened with --read-only.", Level.WARNING)
         else:
             await limit_repair(self.bridge, bytes_s)
 
@@ -214,11 +214,13 @@ class Repair(Controller):
         view = self.bridge.view
         newest = view.freshest
         if newest is None or view.repair_limit < 0:
-            self.say("The repair limit is not known yet.", Level.WARNING)
+            self.show_message("The repair limit is not known yet.", Level.WARNING)
             return
         limit = next_limit(view.repair_limit, step, newest.report.repair.rate)
         if limit == view.repair_limit:
-            self.say(f"Repair cannot go {'faster' if step > 0 else 'slower'}: the limit is {limit_words(limit)}.")
+            self.show_message(
+                f"Repair cannot go {'faster' if step > 0 else 'slower'}: the limit is {format_limit(limit)}."
+            )
             return
         self.bridge.receive(RepairLimitAsked(limit))  # show it without waiting for the nodes to confirm
         self.run(self._set_limit(limit), "limit")
@@ -239,84 +241,86 @@ def _worker_at(row: str, entry: tuple[str, WorkerStatus]) -> WorkerAt:
 
 async def repair_now(bridge: Bridge) -> None:
     """Make the nodes start all pending repairs now, without waiting for their retry delays."""
-    with bridge.doing("dfs-core repair", "nothing was started", ":repair") as doing:
-        started = await bridge.source.ask(lambda client: client.repair())
-        doing.said = f"Repair started on {fmt.plural(len(started.hurried), 'node')}, skipping retry delays"
+    with bridge.track_action("dfs-core repair", "nothing was started", ":repair") as doing:
+        started = await bridge.source.call(lambda client: client.repair())
+        doing.message = f"Repair started on {fmt.plural(len(started.hurried), 'node')}, skipping retry delays"
 
 
 async def limit_repair(bridge: Bridge, bytes_s: int) -> None:
     """Set the cluster's repair rate limit to `bytes_s` per node. 0 means no limit."""
-    line, again = f"dfs-core settings {LIMIT} {bytes_s}", f":repair rate {bytes_s}"
-    with bridge.doing(line, "the repair limit was not changed", again) as doing:
-        await bridge.source.ask(lambda client: client.change_setting(LIMIT, bytes_s))
-        doing.said = f"Repair is limited to {fmt.rate(bytes_s)} on each node" if bytes_s else "Repair has no limit"
+    line, again = f"dfs-core settings {LIMIT_SETTING} {bytes_s}", f":repair rate {bytes_s}"
+    with bridge.track_action(line, "the repair limit was not changed", again) as doing:
+        await bridge.source.call(lambda client: client.change_setting(LIMIT_SETTING, bytes_s))
+        doing.message = f"Repair is limited to {fmt.rate(bytes_s)} on each node" if bytes_s else "Repair has no limit"
     if doing.failed:
         bridge.receive(RepairLimitAsked(-1))
 
 
 async def recovery_sheet(bridge: Bridge, location: str) -> Sheet | str:
     """Return the recovery sheet of the cluster at `location`, or an error message if it is not available."""
-    if is_elsewhere(location):
+    if is_remote(location):
         return "the recovery sheet is built from a full node's files: view it on that node's machine"
-    from dfs_core.local.recovery_sheet import BYTES_MAX, matrix_of, sheet_of  # imported late: rarely needed
+    from dfs_core.local.recovery_sheet import BYTES_MAX, qr_matrix, read_recovery_sheet  # imported late: rarely needed
 
     activity_id = bridge.begin("dfs-core recovery show", ":recovery")
-    found = await bridge.answer(bridge.source.ask(sheet_of))
+    found = await bridge.result_or_error(bridge.source.call(read_recovery_sheet))
     bridge.end(activity_id, found if isinstance(found, str) else "shown", failed=isinstance(found, str))
     if isinstance(found, str):
         return found
-    text = found.picture_text()
-    return Sheet(found.text(), tuple(map(tuple, matrix_of(text))) if len(text) <= BYTES_MAX else ())
+    text = found.qr_text()
+    return Sheet(found.text(), tuple(map(tuple, qr_matrix(text))) if len(text) <= BYTES_MAX else ())
 
 
 async def confirm_recovery(bridge: Bridge) -> None:
     """Record in the cluster that the user has put the recovery sheet in a safe place."""
-    with bridge.doing("dfs-core recovery confirm", "the recovery sheet was not confirmed", ":recovery") as doing:
-        await bridge.source.ask(lambda client: client.confirm_recovery())
+    with bridge.track_action("dfs-core recovery confirm", "the recovery sheet was not confirmed", ":recovery") as doing:
+        await bridge.source.call(lambda client: client.confirm_recovery())
         doing.outcome = "confirmed: the recovery sheet is in a safe place"
-        doing.said = doing.outcome.capitalize()
+        doing.message = doing.outcome.capitalize()
 
 
 async def set_workers(bridge: Bridge, request: WorkerRequest, chosen: Sequence[WorkerAt]) -> None:
     """Send `request` to the workers `chosen` concurrently, and report the result."""
-    activity_id = bridge.begin(line_of(request))
+    activity_id = bridge.begin(command_line_of(request))
     failed = await _collect_failures([(at.node, _set(bridge, at, request)) for at in chosen])
     done = [at for at in chosen if at.node not in failed]
     _report_result(
-        bridge, activity_id, done_words(request, done) if done else "", failed, warn=request.action == "pause"
+        bridge, activity_id, result_message(request, done) if done else "", failed, warn=request.action == "pause"
     )
 
 
 async def _set(bridge: Bridge, at: WorkerAt, request: WorkerRequest) -> None:
-    await bridge.source.ask(lambda client: client.set_worker(at.worker, request.action, request.pace), at.link)
+    await bridge.source.call(lambda client: client.set_worker(at.worker, request.action, request.pace), at.link)
 
 
 async def scrub(bridge: Bridge, nodes: Sequence[tuple[str, str]], *, everywhere: bool) -> None:
     """Start a scrub pass on each of `nodes`, which are (link name, node name) pairs, and report the result."""
     activity_id = bridge.begin(":scrub" if everywhere else f":scrub {nodes[0][1]}")
     failed = await _collect_failures(
-        [(name, bridge.source.ask(lambda client: client.start_scrub(), link)) for link, name in nodes]
+        [(name, bridge.source.call(lambda client: client.start_scrub(), link)) for link, name in nodes]
     )
     done = [name for _, name in nodes if name not in failed]
     verb = "is scrubbing its chunks" if len(done) == 1 else "are scrubbing their chunks"
-    _report_result(bridge, activity_id, f"{fmt.listed(done, 'nodes')} {verb}; 7 shows progress" if done else "", failed)
+    _report_result(
+        bridge, activity_id, f"{fmt.names_or_count(done, 'nodes')} {verb}; 7 shows progress" if done else "", failed
+    )
 
 
 async def collect(bridge: Bridge) -> None:
     """Run garbage collection now, freeing the unreferenced chunks whose grace period has ended."""
-    with bridge.doing("dfs-core collect", "garbage collection did not run", ":collect") as doing:
-        found = await bridge.source.ask(lambda client: client.collect())
+    with bridge.track_action("dfs-core collect", "garbage collection did not run", ":collect") as doing:
+        found = await bridge.source.call(lambda client: client.collect())
         amount = f"{fmt.plural(found.chunks, 'chunk')} of {fmt.size(found.bytes)}"
         waiting = found.pending.chunks - found.pending.condemned_chunks
         waits = f"; {fmt.plural(waiting, 'more')} still in the grace period" if waiting else ""
-        doing.said = f"Cannot collect garbage now: {found.off}" if found.off else f"{amount} are being freed{waits}"
+        doing.message = f"Cannot collect garbage now: {found.off}" if found.off else f"{amount} are being freed{waits}"
 
 
 async def free(bridge: Bridge, kinds: Sequence[str], size: int) -> None:
     """Delete the given kinds of `Freeable` data. `size` is their total in bytes, for the message."""
-    with bridge.doing(f"dfs-core free {' '.join(kinds)}", "no space was freed", ":free") as doing:
-        await bridge.source.ask(lambda client: client.free(kinds))
-        doing.said = f"{fmt.size(size)} will be freed within a minute"
+    with bridge.track_action(f"dfs-core free {' '.join(kinds)}", "no space was freed", ":free") as doing:
+        await bridge.source.call(lambda client: client.free(kinds))
+        doing.message = f"{fmt.size(size)} will be freed within a minute"
 
 
 async def _collect_failures(calls: Sequence[tuple[str, Awaitable[object]]]) -> dict[str, str]:

@@ -91,7 +91,7 @@ class SheetDialog(Dialog[str]):
     def on_unmount(self) -> None:
         self._sheet = None
 
-    def conceal(self) -> None:
+    def hide_secrets(self) -> None:
         """Discard and hide the sheet. The user can press `s` to show it again."""
         self._sheet = None
         self._draw()

@@ -7,8 +7,8 @@ from heapq import nsmallest
 from typing import TYPE_CHECKING
 
 from dfs_core.client import KeyEntry, NodeStatus
-from dfs_tui.cluster.trends import Counted
-from dfs_tui.nodes.state import GONE, node_rows, takers
+from dfs_tui.cluster.trends import CounterId
+from dfs_tui.nodes.state import GONE, count_writable, node_rows
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Span, Tone, cell
@@ -22,7 +22,7 @@ _BAR_SHORT = 8  # for 80-column screens, where the progress is a single line
 LIMIT_MIN, LIMIT_MAX = 1 << 20, 1 << 30  # range of the shortcuts [ and ]; a command can set other limits
 
 
-def histogram(report: NodeStatus, glyphs: Glyphs, quiet: Tone, trend: Callable[[Counted], int]) -> list[Cell]:
+def histogram(report: NodeStatus, glyphs: Glyphs, quiet: Tone, trend: Callable[[CounterId], int]) -> list[Cell]:
     """Return a bar chart of chunks by their number of copies, or an empty list if the leader has not counted them yet.
 
     `trend` returns the direction in which a counter last changed.
@@ -55,7 +55,7 @@ def bars(
         name = "no copy" if number == 0 else f"{number} {'copy' if number == 1 else 'copies'}"
         tone: Tone = quiet or ("good" if number == wanted else "bad" if number < 2 else "warn")
         drawn: Cell = charts.bar(count / total, BAR, glyphs, tone) if count else ((f"{glyphs.dot:<{BAR}}", "dim"),)
-        arrow: Span = (f" {glyphs.way(trend(number))}".rstrip(), "accent")
+        arrow: Span = (f" {glyphs.trend(trend(number))}".rstrip(), "accent")
         text = fmt.plural(count, noun) if number == wanted else fmt.count(count)
         lines.append(((f"{name:<10}", "dim"), *drawn, (f" {text}", quiet if count else "dim"), arrow))
     return lines
@@ -74,7 +74,7 @@ def repair_lines(report: NodeStatus, glyphs: Glyphs) -> list[Cell]:
     return [(("repairing ", "accent"), *bar, (f" {counts}", "")), (("          ", ""), (_progress_text(report), ""))]
 
 
-def heal_line(report: NodeStatus, glyphs: Glyphs) -> Cell:
+def repair_summary(report: NodeStatus, glyphs: Glyphs) -> Cell:
     """Return the number of under-replicated chunks and the repair progress in one line, or an empty cell if there are
     none.
     """
@@ -112,7 +112,7 @@ def next_limit(limit: int, step: int, rate: float) -> int:
     return lower[-1] if lower else limit or LIMIT_MIN
 
 
-def limit_words(limit: int) -> str:
+def format_limit(limit: int) -> str:
     """Format a repair rate limit, such as "80.0 MiB/s per node", or "none" for 0."""
     return f"{fmt.rate(limit)} per node" if limit else "none"
 
@@ -128,7 +128,7 @@ def outlook(view_model: ViewModel, *, brackets: bool = True) -> list[Cell]:
         return []
     rows, report = node_rows(view), newest.report
     gone = [row.name for row in rows if row.state in GONE]
-    if gone and report.under_chunks and takers(rows) < report.copies:
+    if gone and report.under_chunks and count_writable(rows) < report.copies:
         which = gone[0] if len(gone) == 1 else "one"
         advice = (
             f"S starts {which}, a adds one"
@@ -152,15 +152,15 @@ def limit_line(limit: int, *, changeable: bool, brackets: bool = True) -> list[C
     how: Cell = (
         (("  [ ]", "accent"), (" change", "dim")) if brackets else (("  :repair 80M", "accent"), (" sets it", "dim"))
     )
-    text = limit_words(limit) if limit else "unlimited"
+    text = format_limit(limit) if limit else "unlimited"
     return [(("max speed ", "dim"), (text, ""), *(how if changeable else ()))]
 
 
 SHOWN_MAX = 200
-AGAIN_S = 1.0
+RESCAN_S = 1.0
 
 
-class WeakKeys:
+class UnderReplicatedKeys:
     """Finds the under-replicated keys with the fewest copies. It scans all keys, so it runs at most once per second."""
 
     def __init__(self) -> None:
@@ -178,7 +178,7 @@ class WeakKeys:
             missing = newest is not None and newest.report.under_chunks > 0
         if not missing:
             self.count, self._rows = 0, []
-        elif view_model.now - self._scanned_at >= AGAIN_S:
+        elif view_model.now - self._scanned_at >= RESCAN_S:
             self._scanned_at = view_model.now
             weak = [
                 (copies, at)
@@ -190,7 +190,7 @@ class WeakKeys:
         return [key for key in self._rows if key in view_model.keys.entries]
 
 
-WEAK_COLUMNS = (
+UNDER_REPLICATED_COLUMNS = (
     Column("key", "KEY", 18, flex=1),
     Column("copies", "COPIES", 7),
     Column("said", "", 9),
@@ -198,7 +198,7 @@ WEAK_COLUMNS = (
 )
 
 
-def weak_cells(entry: KeyEntry, wanted: int, glyphs: Glyphs, *, width: int = 0) -> Row:
+def under_replicated_cells(entry: KeyEntry, wanted: int, glyphs: Glyphs, *, width: int = 0) -> Row:
     """Return the cells of one row in the table of under-replicated keys. `wanted` is the target number of copies."""
     name = fmt.printable(entry.key)
     return {

@@ -9,7 +9,7 @@ import msgspec
 from dfs_core.client import WorkerStatus
 from dfs_tui.cluster.state import ClusterView, node_names
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Cell, Column, Glyphs, Item, Row, Tone, cell
+from dfs_tui.widgets.cells import Cell, Column, Glyphs, MenuItem, Row, Tone, cell
 
 WORKER_COLUMNS = (
     Column("node", "NODE", 8),
@@ -49,14 +49,14 @@ def worker_nodes(view: ClusterView) -> list[tuple[str, str]]:
     return sorted(found.items(), key=lambda node: (len(node[1]), node[1]))
 
 
-def paused_words(view: ClusterView) -> list[str]:
+def describe_paused(view: ClusterView) -> list[str]:
     """Return one line of text for each kind of worker that is paused, naming the nodes on which it is."""
     nodes: dict[str, list[str]] = {}
     if any(worker.paused for workers in view.workers.values() for worker in workers.values()):
         for name, worker in worker_rows(view).values():
             if worker.paused:
                 nodes.setdefault(worker.name, []).append(name)
-    return [f"{worker} is paused on {fmt.listed(found, 'nodes')}" for worker, found in sorted(nodes.items())]
+    return [f"{worker} is paused on {fmt.names_or_count(found, 'nodes')}" for worker, found in sorted(nodes.items())]
 
 
 def worker_state(worker: WorkerStatus) -> str:
@@ -97,11 +97,11 @@ def workers_empty(view: ClusterView) -> list[Cell]:
     return [cell("This node reports no workers.", "dim")]
 
 
-EVERY = "all"
+ALL_WORKERS = "all"
 WORKER_ACTIONS = ("pause", "resume", "pace")
 PACE_MAX = 1000.0
 # Missing copies are not repaired while these workers are paused.
-HEALING = frozenset(("resync", "audit", "rebalance"))
+REPAIR_WORKERS = frozenset(("resync", "audit", "rebalance"))
 _PACES = (
     ("0", "n", "works without pausing"),
     ("1", "h", "works half of the time"),
@@ -153,43 +153,43 @@ def parse_worker_request(words: Sequence[str]) -> WorkerRequest | str:
     return WorkerRequest(action, worker, rest[0] if rest else "", pace)
 
 
-def line_of(request: WorkerRequest) -> str:
+def command_line_of(request: WorkerRequest) -> str:
     """Return the `:workers` command line that is equivalent to `request`."""
     pace = f" {request.pace:g}" if request.action == "pace" else ""
     return f":workers {request.action} {request.worker}{pace} {request.node}".rstrip()
 
 
-def done_words(request: WorkerRequest, chosen: Sequence[WorkerAt]) -> str:
+def result_message(request: WorkerRequest, chosen: Sequence[WorkerAt]) -> str:
     """Return the message that confirms that `request` was applied to the workers `chosen`."""
     names = sorted({at.worker for at in chosen})
     many = len(names) > 1
-    who = f"{fmt.listed(names, 'workers')} on {fmt.listed(sorted({at.node for at in chosen}), 'nodes')}"
+    who = f"{fmt.names_or_count(names, 'workers')} on {fmt.names_or_count(sorted({at.node for at in chosen}), 'nodes')}"
     if request.action == "pace":
         verb, work = ("idle", "they work") if many else ("idles", "it works")
         return f"{who} now {verb} {request.pace:g} times as long as {work}"
     if request.action == "resume":
         return f"{who} {'have' if many else 'has'} resumed"
-    needed_for_repair = [name for name in names if name in HEALING]
+    needed_for_repair = [name for name in names if name in REPAIR_WORKERS]
     text = f"{who} {'are' if many else 'is'} paused, even across restarts"
     return f"{text}; repair needs {'them' if len(needed_for_repair) > 1 else 'it'}" if needed_for_repair else text
 
 
-def worker_items(at: WorkerAt, *, paused: bool, nodes: int) -> list[Item]:
+def worker_items(at: WorkerAt, *, paused: bool, nodes: int) -> list[MenuItem]:
     """Return the action menu for the worker `at`, with actions for its own node and for all `nodes` nodes."""
     why_not_all = "" if nodes > 1 else "the dashboard is connected to only one node"
     return [
-        Item("resume" if paused else "pause", "P", "Resume" if paused else "Pause", f"{at.worker} on {at.node}"),
-        Item("pace", "W", "Pace", f"throttle {at.worker} on {at.node}"),
-        Item("pause_every", "a", "Pause on all", f"{at.worker}, on {nodes} nodes", why_not_all),
-        Item("resume_every", "u", "Resume on all", f"{at.worker}, on {nodes} nodes", why_not_all),
-        Item("pace_every", "e", "Pace on all", f"throttle {at.worker} on {nodes} nodes", why_not_all),
-        Item("scrub", "s", "Scrub now", f"read and verify all chunks on {at.node}"),
-        Item("scrub_every", "S", "Scrub on all", f"read and verify all chunks on {nodes} nodes", why_not_all),
-        Item("collect", "c", "Collect now", "garbage-collect unreferenced chunks"),
-        Item("free", "f", "Free space", "see what can be deleted, and what you would lose"),
+        MenuItem("resume" if paused else "pause", "P", "Resume" if paused else "Pause", f"{at.worker} on {at.node}"),
+        MenuItem("pace", "W", "Pace", f"throttle {at.worker} on {at.node}"),
+        MenuItem("pause_every", "a", "Pause on all", f"{at.worker}, on {nodes} nodes", why_not_all),
+        MenuItem("resume_every", "u", "Resume on all", f"{at.worker}, on {nodes} nodes", why_not_all),
+        MenuItem("pace_every", "e", "Pace on all", f"throttle {at.worker} on {nodes} nodes", why_not_all),
+        MenuItem("scrub", "s", "Scrub now", f"read and verify all chunks on {at.node}"),
+        MenuItem("scrub_every", "S", "Scrub on all", f"read and verify all chunks on {nodes} nodes", why_not_all),
+        MenuItem("collect", "c", "Collect now", "garbage-collect unreferenced chunks"),
+        MenuItem("free", "f", "Free space", "see what can be deleted, and what you would lose"),
     ]
 
 
-def pace_items() -> list[Item]:
+def pace_items() -> list[MenuItem]:
     """Return the menu of preset paces. The command `:workers pace` also accepts other values."""
-    return [Item(pace, key, pace, text) for pace, key, text in _PACES]
+    return [MenuItem(pace, key, pace, text) for pace, key, text in _PACES]

@@ -11,12 +11,19 @@ from textual.containers import Container
 from dfs_tui.cluster.pane import Pane
 from dfs_tui.cluster.render import why_empty
 from dfs_tui.nodes.state import NAME_MAX, row_id
-from dfs_tui.peers.render import reach_lines
-from dfs_tui.peers.state import reach_of
-from dfs_tui.repair.render import WEAK_COLUMNS, WeakKeys, heal_line, histogram, outlook, weak_cells
+from dfs_tui.peers.render import reachability_lines
+from dfs_tui.peers.state import reachability_of
+from dfs_tui.repair.render import (
+    UNDER_REPLICATED_COLUMNS,
+    UnderReplicatedKeys,
+    histogram,
+    outlook,
+    repair_summary,
+    under_replicated_cells,
+)
 from dfs_tui.repair.state import WORKER_COLUMNS, worker_cells, worker_rows, workers_empty
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Cell, cell, widened
+from dfs_tui.widgets.cells import Cell, cell, widen_column
 from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import BoxTitles, Lines
 
@@ -24,14 +31,18 @@ if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
 
 
-def list_weak(table: VirtualTable, weak: WeakKeys, view_model: ViewModel, empty: Sequence[Cell] = ()) -> bool:
+def list_under_replicated(
+    table: VirtualTable, weak: UnderReplicatedKeys, view_model: ViewModel, empty: Sequence[Cell] = ()
+) -> bool:
     """Fill `table` with the under-replicated keys, fewest copies first. Returns False if there are none."""
-    rows, wanted, width = weak.rows(view_model), view_model.wanted, table.name_width("key")
+    rows, wanted, width = weak.rows(view_model), view_model.wanted, table.column_width("key")
     title = "Keys with too few copies" if wanted.chosen else f"Keys below {wanted.usual} copies"
     table.set_title(title, fmt.plural(weak.count, "key") if weak.count else "")
     entries = view_model.keys.entries
     table.set_rows(
-        rows, lambda key: weak_cells(entries[key], wanted.of(key), view_model.glyphs, width=width), empty=empty
+        rows,
+        lambda key: under_replicated_cells(entries[key], wanted.of(key), view_model.glyphs, width=width),
+        empty=empty,
     )
     return bool(rows)
 
@@ -44,8 +55,8 @@ class RepairPane(Pane):
     def __init__(self) -> None:
         super().__init__(VirtualTable("workers", WORKER_COLUMNS, sorts="rows", noun="worker"))
         self.reach = Lines("reach", classes="panel")
-        self.weak = VirtualTable("repair-weak", WEAK_COLUMNS, sorts="rows", noun="key")
-        self._under_replicated = WeakKeys()
+        self.weak = VirtualTable("repair-weak", UNDER_REPLICATED_COLUMNS, sorts="rows", noun="key")
+        self._under_replicated = UnderReplicatedKeys()
 
     def compose(self) -> ComposeResult:
         with Container(id="copies"):
@@ -53,13 +64,13 @@ class RepairPane(Pane):
             yield self.weak
         yield self.table
 
-    def told(self) -> tuple[Sequence[BoxTitles], Sequence[BoxTitles]]:
+    def boxes_with_node_data(self) -> tuple[Sequence[BoxTitles], Sequence[BoxTitles]]:
         return (self.table, self.reach, self.weak), ()
 
     def show(self, view_model: ViewModel) -> None:
         rows = worker_rows(view_model.view)
         self.nodes_by_row = {row: (row_id(view_model.view, row.rpartition("/")[0]),) for row in rows}
-        self.table.set_columns(widened(WORKER_COLUMNS, "node", [name for name, _ in rows.values()], NAME_MAX))
+        self.table.set_columns(widen_column(WORKER_COLUMNS, "node", [name for name, _ in rows.values()], NAME_MAX))
         busy = sum(worker.state == "busy" for _, worker in rows.values())
         marks = self.table.marked = view_model.row_marks.get("repair")
         if marks:
@@ -79,9 +90,9 @@ class RepairPane(Pane):
         age = f"counted {fmt.duration(newest.report.health_age_s)} ago" if newest is not None and counted else ""
         self.reach.set_title("Copies, and which nodes reach each other", age)
         self.reach.set_lines(
-            [*self._copies(view_model), (), *reach_lines(reach_of(view_model.view), view_model.glyphs)]
+            [*self._copies(view_model), (), *reachability_lines(reachability_of(view_model.view), view_model.glyphs)]
         )
-        list_weak(self.weak, self._under_replicated, view_model, [self._empty_text(view_model)])
+        list_under_replicated(self.weak, self._under_replicated, view_model, [self._empty_text(view_model)])
 
     @staticmethod
     def _empty_text(view_model: ViewModel) -> Cell:
@@ -97,8 +108,8 @@ class RepairPane(Pane):
             return []
         if not newest.report.copies_found:
             return [cell("The leader has not counted the chunks yet.", "dim")]
-        line = heal_line(newest.report, view_model.glyphs)
+        line = repair_summary(newest.report, view_model.glyphs)
         return [
-            *histogram(newest.report, view_model.glyphs, "", view_model.way),
+            *histogram(newest.report, view_model.glyphs, "", view_model.direction),
             *([line, *outlook(view_model, brackets=False)] if line else []),
         ]

@@ -14,15 +14,15 @@ from dfs_tui.app.dashboard import DfsApp
 from dfs_tui.startup.shutdown import Shutdown
 from dfs_tui.startup.splash import SplashScreen
 
-REST_S = 2.0  # delay before the remaining modules are imported; by then the first data is on screen
-REST = (
+IMPORT_DELAY_S = 2.0  # delay before the remaining modules are imported; by then the first data is on screen
+DEFERRED_PACKAGES = (
     "dfs_tui",
     "dfs_core.client.folders",
     "dfs_core.client.sync_service",
     "dfs_core.local",
 )  # including all their submodules
-ALSO = ("dfs_core.client.timespec", "dfs_core.gateway.share_links")
-NEVER = ("dfs_tui.__main__", "dfs_tui.web")
+DEFERRED_MODULES = ("dfs_core.client.timespec", "dfs_core.gateway.share_links")
+EXCLUDED_MODULES = ("dfs_tui.__main__", "dfs_tui.web")
 
 
 def run(app: DfsApp, splash: SplashScreen, shutdown: Shutdown) -> None:
@@ -49,31 +49,35 @@ async def _run(app: DfsApp, splash: SplashScreen, shutdown: Shutdown) -> None:
         await app.run_async(mouse=app.takes_mouse)
     finally:
         importing.cancel()
-        seen = app.is_web or is_terminal_there()  # in a browser, the web server prints which nodes still run
+        seen = app.is_web or has_terminal()  # in a browser, the web server prints which nodes still run
         splash.restore()
-        shutdown.settle()
-        await app.clusters.settle(seen=seen)
+        shutdown.extend_watchdog()
+        await app.clusters.close_after_exit(seen=seen)
 
 
 async def _import_rest() -> None:
-    await asyncio.sleep(REST_S)
+    await asyncio.sleep(IMPORT_DELAY_S)
     with contextlib.suppress(Exception):  # an upgrade may be replacing the files right now
-        await asyncio.to_thread(import_rest)
+        await asyncio.to_thread(import_deferred)
 
 
-def import_rest() -> None:
+def import_deferred() -> None:
     """Import the modules whose import is deferred for a fast start, such as dialogs and rarely used features.
 
     An upgrade can replace the program's files while it runs. A module imported after that would be missing or from
     another version.
     """
-    inside = (found.name for package in REST for found in walk_packages(import_module(package).__path__, f"{package}."))
-    for name in (*ALSO, *inside):
-        if not name.startswith(NEVER):
+    inside = (
+        found.name
+        for package in DEFERRED_PACKAGES
+        for found in walk_packages(import_module(package).__path__, f"{package}.")
+    )
+    for name in (*DEFERRED_MODULES, *inside):
+        if not name.startswith(EXCLUDED_MODULES):
             import_module(name)
 
 
-def is_terminal_there() -> bool:
+def has_terminal() -> bool:
     """Return whether standard input is still connected to a terminal, so that the user can read a final message."""
     try:
         termios.tcgetattr(sys.stdin)

@@ -101,7 +101,7 @@ class Shutdown:
             before = signal.signal(number, self._handle_signal)
             self._before.setdefault(number, before if before is not None else signal.SIG_DFL)
 
-    def settle(self) -> None:
+    def extend_watchdog(self) -> None:
         """Restart the watchdog with the longer timeout for stopping nodes. Call this once the terminal is restored."""
         self._set_watchdog(SETTLE_S)
 

@@ -29,7 +29,7 @@ UNDO = "\x1b[?2004l\x1b[?7h\x1b[?2048l\x1b[?1016l\x1b[?1006l\x1b[?1015l\x1b[?100
 ACCENT, DIM, STRONG = "1;34", "2", "1"
 
 
-def first_picture(width: int, height: int, label: str, glyphs: Glyphs, *, colour: bool) -> str:
+def render_splash(width: int, height: int, label: str, glyphs: Glyphs, *, colour: bool) -> str:
     """Return the escape sequences that draw the splash screen: the headline, the tabs and "Opening", cut to `width`."""
 
     def drawn(text: str, style: str) -> str:
@@ -67,7 +67,7 @@ class SplashScreen:
         quiet[3] &= ~(termios.ECHO | termios.ICANON)
         termios.tcsetattr(sys.stdin, termios.TCSANOW, quiet)
         width, height = os.get_terminal_size(self._file.fileno())
-        self._frame = first_picture(width, height, self._label, self._glyphs, colour=self._colour)
+        self._frame = render_splash(width, height, self._label, self._glyphs, colour=self._colour)
         self._write(ENTER + self._frame)
         return self
 

@@ -23,8 +23,8 @@ if TYPE_CHECKING:
     from dfs_tui.files.terminal_images import Graphics, Protocol
 
 # Query the terminal's name, its cell size and, last, its features (DA1), to which every terminal replies.
-QUESTION = "\x1b[>q\x1b[16t\x1b[c"
-ANSWER_S = 1.0
+QUERY = "\x1b[>q\x1b[16t\x1b[c"
+REPLY_S = 1.0
 _REPLIES = re.compile(r"\x1bP>\|(?P<name>[^\x1b]*)\x1b\\|\x1b\[6;(?P<cell>\d+;\d+)t|\x1b\[\?(?P<features>[\d;]+)c")
 _PARTIAL_REPLY = re.compile(r"\x1b(P(>[^\x1b]*\x1b?)?|\[(\?[\d;]*|6[\d;]*)?)?\Z")  # a reply may arrive in two parts
 _SIXEL = "4"  # the code for Sixel in the list of features
@@ -64,8 +64,8 @@ class Capabilities:
             if self._wanted == "blocks" or self._skip_query or self.write is None:
                 return None
             if not self._queried:
-                self._queried, self._deadline = True, time.monotonic() + ANSWER_S
-                self.write(QUESTION)
+                self._queried, self._deadline = True, time.monotonic() + REPLY_S
+                self.write(QUERY)
             self._replied.wait(max(self._deadline - time.monotonic(), 0))
             if self.known is None and (protocol := self._protocol()) is not None:
                 from dfs_tui.files.terminal_images import Graphics  # imported here, because few sessions show images
@@ -78,7 +78,7 @@ class Capabilities:
     def clear(self) -> None:
         """Delete all images from the terminal. Each is sent again the next time it is painted."""
         if self.write is not None and self.known is not None:
-            self.write(self.known.cleared())
+            self.write(self.known.clear())
 
     def _protocol(self) -> Protocol | None:
         if self._wanted != "auto":
@@ -99,7 +99,7 @@ class Capabilities:
     def _outside_of_tmux(self) -> tuple[bool, str]:
         """A pair: whether tmux passes images through, and the name of the terminal that tmux runs in."""
         try:
-            output = subprocess.run(_TMUX_QUERY, capture_output=True, text=True, timeout=ANSWER_S, check=False).stdout
+            output = subprocess.run(_TMUX_QUERY, capture_output=True, text=True, timeout=REPLY_S, check=False).stdout
         except (OSError, subprocess.SubprocessError):
             return False, ""
         passes, _, name = output.strip().partition(" ")
@@ -120,24 +120,24 @@ class Capabilities:
     # -- replies
 
     @property
-    def listens(self) -> bool:
+    def awaits_reply(self) -> bool:
         """True if the terminal was queried and its reply may still arrive in the input."""
         return self._queried and not self._replied.is_set()
 
     @property
-    def holds(self) -> bool:
+    def may_hold_key(self) -> bool:
         """True if the held-back input is so short that it may be a key, such as escape, and not the start of a
         reply.
         """
         return 0 < len(self._held) < 3
 
-    def heard(self, text: str) -> str:
+    def filter_input(self, text: str) -> str:
         """Return the input `text` without the terminal's replies, which are recorded. An incomplete reply is held
         back.
         """
         text, self._held = self._held + text, ""
         typed = _REPLIES.sub(self._record_reply, text)
-        if self.listens and (partial_reply := _PARTIAL_REPLY.search(typed)):
+        if self.awaits_reply and (partial_reply := _PARTIAL_REPLY.search(typed)):
             self._held = partial_reply[0]
             typed = typed[: partial_reply.start()]
         return typed

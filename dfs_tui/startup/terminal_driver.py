@@ -98,9 +98,9 @@ class BlockingDriver(LinuxDriver):
 
     def write(self, data: str) -> None:
         """Write the part of `data` that changes the screen, with images encoded in the terminal's protocol."""
-        data = self.screen_diff.sent(data)
+        data = self.screen_diff.diff(data)
         if self.capabilities is not None and self.capabilities.known is not None:
-            data = self.capabilities.known.drawn(data)
+            data = self.capabilities.known.substitute(data)
         super().write(data)
 
     def start_application_mode(self) -> None:
@@ -112,7 +112,7 @@ class BlockingDriver(LinuxDriver):
         if self.capabilities is not None:
             self.capabilities.write = None
             if self.capabilities.known is not None:
-                self.write(self.capabilities.known.cleared())
+                self.write(self.capabilities.known.clear())
         super().stop_application_mode()
 
     def disable_input(self) -> None:
@@ -138,7 +138,7 @@ class BlockingDriver(LinuxDriver):
             selector.register(self._ended, selectors.EVENT_READ)
             while not self.exit_event.is_set():
                 ready = selector.select(
-                    None if parser._timeout_time is None and not detector.holds else SEQUENCE_TIMEOUT_S
+                    None if parser._timeout_time is None and not detector.may_hold_key else SEQUENCE_TIMEOUT_S
                 )
                 if any(key.fd == self.fileno for key, _ in ready):
                     try:
@@ -148,8 +148,8 @@ class BlockingDriver(LinuxDriver):
                     if not data:
                         hang_up()
                         return
-                    feed(detector.heard(decode(data)) if detector.listens else decode(data))
-                elif detector.holds:
+                    feed(detector.filter_input(decode(data)) if detector.awaits_reply else decode(data))
+                elif detector.may_hold_key:
                     feed(detector.release())
                 for event in parser.tick():
                     self.process_message(event)

@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING, Any, cast
 from dfs_core.util.format import shell_word, tilde
 from dfs_tui.cluster.connect import DEMO
 from dfs_tui.cluster.controller import Answer, Controller
-from dfs_tui.cluster.local_fs import list_folder
+from dfs_tui.cluster.local_fs import list_directory
 from dfs_tui.cluster.types import Level
 from dfs_tui.sync import tasks
-from dfs_tui.sync.state import Synced, wishes
+from dfs_tui.sync.state import FolderWithState, describe_deletions
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, cell
 
 if TYPE_CHECKING:
-    from dfs_core.client.sync_service.conflicts import Kept
+    from dfs_core.client.sync_service.conflicts import ConflictChoice
     from dfs_tui.sync.view import SyncedPane
 
 SHOWN_S, HIDDEN_S = 1.0, 30.0  # polling interval while the view is shown, and while it is hidden
@@ -34,9 +34,9 @@ class SyncedFolders(Controller):
     def pane(self) -> SyncedPane:
         from dfs_tui.sync.view import SyncedPane
 
-        return self.app.main(SyncedPane, "#folders")
+        return self.app.main_widget(SyncedPane, "#folders")
 
-    def look_when_due(self) -> None:
+    def poll_when_due(self) -> None:
         """Reload the folders' status if the polling interval has passed, which is shorter while the view is shown."""
         if not self.app.is_drawn:
             return
@@ -46,7 +46,7 @@ class SyncedFolders(Controller):
             self.run(self._poll(), "folders", "synced", exclusive=True)
 
     async def _poll(self) -> None:
-        known = await self.bridge.answer(tasks.folders())
+        known = await self.bridge.result_or_error(tasks.folders())
         if not self.app.is_drawn:
             return
         if known != self.pane.known:
@@ -57,10 +57,10 @@ class SyncedFolders(Controller):
             self.bridge.note(Level.WARNING, f"{tilde(path)} needs your confirmation: press 8")
         self._reported_waiting = frozenset(waiting)
 
-    def _chosen(self) -> Synced | None:
+    def _chosen(self) -> FolderWithState | None:
         found = self.pane.selected
         if found is None:
-            self.say("No folder is selected; A adds one.", Level.WARNING)
+            self.show_message("No folder is selected; A adds one.", Level.WARNING)
         return found
 
     # -- the enter key
@@ -71,7 +71,7 @@ class SyncedFolders(Controller):
         if chosen is not None and chosen.state.questions:
             self._ask_confirmation(chosen)
         elif self.pane.shown:
-            self.pane.matters.focus()
+            self.pane.issues.focus()
 
     def choose(self, row: str) -> None:
         """Handle enter on an issue: ask the user to confirm a mass deletion, or to choose a version of a conflict."""
@@ -83,41 +83,43 @@ class SyncedFolders(Controller):
         elif issue.kind == "conflict":
             self.run(self._compare(issue.path), "conflict")
         else:
-            self.say("This entry needs no decision.")
+            self.show_message("This entry needs no decision.")
 
-    def _ask_confirmation(self, one: Synced) -> None:
+    def _ask_confirmation(self, one: FolderWithState) -> None:
         if self.app.read_only:
-            self.say("Cannot confirm with --read-only: quit (q) and run dfs-tui without it.", Level.WARNING)
+            self.show_message("Cannot confirm with --read-only: quit (q) and run dfs-tui without it.", Level.WARNING)
             return
         text: list[str | Cell] = [f"{question.path}: {question.text}." for question in one.state.questions]
         answers: list[Answer] = []
-        if wanted := wishes(one.state.questions):
+        if wanted := describe_deletions(one.state.questions):
             text += [(), f"D: they were deleted on purpose: {wanted}."]
             answers.append(
-                ("D", "Delete everywhere", lambda: self._run_and_poll(tasks.wish(self.bridge, one, "remove")))
+                ("D", "Delete everywhere", lambda: self._run_and_poll(tasks.send_request(self.bridge, one, "remove")))
             )
         if one.folder.direction == "down" and wanted:
             text += [(), f"'dfs-core restore -r {shell_word(one.folder.key)}' brings them back to the cluster."]
         else:
             text += [(), "B: it was a mistake: each side gets the files it lacks."]
-            answers.append(("B", "Bring back", lambda: self._run_and_poll(tasks.wish(self.bridge, one, "keep"))))
+            answers.append(
+                ("B", "Bring back", lambda: self._run_and_poll(tasks.send_request(self.bridge, one, "keep")))
+            )
         text += [(), "If a disk is just not mounted, connect it: no answer is needed then."]
         self.confirm("What happened to these files?", text, *answers, danger=True)
 
     async def _compare(self, copy: str) -> None:
         from dfs_tui.sync.view import ConflictDialog
 
-        found = await self.bridge.answer(tasks.versions(copy))
+        found = await self.bridge.result_or_error(tasks.versions(copy))
         if isinstance(found, str):
-            self.say(found, Level.WARNING)
+            self.show_message(found, Level.WARNING)
             return
         self.show_dialog(ConflictDialog(*found, self.glyphs), partial(self._resolve, copy))
 
     def _resolve(self, copy: str, choice: str | None) -> None:
         if choice is not None and self.app.read_only:
-            self.say("Cannot choose with --read-only: quit (q) and run dfs-tui without it.", Level.WARNING)
+            self.show_message("Cannot choose with --read-only: quit (q) and run dfs-tui without it.", Level.WARNING)
         elif choice is not None:
-            self._run_and_poll(tasks.settle(self.bridge, copy, cast("Kept", choice)))
+            self._run_and_poll(tasks.resolve(self.bridge, copy, cast("ConflictChoice", choice)))
 
     # -- key bindings
 
@@ -127,7 +129,7 @@ class SyncedFolders(Controller):
 
     def do_run_folder(self) -> None:
         if (one := self._chosen()) is not None:
-            self._run_and_poll(tasks.wish(self.bridge, one, "run"))
+            self._run_and_poll(tasks.send_request(self.bridge, one, "run"))
 
     def do_remove_folder(self) -> None:
         if (one := self._chosen()) is None:
@@ -139,11 +141,11 @@ class SyncedFolders(Controller):
         )
 
     def do_add_folder(self) -> None:
-        from dfs_tui.widgets.path_dialogs import PlaceDialog
+        from dfs_tui.widgets.path_dialogs import PathDialog
 
         clusters = self.app.clusters
-        if clusters.place == DEMO:
-            self.say("Cannot sync with the demo cluster: it is deleted when you quit.", Level.WARNING)
+        if clusters.location == DEMO:
+            self.show_message("Cannot sync with the demo cluster: it is deleted when you quit.", Level.WARNING)
             return
         cluster = fmt.clip_middle(fmt.printable(clusters.shown), 20, self.glyphs.ellipsis)
 
@@ -154,20 +156,20 @@ class SyncedFolders(Controller):
             ]
 
         def footer() -> list[Cell]:
-            return [(), PlaceDialog.buttons([("enter", "Add"), ("tab", "complete"), ("esc", "Cancel")])]
+            return [(), PathDialog.buttons([("enter", "Add"), ("tab", "complete"), ("esc", "Cancel")])]
 
-        dialog = PlaceDialog("Sync a folder", "folder", "~/", list_folder, str, preview, footer, self.glyphs)
-        self.ask(dialog, lambda path: self.run(self._add(path, clusters.place), "add folder"))
+        dialog = PathDialog("Sync a folder", "folder", "~/", list_directory, str, preview, footer, self.glyphs)
+        self.ask(dialog, lambda path: self.run(self._add(path, clusters.location), "add folder"))
 
     async def _add(self, path: str, location: str) -> None:
-        found = await self.bridge.answer(tasks.examined(path, location, self.app.clusters.operator_folder))
+        found = await self.bridge.result_or_error(tasks.check_folder(path, location, self.app.clusters.operator_folder))
         if isinstance(found, str):
             self.bridge.note(Level.ERROR, found)
             return
-        if not found.doubt:
+        if not found.warning:
             self._run_and_poll(tasks.add(self.bridge, found))
             return
-        text = [f"{found.doubt[:1].upper()}{found.doubt[1:]}."]
+        text = [f"{found.warning[:1].upper()}{found.warning[1:]}."]
         self.confirm("Add it anyway?", text, ("A", "Add", lambda: self._run_and_poll(tasks.add(self.bridge, found))))
 
     def _run_and_poll(self, task: Coroutine[Any, Any, None]) -> None:

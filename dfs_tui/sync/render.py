@@ -7,9 +7,9 @@ from difflib import SequenceMatcher
 from typing import NamedTuple
 
 from dfs_core.client.sync_service.status_text import STOPPED, summary
-from dfs_tui.sync.state import FolderIssue, Synced
+from dfs_tui.sync.state import FolderIssue, FolderWithState
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import NOTHING, Cell, Column, Glyphs, Row, Tone, cell
+from dfs_tui.widgets.cells import EMPTY_CELL, Cell, Column, Glyphs, Row, Tone, cell
 
 LINES_MAX = 5000  # lines compared per version
 FOLDER_COLUMNS = (
@@ -21,7 +21,7 @@ FOLDER_COLUMNS = (
     Column("excluded", "EXCLUDED", 8, "right", priority=5),
     Column("conflicts", "CONFLICTS", 9, "right", priority=4),
 )
-MATTER_COLUMNS = (
+ISSUE_COLUMNS = (
     Column("what", "WHAT", 10),
     Column("text", "FILE", 24, flex=1),
     Column("size", "SIZE", 8, "right", priority=1),
@@ -33,7 +33,7 @@ _SIGNS = {"same": "done", "working": "starting", "waits": "attention", "trouble"
 _KINDS: dict[str, Tone] = {"question": "bad", "conflict": "warn", "problem": "warn", "pending": "accent"}
 
 
-def folder_cells(one: Synced, glyphs: Glyphs) -> Row:
+def folder_cells(one: FolderWithState, glyphs: Glyphs) -> Row:
     """Return the cells of one row in the table of synced folders."""
     folder, state = one
     sign = getattr(glyphs, _SIGNS.get(state.state, "queued"))
@@ -48,7 +48,7 @@ def folder_cells(one: Synced, glyphs: Glyphs) -> Row:
     }
 
 
-def matter_cells(issue: FolderIssue) -> Row:
+def issue_cells(issue: FolderIssue) -> Row:
     """Return the cells of one row in the table of a folder's issues and recent changes."""
     text = fmt.printable(issue.text)
     is_done = issue.kind == "recent"
@@ -60,7 +60,7 @@ def matter_cells(issue: FolderIssue) -> Row:
     }
 
 
-def nothing_synced(known: Sequence[Synced] | str | None, *, changeable: bool) -> list[Cell]:
+def nothing_synced(known: Sequence[FolderWithState] | str | None, *, changeable: bool) -> list[Cell]:
     """Return the placeholder text for an empty table of folders. `known` is None while loading, or an error message."""
     if known is None:
         return [cell("Loading ...", "dim")]
@@ -92,7 +92,7 @@ class Version(NamedTuple):
     text: str | None
 
 
-def beside(current: Version, copy: Version) -> Iterator[Row]:
+def side_by_side(current: Version, copy: Version) -> Iterator[Row]:
     """Yield table rows that show both versions side by side, with matching lines aligned."""
 
     def row(left: Cell, right: Cell) -> Row:
@@ -101,7 +101,7 @@ def beside(current: Version, copy: Version) -> Iterator[Row]:
     both = current, copy
     yield row(*(cell(fmt.printable(one.name), "strong") for one in both))
     yield row(*(cell(_describe(one), "dim") for one in both))
-    yield row(NOTHING, NOTHING)
+    yield row(EMPTY_CELL, EMPTY_CELL)
     if current.text is None or copy.text is None:
         yield row(
             *(cell("cannot be shown as text" if one.text is None and one.size >= 0 else "", "dim") for one in both)
@@ -124,4 +124,4 @@ def _describe(version: Version) -> str:
 
 
 def _line(lines: Sequence[str], at: int, end: int, tone: Tone) -> Cell:
-    return cell(fmt.printable(lines[at].expandtabs()), tone) if at < end else NOTHING
+    return cell(fmt.printable(lines[at].expandtabs()), tone) if at < end else EMPTY_CELL

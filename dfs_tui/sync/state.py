@@ -13,7 +13,7 @@ from dfs_core.client.sync_service.state import FolderState, Question
 Kind = Literal["question", "conflict", "problem", "pending", "recent"]
 
 
-class Synced(NamedTuple):
+class FolderWithState(NamedTuple):
     """A synced folder's configuration together with its current status."""
 
     folder: SyncedFolder
@@ -39,7 +39,7 @@ class FolderIssue(NamedTuple):
         return f"{self.kind} {self.what} {self.at_ms} {self.path or self.text}"
 
 
-def matters(one: Synced) -> Iterator[FolderIssue]:
+def issues_of(one: FolderWithState) -> Iterator[FolderIssue]:
     """Yield a folder's detail rows: first those that need attention, then pending changes, then recent changes."""
     state = one.state
     for question in state.questions:
@@ -61,7 +61,7 @@ def matters(one: Synced) -> Iterator[FolderIssue]:
         yield FolderIssue("recent", done.act, done.name, at_ms=done.at_ms)
 
 
-def wishes(questions: tuple[Question, ...]) -> str:
+def describe_deletions(questions: tuple[Question, ...]) -> str:
     """Describe what confirming the deletions in `questions` would do. An empty string means that none can be
     confirmed.
     """

@@ -9,19 +9,19 @@ from typing import TYPE_CHECKING, TypeVar
 import msgspec
 
 from dfs_core.client import DfsError
-from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, changing, find, listed, wishing
-from dfs_core.client.sync_service.state import answered, state_now
+from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, edit_folders, find, load_folders, with_request
+from dfs_core.client.sync_service.state import current_state, question_digests
 from dfs_core.paths import operator_dir, own_node
 from dfs_core.util.format import shell_word, tilde
-from dfs_tui.cluster.connect import is_elsewhere
-from dfs_tui.cluster.local_fs import given_path, with_deadline
+from dfs_tui.cluster.connect import is_remote
+from dfs_tui.cluster.local_fs import expand_home, with_deadline
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.sync.render import Version
-from dfs_tui.sync.state import Synced
+from dfs_tui.sync.state import FolderWithState
 
 if TYPE_CHECKING:
-    from dfs_core.client.sync_service.add import Examined
-    from dfs_core.client.sync_service.conflicts import Kept
+    from dfs_core.client.sync_service.add import CheckedFolder
+    from dfs_core.client.sync_service.conflicts import ConflictChoice
     from dfs_tui.app.event_bridge import Bridge
 
 READ_S, SERVICE_S = 5.0, 60.0
@@ -38,12 +38,12 @@ async def _run_blocking(work: Callable[[], R], timeout_s: float = READ_S) -> R:
         raise SourceError(str(error)) from error
 
 
-async def folders() -> tuple[Synced, ...]:
+async def folders() -> tuple[FolderWithState, ...]:
     """Return all synced folders with their current status. Raises SourceError if the list cannot be read."""
-    return await _run_blocking(lambda: tuple(Synced(one, state_now(one)) for one in listed()))
+    return await _run_blocking(lambda: tuple(FolderWithState(one, current_state(one)) for one in load_folders()))
 
 
-def reach_of(location: str, operator_folder: str) -> NodeTarget:
+def node_target(location: str, operator_folder: str) -> NodeTarget:
     """Return how the sync service should connect to the cluster at `location` (see `cluster.connect`).
 
     Does blocking I/O. Raises ConfigError if the default node's data directory or the local cluster cannot be read.
@@ -54,85 +54,85 @@ def reach_of(location: str, operator_folder: str) -> NodeTarget:
     if not location:  # if this machine has no default node, any node of the local cluster is the default
         nodes = LocalCluster().nodes() if own is not None else []
         return NodeTarget(data_dir=nodes[0].data_dir) if nodes else NodeTarget()
-    if is_elsewhere(location):
-        folder = given_path(operator_folder) if operator_folder else operator_dir()
+    if is_remote(location):
+        folder = expand_home(operator_folder) if operator_folder else operator_dir()
         return NodeTarget(connect=location, operator_dir=str(folder.absolute()))
-    path = given_path(location).absolute()
+    path = expand_home(location).absolute()
     if own is not None and path == own.absolute():
         return NodeTarget()
     return NodeTarget(data_dir=str(path)) if path.is_dir() else NodeTarget(control=str(path))
 
 
-async def examined(path: str, location: str, operator_folder: str) -> Examined:
+async def check_folder(path: str, location: str, operator_folder: str) -> CheckedFolder:
     """Check whether the folder `path` can be synced with the cluster at `location`, using its name as the key.
 
     Raises SourceError if it cannot, or if the cluster is unreachable.
     """
-    from dfs_core.client.sync_service.add import examine, wanted_folder
+    from dfs_core.client.sync_service.add import examine, new_synced_folder
     from dfs_core.client.sync_service.connections import connect
 
     try:
-        reach = await _run_blocking(lambda: reach_of(location, operator_folder))
-        wanted = await _run_blocking(lambda: wanted_folder(Path(path).expanduser(), "", reach=reach))
+        reach = await _run_blocking(lambda: node_target(location, operator_folder))
+        wanted = await _run_blocking(lambda: new_synced_folder(Path(path).expanduser(), "", reach=reach))
         async with await connect(wanted.reach) as client:
             return await examine(client, wanted)
     except DfsError as error:
         raise SourceError(str(error)) from error
 
 
-async def add(bridge: Bridge, found: Examined) -> None:
+async def add(bridge: Bridge, found: CheckedFolder) -> None:
     """Add a folder to the list of synced folders, and make sure that the sync service is running."""
     from dfs_core.client.sync_service.add import add as add_to_list
 
     path = found.folder.path
-    with bridge.doing(f"dfs-core folder add {shell_word(path)}", path) as doing:
+    with bridge.track_action(f"dfs-core folder add {shell_word(path)}", path) as doing:
         await _run_blocking(lambda: add_to_list(found.folder))
         message = found.note or f"{tilde(path)} is now synced with {found.folder.key}/"
-        doing.said = await _keep_running() or message
+        doing.message = await _keep_running() or message
 
 
-async def pause(bridge: Bridge, one: Synced) -> None:
+async def pause(bridge: Bridge, one: FolderWithState) -> None:
     """Pause syncing a folder, or resume it if it is paused."""
     paused = one.state.state != "paused"
     line = f"dfs-core folder {'pause' if paused else 'resume'} {shell_word(one.folder.key)}"
-    with bridge.doing(line, one.folder.path) as doing:
+    with bridge.track_action(line, one.folder.path) as doing:
         await _change(one, lambda known: [msgspec.structs.replace(known, paused=paused)])
         hint = "" if paused else await _keep_running()
-        doing.said = hint or f"{tilde(one.folder.path)} {'is paused; P resumes it' if paused else 'has resumed'}"
+        doing.message = hint or f"{tilde(one.folder.path)} {'is paused; P resumes it' if paused else 'has resumed'}"
 
 
-async def wish(bridge: Bridge, one: Synced, act: str) -> None:
+async def send_request(bridge: Bridge, one: FolderWithState, act: str) -> None:
     """Send a request for one folder to the sync service.
 
     `act` is "run" to compare it now, "remove" to confirm a mass deletion, or "keep" to bring the files back.
     """
     option = {"remove": " --delete", "keep": " --bring-back"}.get(act, "")
-    with bridge.doing(f"dfs-core folder resume {shell_word(one.folder.key)}{option}", one.folder.path) as doing:
-        await _change(one, lambda known: [wishing(known, act, answered(one.state.questions))])
-        doing.said = await _keep_running() or f"{tilde(one.folder.path)} is being compared"
+    with bridge.track_action(f"dfs-core folder resume {shell_word(one.folder.key)}{option}", one.folder.path) as doing:
+        await _change(one, lambda known: [with_request(known, act, question_digests(one.state.questions))])
+        doing.message = await _keep_running() or f"{tilde(one.folder.path)} is being compared"
 
 
-async def remove(bridge: Bridge, one: Synced) -> None:
+async def remove(bridge: Bridge, one: FolderWithState) -> None:
     """Stop syncing a folder. Its files are kept on both sides."""
-    with bridge.doing(f"dfs-core folder remove {shell_word(one.folder.key)}", one.folder.path) as doing:
+    with bridge.track_action(f"dfs-core folder remove {shell_word(one.folder.key)}", one.folder.path) as doing:
         await _change(one, lambda _: [])
-        doing.said = f"{tilde(one.folder.path)} is no longer synced; all files are kept"
+        doing.message = f"{tilde(one.folder.path)} is no longer synced; all files are kept"
 
 
 async def _keep_running() -> str:
     """Make sure that the sync service is running. Return instructions if the user must act, or else an empty string."""
     from dfs_core.local import folder_service
 
-    return await _run_blocking(folder_service.keep_running, SERVICE_S)
+    return await _run_blocking(folder_service.ensure_running, SERVICE_S)
 
 
-async def _change(one: Synced, change: Callable[[SyncedFolder], list[SyncedFolder]]) -> None:
+async def _change(one: FolderWithState, change: Callable[[SyncedFolder], list[SyncedFolder]]) -> None:
     """Replace the folder's entry in the saved list with the entries that `change` returns for it (none to remove
     it).
     """
 
     def save() -> None:
-        with changing() as known:
+        with edit_folders() as known:
             at = find(known, one.folder.path)
             known[at : at + 1] = change(known[at])
 
@@ -163,10 +163,10 @@ def _version(path: Path) -> Version:
     return Version(path.name, stat.st_size, stat.st_mtime, text)
 
 
-async def settle(bridge: Bridge, copy: str, kept: Kept) -> None:
+async def resolve(bridge: Bridge, copy: str, kept: ConflictChoice) -> None:
     """Resolve the conflict whose conflict copy is at the path `copy`, keeping the version or versions `kept`."""
-    from dfs_core.client.sync_service.conflicts import choose
+    from dfs_core.client.sync_service.conflicts import resolve_conflict
 
-    with bridge.doing(f"{CHOICES[kept]} of {copy}", copy) as doing:
-        name = (await _run_blocking(lambda: choose(Path(copy), kept))).name
-        doing.said = f"The other version is kept as {name}" if kept == "both" else f"{name} is the only version now"
+    with bridge.track_action(f"{CHOICES[kept]} of {copy}", copy) as doing:
+        name = (await _run_blocking(lambda: resolve_conflict(Path(copy), kept))).name
+        doing.message = f"The other version is kept as {name}" if kept == "both" else f"{name} is the only version now"

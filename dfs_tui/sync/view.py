@@ -11,16 +11,16 @@ from dfs_core.util.format import tilde
 from dfs_tui.cluster.pane import Pane
 from dfs_tui.sync.render import (
     FOLDER_COLUMNS,
-    MATTER_COLUMNS,
+    ISSUE_COLUMNS,
     VERSION_COLUMNS,
     Version,
-    beside,
     folder_cells,
-    matter_cells,
+    issue_cells,
     nothing_synced,
+    side_by_side,
     stopped_text,
 )
-from dfs_tui.sync.state import FolderIssue, Synced, matters
+from dfs_tui.sync.state import FolderIssue, FolderWithState, issues_of
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Glyphs, cell
 from dfs_tui.widgets.list_dialog import ListDialog
@@ -39,13 +39,15 @@ class SyncedPane(Pane):
 
     def __init__(self) -> None:
         super().__init__(VirtualTable("synced", FOLDER_COLUMNS, sorts="rows", noun="folder"))
-        self.matters = VirtualTable("matters", MATTER_COLUMNS, follow="start", noun="file")
-        self.boxes.append(self.matters)
-        self.known: Sequence[Synced] | str | None = None  # the folders, an error message, or None before the first poll
+        self.issues = VirtualTable("matters", ISSUE_COLUMNS, follow="start", noun="file")
+        self.boxes.append(self.issues)
+        self.known: Sequence[FolderWithState] | str | None = (
+            None  # the folders, an error message, or None before the first poll
+        )
         self.shown: dict[str, FolderIssue] = {}  # the selected folder's issues, by row id
 
     @property
-    def selected(self) -> Synced | None:
+    def selected(self) -> FolderWithState | None:
         """The folder under the cursor."""
         known = () if self.known is None or isinstance(self.known, str) else self.known
         return next((one for one in known if one.folder.id == self.table.cursor_id), None)
@@ -62,10 +64,10 @@ class SyncedPane(Pane):
             empty=nothing_synced(known, changeable=view_model.changeable),
         )
         chosen = self.selected
-        self.shown = {issue.id: issue for issue in matters(chosen)} if chosen is not None else {}
-        self.matters.set_title(fmt.printable(tilde(chosen.folder.path)) if chosen is not None else "", "")
+        self.shown = {issue.id: issue for issue in issues_of(chosen)} if chosen is not None else {}
+        self.issues.set_title(fmt.printable(tilde(chosen.folder.path)) if chosen is not None else "", "")
         empty = [cell("Nothing has happened yet." if chosen is not None else "", "dim")]
-        self.matters.set_rows(list(self.shown), lambda row: matter_cells(self.shown[row]), empty=empty)
+        self.issues.set_rows(list(self.shown), lambda row: issue_cells(self.shown[row]), empty=empty)
 
 
 class ConflictDialog(ListDialog[str]):
@@ -88,7 +90,7 @@ class ConflictDialog(ListDialog[str]):
         super().__init__(
             f"Two versions of {current.name}", VirtualTable("versions", VERSION_COLUMNS), glyphs, below=below, keys=""
         )
-        self._rows = list(beside(current, copy))
+        self._rows = list(side_by_side(current, copy))
 
     def on_mount(self) -> None:
         self.table.set_rows([str(number) for number in range(len(self._rows))], lambda row: self._rows[int(row)])

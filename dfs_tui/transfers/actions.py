@@ -20,55 +20,55 @@ from textual.worker import Worker
 from dfs_core.client import IfExists, KeyEntry
 from dfs_core.client.excludes import Excluded
 from dfs_tui.cluster import local_fs
-from dfs_tui.cluster.controller import BEGUN, Controller, TaskOrigin
+from dfs_tui.cluster.controller import TASK_ORIGIN, Controller, TaskOrigin
 from dfs_tui.cluster.events import FinishedCleared
 from dfs_tui.cluster.state import Connection, node_names
 from dfs_tui.cluster.types import Level, TransferState
 from dfs_tui.transfers import open_with, scan
-from dfs_tui.transfers.render import priority_words, transfer_lines
+from dfs_tui.transfers.render import priority_message, transfer_lines
 from dfs_tui.transfers.retrieve_dialog import RetrieveDialog
-from dfs_tui.transfers.state import RetrieveRequested, StoreRequested, Transfer, in_order, next_tab
-from dfs_tui.transfers.temp_dirs import PrivateFolder, changed_at, note_opened, note_stored
-from dfs_tui.transfers.upload_plan import ALL
+from dfs_tui.transfers.state import DownloadRequest, Transfer, UploadRequest, in_order, next_tab
+from dfs_tui.transfers.temp_dirs import PrivateTempDir, mark_opened, mark_stored, mtime_ns
+from dfs_tui.transfers.upload_plan import NO_EXCLUDES
 from dfs_tui.transfers.view import TransfersPane
 from dfs_tui.transfers.watched_folders import watched_folders, watched_lines
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.path_completion import expand, user_home
 from dfs_tui.widgets.text_dialog import TextDialog
 
-LOOK_S = 2.0  # interval between checks whether an opened file has been modified
+MODIFIED_POLL_S = 2.0  # interval between checks whether an opened file has been modified
 
 
-class Transfers(Controller):
+class TransferActions(Controller):
     """The controller for uploads and downloads.
 
     A dialog shows what a transfer will do before it starts. The transfer itself runs in the background.
     """
 
     def prepare(self) -> None:
-        self.downloads = downloads()
+        self.download_dir = default_download_dir()
         # Numbers the download requests, so that one that finishes late does not restore an older default directory.
         self._download_serial = 0
-        self._private_dir: PrivateFolder | None = None
+        self._private_dir: PrivateTempDir | None = None
         self._delivering: dict[str, Path] = {}  # temporary directories of browser downloads, by Textual's delivery key
 
     # -- storing and retrieving
 
-    async def restore_downloads(self, place: str) -> None:
+    async def restore_download_dir(self, place: str) -> None:
         """Make `place`, the download directory saved by the previous session, the default again if it still exists."""
-        before = self.downloads
-        there = await local_fs.is_folder(place)
-        if self.downloads != before:  # the user has chosen another directory in the meantime
+        before = self.download_dir
+        there = await local_fs.is_directory(place)
+        if self.download_dir != before:  # the user has chosen another directory in the meantime
             return
         if there:
-            self.downloads = place
+            self.download_dir = place
         else:
-            self.bridge.note(Level.INFO, f"{place} is no longer a directory; downloads go to {self.downloads}")
+            self.bridge.note(Level.INFO, f"{place} is no longer a directory; downloads go to {self.download_dir}")
 
     def do_store(self) -> None:
         self.open_store()
 
-    def open_store(self, paths: Sequence[str] = (), folder: str = "", excluded: Excluded = ALL) -> None:
+    def open_store(self, paths: Sequence[str] = (), folder: str = "", excluded: Excluded = NO_EXCLUDES) -> None:
         """Open the upload dialog with the local `paths`.
 
         `folder` and `excluded` are the initial values of its fields. `folder` defaults to the folder that is open in
@@ -77,16 +77,16 @@ class Transfers(Controller):
         from dfs_tui.transfers.store_dialog import StoreDialog  # imported on first use, for a faster start
 
         if why_not := self.why_not_store():
-            self.say(why_not, Level.WARNING)
+            self.show_message(why_not, Level.WARNING)
             return
-        folder = folder or self.app.folders.here
+        folder = folder or self.app.folders.current
         dialog = StoreDialog(
             paths,
-            scan=lambda paths, excluded: self.bridge.answer(scan.scan(paths, excluded)),
-            list_folder=local_fs.list_folder,
-            dropped=self.bridge.own.dropped_paths,
+            scan=lambda paths, excluded: self.bridge.result_or_error(scan.scan(paths, excluded)),
+            list_folder=local_fs.list_directory,
+            dropped=self.bridge.own_transfers.dropped_paths,
             existing=self.bridge.keys.entries,
-            room=self.free_space,
+            free_space=self.free_space,
             glyphs=self.glyphs,
             folder=folder,
             excluded=excluded,
@@ -96,9 +96,9 @@ class Transfers(Controller):
 
     def why_not_store(self) -> str:
         """Return a message that explains why uploads are not possible now, or "" if they are."""
-        if not self.app.offers("store"):
+        if not self.app.is_available("store"):
             return "Nothing can be stored: this dashboard was opened with --read-only."
-        if self.bridge.picture(self.glyphs).view.connection is not Connection.LIVE:
+        if self.bridge.view_model(self.glyphs).view.connection is not Connection.LIVE:
             return "No node is reachable, so nothing can be stored now. 1 shows the nodes."
         if not self.bridge.view.can_store:
             return "Too few nodes are connected, so nothing can be stored now. 2 shows the nodes, S starts one."
@@ -109,11 +109,11 @@ class Transfers(Controller):
 
         return make_pictures(self._temp_dir())
 
-    def _store(self, request: StoreRequested) -> None:
+    def _store(self, request: UploadRequest) -> None:
         slowly = self._private_dir is not None and Path(request.origin).parent == self._temp_dir()
         self.run(self._store_all(replace(request, slowly=slowly)), "store", "transfers")
 
-    async def _store_all(self, request: StoreRequested) -> None:
+    async def _store_all(self, request: UploadRequest) -> None:
         """Upload the requested files. On success, record edited copies of opened files as stored, so they can be
         deleted.
         """
@@ -122,17 +122,17 @@ class Transfers(Controller):
             paths = (
                 Path(file.path) for file in request.plan.files if file.path.startswith(f"{self._private_dir.path}/")
             )
-            states = {path: changed_at(path) for path in paths if path.exists()}
-        if await self.bridge.own.store(request):
+            states = {path: mtime_ns(path) for path in paths if path.exists()}
+        if await self.bridge.own_transfers.store(request):
             for path, at in states.items():
-                note_stored(path, at)
+                mark_stored(path, at)
 
     def free_space(self, key: str) -> tuple[int, int]:
         """Return the target number of copies for `key`, and the cluster's raw free space in bytes (-1 if unknown).
 
         The space is counted before replication, so an upload needs its size times the number of copies.
         """
-        view_model = self.bridge.picture(self.glyphs)
+        view_model = self.bridge.view_model(self.glyphs)
         newest, copies = view_model.view.freshest, view_model.wanted.of(key)
         if newest is None:
             return copies, -1
@@ -147,44 +147,44 @@ class Transfers(Controller):
         """
         entries = self.app.keys.selected_entries()
         if len(entries) == 1 and place:
-            self.retrieve((RetrieveRequested(entries[0].key, entries[0].size, place, if_exists=if_exists),))
+            self.retrieve((DownloadRequest(entries[0].key, entries[0].size, place, if_exists=if_exists),))
         elif entries:
-            self.ask_place(entries, place or self.downloads, if_exists)
+            self.ask_destination(entries, place or self.download_dir, if_exists)
 
     def do_retrieve(self) -> None:
         if self.app.view_name != "keys":
             self.app.enter("keys")
-            self.say("Choose a key, then press r.")
+            self.show_message("Choose a key, then press r.")
             return
         entries = self.app.keys.selected_entries()
         if not entries:
-            self.say("There is no key to retrieve.", Level.WARNING)
+            self.show_message("There is no key to retrieve.", Level.WARNING)
         elif self.bridge.past is not None and self.bridge.past.deleted and any(e.key.endswith("/") for e in entries):
-            self.say("First restore this folder (R), then retrieve it.", Level.WARNING)
+            self.show_message("First restore this folder (R), then retrieve it.", Level.WARNING)
         elif self.app.is_web:
             keys = [self.bridge.listed.entries[key] for key in self.app.keys.selected()]
-            self.retrieve(tuple(RetrieveRequested(entry.key, entry.size, "") for entry in keys))
+            self.retrieve(tuple(DownloadRequest(entry.key, entry.size, "") for entry in keys))
         else:
-            self.ask_place(entries, self.downloads)
+            self.ask_destination(entries, self.download_dir)
 
-    def ask_place(
+    def ask_destination(
         self, entries: Sequence[KeyEntry], place: str, if_exists: IfExists = IfExists.NUMBER, name: str = ""
     ) -> None:
         """Ask the user where to download `entries`, proposing the path `place`, and then start the downloads.
 
         `name` is the file name to propose for a single entry, if it should differ from the last part of the key.
         """
-        dialog = RetrieveDialog(entries, place, local_fs.list_folder, self.glyphs, name=name, if_exists=if_exists)
+        dialog = RetrieveDialog(entries, place, local_fs.list_directory, self.glyphs, name=name, if_exists=if_exists)
         self.ask(dialog, self.retrieve)
 
-    def retrieve(self, requests: Sequence[RetrieveRequested]) -> list[Worker[None]]:
+    def retrieve(self, requests: Sequence[DownloadRequest]) -> list[Worker[None]]:
         """Start a download for each request, and return the workers that run them."""
         if self.app.is_web:
             workers = [self.run(self._deliver(request), "retrieve", "transfers") for request in requests]
         else:
             self._download_serial += 1
             if requests[0].place.endswith("/"):
-                self.downloads = requests[0].base or requests[0].place
+                self.download_dir = requests[0].base or requests[0].place
             workers = [
                 self.run(self._retrieve(self._as_listed(request), self._download_serial), "retrieve", "transfers")
                 for request in requests
@@ -192,7 +192,7 @@ class Transfers(Controller):
         self.app.lists.unmark()
         return workers
 
-    def _as_listed(self, request: RetrieveRequested) -> RetrieveRequested:
+    def _as_listed(self, request: DownloadRequest) -> DownloadRequest:
         """Return `request` adjusted to the listing on screen, which may show past versions instead of current ones."""
         past, listed = self.bridge.past, self.bridge.listed
         if request.is_folder:
@@ -201,24 +201,24 @@ class Transfers(Controller):
             return request
         return replace(request, version=listed.entries[request.key].version)
 
-    async def _retrieve(self, request: RetrieveRequested, serial: int) -> None:
+    async def _retrieve(self, request: DownloadRequest, serial: int) -> None:
         """Download a file or folder, and save its directory as the default for later downloads and sessions.
 
         `serial` is the number of the request. Only the most recent request changes the default.
         """
-        path = await self.bridge.own.retrieve(request)
+        path = await self.bridge.own_transfers.retrieve(request)
         if path and serial == self._download_serial:
-            self.downloads = folder_of(path, request.base)
-            self.app.preferences.change(place=self.downloads)
+            self.download_dir = folder_of(path, request.base)
+            self.app.preferences.change(place=self.download_dir)
 
     # -- downloads in a browser
 
-    async def _deliver(self, request: RetrieveRequested) -> None:
+    async def _deliver(self, request: DownloadRequest) -> None:
         """Download a file to a temporary directory, then send it to the browser. Send nothing if the download fails."""
         directory = Path(await asyncio.to_thread(lambda: tempfile.mkdtemp(dir=self._temp_dir())))
-        self.bridge.own.in_browser = True
+        self.bridge.own_transfers.in_browser = True
         try:
-            await self.bridge.own.retrieve(replace(request, place=f"{directory}/", base=""))
+            await self.bridge.own_transfers.retrieve(replace(request, place=f"{directory}/", base=""))
             files = await asyncio.to_thread(lambda: list(directory.iterdir()))
             for file in files:
                 key = self.app.deliver_binary(file, save_filename=file.name, mime_type="application/octet-stream")
@@ -231,7 +231,7 @@ class Transfers(Controller):
     def _temp_dir(self) -> Path:
         """Return this dashboard's private temporary directory, which is created on first use and deleted on exit."""
         if self._private_dir is None:
-            self._private_dir = PrivateFolder()
+            self._private_dir = PrivateTempDir()
         return self._private_dir.path
 
     async def end_delivery(self, key: str, *, failed: bool = False) -> None:
@@ -260,7 +260,7 @@ class Transfers(Controller):
         """Open a downloaded file: the selected one in the Transfers view, or the most recent one in any other view."""
         why_not = self.why_not_open()
         if why_not:
-            self.say(why_not, Level.WARNING)
+            self.show_message(why_not, Level.WARNING)
         elif self.app.view_name == "transfers":
             self.do_open()
         else:
@@ -269,7 +269,7 @@ class Transfers(Controller):
 
     def _open_file_of(self, transfer: Transfer | None) -> None:
         if transfer is None or not transfer.path:
-            self.say("Only files that were retrieved completely can be opened.", Level.WARNING)
+            self.show_message("Only files that were retrieved completely can be opened.", Level.WARNING)
             return
         self.run(self._ask_and_open(transfer.path), "open")
 
@@ -278,16 +278,16 @@ class Transfers(Controller):
 
         Returns None, after showing a warning, if neither a desktop nor an editor is available.
         """
-        why_not = await local_fs.with_deadline(local_fs.DISK_TIMEOUT_S, open_with.why_not)
+        why_not = await local_fs.with_deadline(local_fs.DISK_TIMEOUT_S, open_with.why_unavailable)
         editor = await local_fs.with_deadline(local_fs.DISK_TIMEOUT_S, open_with.terminal_program) if why_not else []
         if why_not and not editor:
-            self.say(f"Not opened: {why_not}; set EDITOR to use a terminal editor", Level.WARNING)
+            self.show_message(f"Not opened: {why_not}; set EDITOR to use a terminal editor", Level.WARNING)
             return None
         return editor
 
     async def _open_in(self, editor: Sequence[str], path: str) -> None:
         if editor:
-            await self.lend_terminal([*editor, path])
+            await self.run_in_terminal([*editor, path])
         else:
             await self._ask_and_open(path)
 
@@ -302,18 +302,20 @@ class Transfers(Controller):
             return
         directory = await asyncio.to_thread(lambda: tempfile.mkdtemp(dir=self._temp_dir()))
         cluster = self.app.clusters.shown
-        path = await self.bridge.own.retrieve(RetrieveRequested(entry.key, entry.size, f"{directory}/", entry.version))
+        path = await self.bridge.own_transfers.retrieve(
+            DownloadRequest(entry.key, entry.size, f"{directory}/", entry.version)
+        )
         if not path:
             return
-        seen = changed_at(Path(path))
-        note_opened(Path(path), seen)
+        seen = mtime_ns(Path(path))
+        mark_opened(Path(path), seen)
         await self._open_in(editor, path)
         while True:
             origin = TaskOrigin(self.bridge, self.app.key_at, None)
-            BEGUN.set(origin)  # open the dialog only if the user has typed nothing since the last check
-            await asyncio.sleep(LOOK_S)
+            TASK_ORIGIN.set(origin)  # open the dialog only if the user has typed nothing since the last check
+            await asyncio.sleep(MODIFIED_POLL_S)
             with contextlib.suppress(OSError):  # some editors replace the file, so it may be missing briefly
-                now = changed_at(Path(path))
+                now = mtime_ns(Path(path))
                 here = self.app.clusters.shown == cluster and self.bridge.view.can_store
                 if now != seen and here and not self.is_typing(origin):
                     seen = now
@@ -327,11 +329,11 @@ class Transfers(Controller):
     async def _ask_and_open(self, path: str) -> None:
         """Open a local file. If that might execute it, ask the user first, because anyone could have stored it."""
         if not await open_with.may_run(path):
-            await self.bridge.own.open_file(path)
+            await self.bridge.own_transfers.open_file(path)
             return
         shown = fmt.clip_middle(fmt.printable(fmt.tilde(path)), 66, self.glyphs.ellipsis)
         text = [shown, "", "Its name or permissions suggest that this is a program: opening it may run it."]
-        opens = ("o", "Open it", lambda: self.run(self.bridge.own.open_file(path), "open"))
+        opens = ("o", "Open it", lambda: self.run(self.bridge.own_transfers.open_file(path), "open"))
         missed = f"{Path(path).name} was downloaded but may be a program: type ':open' to confirm opening it."
         self.confirm("Open this program?", text, opens, danger=True, missed=missed)
 
@@ -346,7 +348,7 @@ class Transfers(Controller):
             return
         transfer = self.bridge.transfers.get(row)
         if transfer is None:
-            self.say("No transfer is selected.", Level.WARNING)
+            self.show_message("No transfer is selected.", Level.WARNING)
             return
         view, width = self.bridge.view, self.app.size.width - 12
         lines = transfer_lines(transfer, self.bridge.now(), self.glyphs, node_names(view), width)
@@ -365,12 +367,12 @@ class Transfers(Controller):
         warning; `what` is its ending, such as "nothing is paused".
         """
         if not transfers:
-            self.say("No running transfer is selected.", Level.WARNING)
+            self.show_message("No running transfer is selected.", Level.WARNING)
             return []
         affected = [transfer for transfer in transfers if act(transfer.id)]
         if not affected:
             whose = "This transfer was" if len(transfers) == 1 else "These transfers were"
-            self.say(f"{whose} not started by this dashboard, so {what}.", Level.WARNING)
+            self.show_message(f"{whose} not started by this dashboard, so {what}.", Level.WARNING)
         self.app.pump()
         return affected
 
@@ -378,13 +380,17 @@ class Transfers(Controller):
         return [transfer for transfer in self._selected() if not transfer.ended]
 
     def do_cancel(self) -> None:
-        if self._apply_to_own(self._selected_unfinished(), "nothing is cancelled", self.bridge.own.cancel):
+        if self._apply_to_own(self._selected_unfinished(), "nothing is cancelled", self.bridge.own_transfers.cancel):
             self.app.lists.unmark()
 
     def do_hold(self) -> None:
         running = self._selected_unfinished()
         moving = [transfer for transfer in running if transfer.state is not TransferState.PAUSED]
-        self._apply_to_own(moving or running, "nothing is paused", lambda name: self.bridge.own.hold(name) is not None)
+        self._apply_to_own(
+            moving or running,
+            "nothing is paused",
+            lambda name: self.bridge.own_transfers.toggle_pause(name) is not None,
+        )
 
     def do_sooner(self) -> None:
         self._prioritise(1)
@@ -399,31 +405,35 @@ class Transfers(Controller):
         """
         waiting = [transfer for transfer in self._selected_unfinished() if transfer.waits]
         if not waiting:
-            self.say("No file is waiting: the priority only affects files that have not started.", Level.WARNING)
+            self.show_message(
+                "No file is waiting: the priority only affects files that have not started.", Level.WARNING
+            )
             return
-        found = [(transfer, self.bridge.own.prioritise(transfer.id, step)) for transfer in waiting]
+        found = [(transfer, self.bridge.own_transfers.prioritise(transfer.id, step)) for transfer in waiting]
         affected = [(transfer.name, priority) for transfer, priority in found if priority is not None]
         if affected:
             name, priority = affected[0]
             who = fmt.clip_middle(fmt.printable(name), 40, self.glyphs.ellipsis) if len(affected) == 1 else "They"
-            self.say(priority_words(who, priority if len(affected) == 1 else step, many=len(affected) > 1))
+            self.show_message(priority_message(who, priority if len(affected) == 1 else step, many=len(affected) > 1))
         else:
-            self.say("Only transfers started by this dashboard can change their priority.", Level.WARNING)
+            self.show_message("Only transfers started by this dashboard can change their priority.", Level.WARNING)
         self.app.pump()
 
     def do_retry(self) -> None:
         requests = [
-            request for transfer in self._selected() if (request := self.bridge.own.again(transfer.id)) is not None
+            request
+            for transfer in self._selected()
+            if (request := self.bridge.own_transfers.take_retry(transfer.id)) is not None
         ]
         if not requests:
-            self.say("Only this dashboard's failed or cancelled transfers can be retried.", Level.WARNING)
+            self.show_message("Only this dashboard's failed or cancelled transfers can be retried.", Level.WARNING)
             return
         self.app.lists.unmark()
         for request in requests:
-            if isinstance(request, StoreRequested):
+            if isinstance(request, UploadRequest):
                 self.run(self._store_all(request), "store", "transfers")
             else:
-                self.run(self.bridge.own.retrieve(request), "retrieve", "transfers")
+                self.run(self.bridge.own_transfers.retrieve(request), "retrieve", "transfers")
 
     def do_tab_before(self) -> None:
         self._cycle_tab(-1)
@@ -432,7 +442,7 @@ class Transfers(Controller):
         self._cycle_tab(1)
 
     def _cycle_tab(self, step: int) -> None:
-        self.show_tab(next_tab(self.app.main(TransfersPane, "#transfers").tab, step))
+        self.show_tab(next_tab(self.app.main_widget(TransfersPane, "#transfers").tab, step))
 
     def do_clear(self) -> None:
         self.bridge.receive(FinishedCleared())
@@ -440,8 +450,8 @@ class Transfers(Controller):
 
     def show_tab(self, tab: str) -> None:
         """Switch the Transfers view to `tab`, which selects transfers by state, and clear the marks."""
-        self.bridge.row_marks["transfers"].drop()
-        self.app.main(TransfersPane, "#transfers").tab = tab
+        self.bridge.row_marks["transfers"].reset()
+        self.app.main_widget(TransfersPane, "#transfers").tab = tab
         self.app.draw()
 
 
@@ -454,7 +464,7 @@ def folder_of(path: str, base: str) -> str:
     return f"{fmt.tilde(str(directory)).rstrip('/')}/"
 
 
-def downloads() -> str:
+def default_download_dir() -> str:
     """Return the default download directory: ~/Downloads/ or else ~/, or the working directory if there is no home."""
     home = user_home()
     if home == "~":

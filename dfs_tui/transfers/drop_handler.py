@@ -24,8 +24,8 @@ from dfs_tui.cluster.state import Connection
 from dfs_tui.cluster.types import Level
 from dfs_tui.transfers import scan as scanning
 from dfs_tui.transfers.drop_parser import BurstGuard, KeyDecision
-from dfs_tui.transfers.state import StoreRequested
-from dfs_tui.transfers.upload_plan import AT_ONCE_BYTES, Scan, at_once
+from dfs_tui.transfers.state import UploadRequest
+from dfs_tui.transfers.upload_plan import INSTANT_BYTES_MAX, Scan, instant_plan
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.dialog import Dialog
 from dfs_tui.widgets.fields import DropInput
@@ -35,7 +35,7 @@ FIELD_KEYS = ("colon", "slash")  # these keys open a text field, which must rece
 PASTE_S = 0.08  # several dropped files may arrive as several pastes within this time
 
 
-class Drops(Controller):
+class DropHandler(Controller):
     """The controller that recognises files dropped on the window and uploads them."""
 
     def prepare(self) -> None:
@@ -46,13 +46,13 @@ class Drops(Controller):
         self._pending_undo: set[str] = set()  # keys to remove as soon as their upload completes
         self._just_stored: set[str] = set()  # keys that are stored but not yet on the undo stack
 
-    async def take_key(self, event: events.Key) -> bool:
+    async def handle_key(self, event: events.Key) -> bool:
         """Pass a key press through the guard that detects dropped paths.
 
         Returns False if a text field is taking input, in which case the caller must handle the key as usual.
         """
         if self._takes_text():
-            await self._apply_decision(self._guard.settle())
+            await self._apply_decision(self._guard.flush())
             return False
         self._guard.instant = INSTANT if self._is_harmless(event.key) else frozenset()
         # Use the key's arrival time, not the current time, so that a busy event loop does not split a burst.
@@ -69,7 +69,7 @@ class Drops(Controller):
         """
         if len(self.app.screen_stack) > 1 or not self.app.is_drawn:
             return False
-        action = self.app.settings.table.action_for(key, self.app.keys_view)
+        action = self.app.settings.table.action_for(key, self.app.key_context)
         return action is None or action.id == "command" or action.id.startswith("view_")
 
     def _takes_text(self) -> bool:
@@ -94,11 +94,11 @@ class Drops(Controller):
         if self.app.message_queue_size:  # more of the burst may be waiting
             self._schedule_flush()
         elif time.monotonic() >= self._guard.due:
-            await self.settle_keys()
+            await self.flush_keys()
 
-    async def settle_keys(self) -> None:
+    async def flush_keys(self) -> None:
         """Release the keys that the guard is holding, as key presses or as a dropped path, without waiting longer."""
-        await self._apply_decision(self._guard.settle())
+        await self._apply_decision(self._guard.flush())
 
     async def _apply_decision(self, decision: KeyDecision[events.Key]) -> None:
         for key in decision.keys:
@@ -107,7 +107,7 @@ class Drops(Controller):
         if decision.pasted:  # no delay as for real pastes: the next key may belong to a filter that this opens
             self.run(self._offer(decision.pasted, None, decision.typed), "drop", "drop")
 
-    def take_paste(self, text: str) -> None:
+    def handle_paste(self, text: str) -> None:
         """Handle pasted text that no text field has consumed. It may be the paths of dropped files."""
         self._pasted.append(text)
         self.app.set_timer(PASTE_S, self._take_pasted)
@@ -116,9 +116,9 @@ class Drops(Controller):
         """Handle all pastes that arrived within PASTE_S as one drop."""
         text, self._pasted = "\n".join(self._pasted), []
         if text:
-            self.take_text(text, None)
+            self.handle_text(text, None)
 
-    def take_text(self, text: str, field: DropInput | None) -> None:
+    def handle_text(self, text: str, field: DropInput | None) -> None:
         """Offer to upload the files that `text` names. If it names none, insert it into `field`, where it was
         pasted.
         """
@@ -127,18 +127,20 @@ class Drops(Controller):
     async def _offer(self, text: str, field: DropInput | None, typed: Sequence[events.Key] = ()) -> None:
         from dfs_tui.transfers.store_dialog import StoreDialog
 
-        paths = await self.bridge.own.dropped_paths(text)
+        paths = await self.bridge.own_transfers.dropped_paths(text)
         if not paths:
             if field is not None:
-                field.take_text(text)
+                field.insert_pasted(text)
             elif not await self._filter_by(text, typed):
-                self.say(f"Not a file on this machine: {fmt.clip(fmt.printable(text.strip()), 60)}", Level.WARNING)
+                self.show_message(
+                    f"Not a file on this machine: {fmt.clip(fmt.printable(text.strip()), 60)}", Level.WARNING
+                )
         elif isinstance(self.app.screen, StoreDialog):
             self.app.screen.add_paths(paths)
         elif len(self.app.screen_stack) > 1:
-            self.say("Close this dialog first, then drop again.", Level.WARNING)
+            self.show_message("Close this dialog first, then drop again.", Level.WARNING)
         else:
-            await self.take_dropped(paths)
+            await self.handle_drop(paths)
 
     async def _filter_by(self, text: str, typed: Sequence[events.Key]) -> bool:
         """Treat a burst of keys that starts with `/` as a filter: open the filter field and replay the other keys.
@@ -155,7 +157,7 @@ class Drops(Controller):
 
     # -- instant uploads of small files
 
-    async def take_dropped(self, paths: Sequence[str]) -> None:
+    async def handle_drop(self, paths: Sequence[str]) -> None:
         """Open the upload dialog for the dropped `paths`, or upload a single small file immediately if enabled."""
         request = await self._instant_request(paths)
         if request is None:
@@ -164,52 +166,52 @@ class Drops(Controller):
         self._instant_keys = frozenset(file.key for file in request.plan.files)
         self._instant_upload = self.run(self._store(request), "store", "transfers")
         key = fmt.clip_middle(fmt.printable(request.plan.name), 40, self.glyphs.ellipsis)
-        self.say(f"Storing {key} now; z undoes it (:drop ask confirms first)")
+        self.show_message(f"Storing {key} now; z undoes it (:drop ask confirms first)")
 
-    async def _instant_request(self, paths: Sequence[str]) -> StoreRequested | None:
+    async def _instant_request(self, paths: Sequence[str]) -> UploadRequest | None:
         """Return the request for an instant upload of `paths`, or None if the upload dialog is needed.
 
         The dialog is needed if instant uploads are off, and for several files, a large file or an existing key.
         """
-        live = self.bridge.picture(self.glyphs).view.connection is Connection.LIVE
-        instant = self.app.preferences.remembered.drop == "instant"
-        if not instant or len(paths) != 1 or not live or not self.app.offers("store"):
+        live = self.bridge.view_model(self.glyphs).view.connection is Connection.LIVE
+        instant = self.app.preferences.saved_state.drop == "instant"
+        if not instant or len(paths) != 1 or not live or not self.app.is_available("store"):
             return None
-        if await local_fs.is_folder(paths[0]):  # scanning a directory takes time, and the dialog shows that
+        if await local_fs.is_directory(paths[0]):  # scanning a directory takes time, and the dialog shows that
             return None
-        scan = await self.bridge.answer(scanning.scan(paths))
+        scan = await self.bridge.result_or_error(scanning.scan(paths))
         if not isinstance(scan, Scan) or self.bridge.keys.loading:
             return None
-        folder = self.app.folders.here
-        made = at_once(scan, folder, self.bridge.keys.entries, *self.app.transfers.free_space(folder))
-        return StoreRequested(made, paths[0], folder) if made is not None else None
+        folder = self.app.folders.current
+        made = instant_plan(scan, folder, self.bridge.keys.entries, *self.app.transfers.free_space(folder))
+        return UploadRequest(made, paths[0], folder) if made is not None else None
 
-    async def _store(self, request: StoreRequested) -> None:
+    async def _store(self, request: UploadRequest) -> None:
         key, bridge = request.plan.name, self.bridge  # the user may switch clusters during the upload
         try:
             made: dict[str, int] = {}
             # The key is missing from `made` if another client has stored the same content in the meantime.
-            if not await bridge.own.store(request, made) or key not in made:
+            if not await bridge.own_transfers.store(request, made) or key not in made:
                 return
             self._just_stored.add(key)
-            bridge.steps.stored(key, made)
+            bridge.steps.record_upload(key, made)
             if key in self._pending_undo and bridge.steps.next_undo() == (key,):
                 await bridge.steps.undo()
         finally:
             self._just_stored.discard(key)
             self._pending_undo.discard(key)
 
-    def take_back(self) -> bool:
+    def undo_instant_upload(self) -> bool:
         """Undo the instant upload that is in progress. Returns False if there is none."""
         if self._instant_upload is None or not self._instant_upload.is_running:
             return False
         self.app.pump()
         if self._is_confirming():  # it may be too late to cancel, so undo the upload when it completes
             self._pending_undo |= self._instant_keys
-            self.say("Too late to cancel: the file will be removed as soon as it is stored.")
+            self.show_message("Too late to cancel: the file will be removed as soon as it is stored.")
         else:
             self._instant_upload.cancel()
-            self.say("Cancelled before it was stored.")
+            self.show_message("Cancelled before it was stored.")
         return True
 
     def _is_confirming(self) -> bool:
@@ -223,18 +225,18 @@ class Drops(Controller):
 
     def set_mode(self, wanted: str) -> None:
         """Set how small dropped files are handled ("ask" or "instant"), and show the mode. "" only shows it."""
-        if wanted and wanted not in DROPS:
-            self.say(f"Unknown mode '{wanted}': use drop {' or drop '.join(DROPS)}.", Level.WARNING)
+        if wanted and wanted not in DROP_MODES:
+            self.show_message(f"Unknown mode '{wanted}': use drop {' or drop '.join(DROP_MODES)}.", Level.WARNING)
             return
         if wanted:
             self.app.preferences.change(drop=wanted)
-        instant = self.app.preferences.remembered.drop == "instant"
-        small = f"A file of less than {fmt.size(AT_ONCE_BYTES)} with a new key"
-        self.say(
+        instant = self.app.preferences.saved_state.drop == "instant"
+        small = f"A file of less than {fmt.size(INSTANT_BYTES_MAX)} with a new key"
+        self.show_message(
             f"{small} is stored as soon as it is dropped; z undoes it."
             if instant
             else "Every dropped file needs confirmation."
         )
 
 
-DROPS = ("ask", "instant")
+DROP_MODES = ("ask", "instant")

@@ -191,14 +191,14 @@ class BurstGuard(Generic[K]):
         path.
         """
         types = character is not None and len(character) == 1 and (character.isprintable() or character in "\r\n")
-        decided = [self.settle()] if self._held and (now > self.due or not types) else []
+        decided = [self.flush()] if self._held and (now > self.due or not types) else []
         if character is None or not types or (character in self.instant and not self._held):
             return [*decided, KeyDecision((key,))]
         self._held.append((key, character))
         self._last = now
         return decided
 
-    def settle(self) -> KeyDecision[K]:
+    def flush(self) -> KeyDecision[K]:
         """Release the held keys: as a paste if they form a burst, otherwise as ordinary key presses."""
         text, keys, self._held = self._text, tuple(key for key, _ in self._held), []
         return KeyDecision(pasted=text, typed=keys) if self._is_burst(text) else KeyDecision(keys)

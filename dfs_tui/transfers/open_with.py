@@ -48,13 +48,13 @@ async def open_file(path: str) -> None:
 
     Raises SourceError if the file, a desktop or the opener is missing, or if the opener fails.
     """
-    found = await with_deadline(DISK_TIMEOUT_S, why_not)
+    found = await with_deadline(DISK_TIMEOUT_S, why_unavailable)
     if found:
         raise SourceError(found)
     await with_deadline(DISK_TIMEOUT_S + WAIT_S, lambda: _open(path))
 
 
-def why_not() -> str:
+def why_unavailable() -> str:
     """Return why this machine cannot open files in desktop applications, or "" if it can."""
     if shutil.which(program()) is None:
         return f"there is no {program()} on this machine"

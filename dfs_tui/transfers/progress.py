@@ -26,19 +26,21 @@ from dfs_tui.cluster.source import with_names
 if TYPE_CHECKING:
     from dfs_core.client import Client, FileStored, Found, KeyEntry, Problem, Retrieved
     from dfs_core.client.folders.store import Turn
-    from dfs_tui.transfers.state import RetrieveRequested
-    from dfs_tui.transfers.upload_plan import ToStore
+    from dfs_tui.transfers.state import DownloadRequest
+    from dfs_tui.transfers.upload_plan import PlannedFile
 
-Tell = Callable[[int, int, int], None]  # called with: bytes transferred, files completed, bytes of the stored files
+ReportProgress = Callable[
+    [int, int, int], None
+]  # called with: bytes transferred, files completed, bytes of the stored files
 Advice = Sequence[tuple[type[DfsError] | tuple[type[DfsError], ...], str]]
 _RETRY_HINT = "R sends only what is missing"
-STORE: Advice = (
+UPLOAD_ADVICE: Advice = (
     (FileUnusable, "It was not stored; fix the cause, then press R"),
     (NotEnoughCopies, f"Uploaded data is kept; free up space on those nodes or start them (S), then {_RETRY_HINT}"),
     ((NoMajority, StoreFull, PeerError), _RETRY_HINT),
     (OutcomeUnknown, "Check in Keys (4) whether it was stored before you press R"),
 )
-RETRIEVE: Advice = (
+DOWNLOAD_ADVICE: Advice = (
     (KeyNotFound, "The key has been removed. Nothing was written"),
     (VersionNotFound, "Nothing was written; h shows the existing versions"),
     ((ChunkCorrupt, ChunkNotFound), "Nothing was written; start the missing nodes, then press R; h has older versions"),
@@ -48,13 +50,13 @@ RETRIEVE: Advice = (
 )
 
 
-def advised(error: object, text: str, advice: Advice) -> str:
+def with_advice(error: object, text: str, advice: Advice) -> str:
     """Return the error message `text`, followed by the first entry of `advice` that matches the type of `error`."""
     hint = next((text for kinds, text in advice if isinstance(error, kinds)), "")
     return f"{text.rstrip('.')}. {hint}" if hint else text.rstrip(".")
 
 
-class StoreTally:
+class UploadTracker:
     """Runs one upload of a set of files and tracks its progress across pauses and reconnects.
 
     `folders` are the entries for empty directories and directory permissions. They are uploaded too, but not counted.
@@ -62,9 +64,9 @@ class StoreTally:
 
     def __init__(
         self,
-        files: Sequence[ToStore],
-        folders: Sequence[ToStore],
-        report: Tell,
+        files: Sequence[PlannedFile],
+        folders: Sequence[PlannedFile],
+        report: ReportProgress,
         turn: Turn,
         names: Mapping[str, str],
         *,
@@ -90,7 +92,7 @@ class StoreTally:
     def files_done(self) -> int:
         return len(self._stored)
 
-    def left(self) -> list[ToStore]:
+    def remaining(self) -> list[PlannedFile]:
         """Return the files that have not been stored yet."""
         return [file for key, file in self.files.items() if key not in self._stored]
 
@@ -98,9 +100,9 @@ class StoreTally:
         """Reset the counters for a new attempt, and return the (path, key) pairs that remain to be uploaded."""
         self.failures.clear()
         self._moved = self._stored_bytes
-        return [(file.path, file.key) for file in (*self.left(), *self._folders)]
+        return [(file.path, file.key) for file in (*self.remaining(), *self._folders)]
 
-    async def carry(self, client: Client) -> None:
+    async def run(self, client: Client) -> None:
         """Upload the remaining files.
 
         A file counts as stored once it is durable on enough nodes. If the task is cancelled, the other keys are left
@@ -134,7 +136,9 @@ class StoreTally:
 
     def failed(self, problem: Problem) -> None:
         """Record the error of a file that could not be stored. The upload of the other files continues."""
-        self.failures[problem.key] = advised(problem.error, with_names(str(problem.error), self._names), STORE)
+        self.failures[problem.key] = with_advice(
+            problem.error, with_names(str(problem.error), self._names), UPLOAD_ADVICE
+        )
 
     def end(self) -> None:
         """Report the final progress, counting only the bytes of files that were stored completely."""
@@ -142,17 +146,17 @@ class StoreTally:
         self.moved(0)
 
 
-class FolderTally:
+class FolderDownloadTracker:
     """Runs the download of one folder and tracks its progress."""
 
-    def __init__(self, request: RetrieveRequested, path: str, report: Tell, names: Mapping[str, str]) -> None:
+    def __init__(self, request: DownloadRequest, path: str, report: ReportProgress, names: Mapping[str, str]) -> None:
         self.request, self.path = request, path
         self.files = 0
         self.failures: list[tuple[str, str]] = []  # pairs of key and error message
         self._report, self._names = report, names
         self._bytes = 0
 
-    async def carry(self, client: Client) -> None:
+    async def run(self, client: Client) -> None:
         """Download everything below the folder, including permissions and empty directories.
 
         Existing files with different content are replaced, unless the user chose to skip them.
@@ -175,7 +179,7 @@ class FolderTally:
 
     def failed(self, problem: Problem) -> None:
         """Record the error of a file that could not be downloaded."""
-        why = advised(problem.error, with_names(str(problem.error), self._names), RETRIEVE)
+        why = with_advice(problem.error, with_names(str(problem.error), self._names), DOWNLOAD_ADVICE)
         self.failures.append((problem.name, why))
 
     def moved(self, count: int) -> None:

@@ -8,17 +8,17 @@ from typing import TYPE_CHECKING
 from dfs_tui.cluster.render import why_empty
 from dfs_tui.cluster.types import Direction, TransferState
 from dfs_tui.files.render import keys_empty
-from dfs_tui.transfers.state import NAMES, Summary, Transfer, in_order, in_tab, summarise
+from dfs_tui.transfers.state import TAB_NAMES, Summary, Transfer, in_order, in_tab, summarise
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import (
+    EMPTY_CELL,
     GAP,
-    NOTHING,
     Cell,
     Column,
     Glyphs,
-    Placed,
     Row,
+    SizedColumn,
     Span,
     Tone,
     cell,
@@ -85,7 +85,7 @@ def transfer_cells(
     }
 
 
-def priority_words(name: str, priority: int, *, many: bool = False) -> str:
+def priority_message(name: str, priority: int, *, many: bool = False) -> str:
     """Return the message that confirms a transfer's new priority.
 
     With `many`, the message is about several transfers, and `priority` is the step by which each has changed.
@@ -115,13 +115,13 @@ def _bar(transfer: Transfer, share: float, glyphs: Glyphs) -> Cell:
     """Return the progress bar. For an upload it has three layers: fully replicated, durable and sent bytes."""
     if transfer.direction is not Direction.STORE or not transfer.size_bytes:
         return charts.bar(share, BAR_CELLS, glyphs)
-    replicated, durable = (done / transfer.size_bytes for done in (transfer.copied_bytes, transfer.safe_bytes))
+    replicated, durable = (done / transfer.size_bytes for done in (transfer.copied_bytes, transfer.durable_bytes))
     shares: list[tuple[float, str, Tone]] = [
         (replicated, glyphs.full, "good"),
-        (durable, glyphs.safe, "accent"),
+        (durable, glyphs.durable, "accent"),
         (share, glyphs.sent, "dim"),
     ]
-    return charts.layers(shares, BAR_CELLS, glyphs)
+    return charts.stacked_bar(shares, BAR_CELLS, glyphs)
 
 
 def _acknowledged(transfer: Transfer, names: Mapping[str, str]) -> str:
@@ -208,7 +208,7 @@ def counts(summary: Summary) -> list[str]:
     return [f"{count} {word}" for count, word in named if count]
 
 
-def what_is_left(summary: Summary) -> list[str]:
+def remaining_phrases(summary: Summary) -> list[str]:
     """Return phrases for the bytes left to transfer and, if it can be estimated, the remaining time."""
     phrases = [f"{fmt.size(summary.left_bytes)} left"] if summary.under_way else []
     return phrases + ([f"ETA {fmt.duration(summary.remaining_s)}"] if summary.remaining_s is not None else [])
@@ -222,7 +222,7 @@ def summary_line(summary: Summary, glyphs: Glyphs, width: int, *, pointer: str =
     if not summary.under_way:
         return ()
     rate = fmt.rate(summary.store_rate + summary.retrieve_rate)
-    parts = [*counts(summary), rate, *what_is_left(summary)]
+    parts = [*counts(summary), rate, *remaining_phrases(summary)]
     text = f"  {f' {glyphs.dot} '.join(parts)}"
     bar = charts.bar(min(summary.share, 0.999), min(BAR_CELLS, max(width - len(text), 4)), glyphs)
     spans: Cell = (*bar, (f" {int(min(summary.share, 0.99) * 100):>3}%", "strong"), (text, ""))
@@ -263,7 +263,7 @@ def _amounts(transfer: Transfer) -> list[Cell]:
         return [moved]
     return [
         moved,
-        _field("durable", f"{fmt.size(transfer.safe_bytes)}, on enough nodes"),
+        _field("durable", f"{fmt.size(transfer.durable_bytes)}, on enough nodes"),
         _field("replicated", f"{fmt.size(transfer.copied_bytes)}, with all copies"),
     ]
 
@@ -291,7 +291,7 @@ def tab_line(transfers: Iterable[Transfer], tab: str) -> Cell:
     """Return the tab bar of the Transfers view, with the number of transfers in each tab and `tab` highlighted."""
     listed = list(transfers)
     spans: list[Span] = [(" [ ]  ", "dim")]
-    for name in NAMES:
+    for name in TAB_NAMES:
         count = len(in_tab(listed, name))
         tone: Tone = "accent" if name == tab else "dim"
         label = f"{name} {count}" if count else name
@@ -321,11 +321,11 @@ def dock_lines(
     return [*lines, *[()] * (ROWS - len(rows))]
 
 
-def _join_cells(row: Row, placed: Sequence[Placed], ellipsis: str) -> Cell:
+def _join_cells(row: Row, placed: Sequence[SizedColumn], ellipsis: str) -> Cell:
     """Join the cells of a row into one line, each clipped and padded to the width of its column."""
     spans: list[Span] = []
     for each in placed:
-        clipped, length = clip_cell(row.get(each.column.name, NOTHING), each.width, ellipsis)
+        clipped, length = clip_cell(row.get(each.column.name, EMPTY_CELL), each.width, ellipsis)
         fill: Span = (" " * (each.width - length), "")
         spans += [fill, *clipped] if each.column.align == "right" else [*clipped, fill]
         spans.append((" " * GAP, ""))

@@ -10,12 +10,12 @@ from textual.binding import Binding, BindingType
 
 from dfs_core.client import IfExists, KeyEntry
 from dfs_tui.files.state import leaf_of, parent_of
-from dfs_tui.transfers.state import RetrieveRequested
+from dfs_tui.transfers.state import DownloadRequest
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Span, cell
-from dfs_tui.widgets.fields import ListFolder
+from dfs_tui.widgets.fields import ListDirectory
 from dfs_tui.widgets.path_completion import free_name
-from dfs_tui.widgets.path_dialogs import PlaceDialog
+from dfs_tui.widgets.path_dialogs import PathDialog
 
 KEYS_SHOWN = 5
 IF_EXISTS_CHOICES = (IfExists.NUMBER, IfExists.SKIP, IfExists.REPLACE)
@@ -26,7 +26,7 @@ IF_EXISTS_TEXTS = {
 }
 
 
-class RetrieveDialog(PlaceDialog[tuple[RetrieveRequested, ...]]):
+class RetrieveDialog(PathDialog[tuple[DownloadRequest, ...]]):
     """A dialog that asks for the destination of a download, and returns one request per key or folder.
 
     Several keys go into one directory, either keeping their subfolders or flattened.
@@ -41,7 +41,7 @@ class RetrieveDialog(PlaceDialog[tuple[RetrieveRequested, ...]]):
         self,
         entries: Sequence[KeyEntry],
         place: str,
-        list_folder: ListFolder,
+        list_folder: ListDirectory,
         glyphs: Glyphs,
         *,
         name: str = "",
@@ -83,19 +83,17 @@ class RetrieveDialog(PlaceDialog[tuple[RetrieveRequested, ...]]):
             lines.append((("total   ", "dim"), (fmt.size(sum(entry.size for entry in self._entries)), "")))
         return [*lines, ()]
 
-    def _requests(self, typed: str) -> tuple[RetrieveRequested, ...]:
+    def _requests(self, typed: str) -> tuple[DownloadRequest, ...]:
         if not self._many:
             entry = self._entries[0]
             version = entry.version if self._file_name else 0
-            return (
-                RetrieveRequested(entry.key, entry.size, typed, version, self._file_name, if_exists=self._if_exists),
-            )
+            return (DownloadRequest(entry.key, entry.size, typed, version, self._file_name, if_exists=self._if_exists),)
         base = typed.rstrip("/") + "/"
         names = [""] * len(self._entries)
         if self._flat and self._if_exists is not IfExists.NUMBER:  # with NUMBER, the writer picks a free name itself
             names = flat_names([entry.key for entry in self._entries])
         return tuple(
-            RetrieveRequested(
+            DownloadRequest(
                 entry.key,
                 entry.size,
                 base if self._flat else base + parent_of(entry.key[len(self._shared) :]),
@@ -109,12 +107,12 @@ class RetrieveDialog(PlaceDialog[tuple[RetrieveRequested, ...]]):
     def action_taken(self) -> None:
         """Switch to the next choice for existing files: number, skip or overwrite."""
         self._if_exists = IF_EXISTS_CHOICES[(IF_EXISTS_CHOICES.index(self._if_exists) + 1) % len(IF_EXISTS_CHOICES)]
-        self.say()
+        self.update_preview()
 
     def action_flat(self) -> None:
         """Toggle between keeping the subfolders and writing all files into one directory."""
         self._flat = self._many and not self._flat
-        self.say()
+        self.update_preview()
 
     def _destination_lines(self, typed: str) -> Sequence[Cell]:
         leaf = fmt.printable(self._file_name or leaf_of(self._entries[0].key))
@@ -131,14 +129,14 @@ class RetrieveDialog(PlaceDialog[tuple[RetrieveRequested, ...]]):
     def _footer_lines(self) -> Sequence[Cell]:
         warns = self._if_exists is IfExists.REPLACE
         words = (f"{self.glyphs.attention} " if warns else "") + IF_EXISTS_TEXTS[self._if_exists]
-        if_exists = chosen("ctrl+t", ("number", "skip", "overwrite"), IF_EXISTS_CHOICES.index(self._if_exists))
+        if_exists = option_line("ctrl+t", ("number", "skip", "overwrite"), IF_EXISTS_CHOICES.index(self._if_exists))
         lines: list[Cell] = [(*if_exists, (f" {words}", "warn" if warns else "dim"))]
         if self._many:
-            lines.append(chosen("ctrl+n", ("keep folders", "names only"), int(self._flat)))
+            lines.append(option_line("ctrl+n", ("keep folders", "names only"), int(self._flat)))
         return [*lines, (), self.buttons([("enter", "Retrieve"), ("tab", "complete"), ("esc", "Cancel")])]
 
 
-def chosen(key: str, names: Sequence[str], which: int) -> Cell:
+def option_line(key: str, names: Sequence[str], which: int) -> Cell:
     """Render a shortcut followed by the options that it cycles through.
 
     The selected option, at index `which`, is in brackets so that it is visible without colours.

@@ -15,14 +15,14 @@ from dfs_core.client.filenames import is_folder_key, key_part
 from dfs_tui.cluster.local_fs import DISK_TIMEOUT_S, with_deadline
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.transfers.drop_parser import paths_in
-from dfs_tui.transfers.upload_plan import ALL, Found, Scan, Skipped
+from dfs_tui.transfers.upload_plan import NO_EXCLUDES, Scan, ScannedFile, SkippedPath
 from dfs_tui.widgets.path_completion import user_home
 
 SCAN_TIMEOUT_S = 120.0
 FILES_MAX = 200_000
 
 
-async def scan(paths: Sequence[str], excluded: Excluded = ALL) -> Scan:
+async def scan(paths: Sequence[str], excluded: Excluded = NO_EXCLUDES) -> Scan:
     """Return the files at or below `paths`, except those that `excluded` matches.
 
     Raises SourceError if an exclude pattern is invalid, there are more than FILES_MAX files, or the disk does not
@@ -45,26 +45,26 @@ def _scan(paths: Sequence[str], excluded: Excluded) -> Scan:
         Rules.of("/", excluded)
     except InvalidInput as error:
         raise SourceError(str(error)) from None
-    files: list[Found] = []
-    folders: list[Found] = []
-    skipped: list[Skipped] = []
+    files: list[ScannedFile] = []
+    folders: list[ScannedFile] = []
+    skipped: list[SkippedPath] = []
     for path in paths:
         root = Path(path).absolute()
         name = key_part(root.name) or "files"
         how = Walked(
             folders=True,
-            left_out=lambda path: skipped.append(Skipped(path, "holds dfs's own data")),
+            left_out=lambda path: skipped.append(SkippedPath(path, "holds dfs's own data")),
             excluded=excluded,
         )
         for found in walk(Root(str(root), name, root.is_dir()), how):
             if isinstance(found, Problem):
-                skipped.append(Skipped(found.name, _reason(found.name, str(found.error))))
+                skipped.append(SkippedPath(found.name, _reason(found.name, str(found.error))))
                 continue
             if is_folder_key(found.key):
                 if needs_entry(found):
-                    folders.append(Found(found.path, found.key, 0))
+                    folders.append(ScannedFile(found.path, found.key, 0))
                 continue
-            files.append(Found(found.path, found.key, found.facts.st_size))
+            files.append(ScannedFile(found.path, found.key, found.facts.st_size))
             if len(files) > FILES_MAX:
                 raise SourceError(f"more than {FILES_MAX} files: store the subdirectories one at a time")
     return Scan(tuple(paths), tuple(files), tuple(skipped), tuple(folders))

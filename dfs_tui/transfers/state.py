@@ -22,10 +22,10 @@ from dfs_core.util.rate import Rate
 from dfs_tui.cluster import events
 from dfs_tui.cluster.types import ENDED, Direction, TransferState
 from dfs_tui.files.state import leaf_of
-from dfs_tui.transfers.upload_plan import ALL, Plan
+from dfs_tui.transfers.upload_plan import NO_EXCLUDES, Plan
 
 
-class StoreProgress(msgspec.Struct, frozen=True):
+class UploadProgress(msgspec.Struct, frozen=True):
     """The replication progress of an upload, according to the node's reports.
 
     `done_bytes` and `done_copied` are the durable and the fully replicated bytes of the finished files. `under_way`
@@ -38,7 +38,7 @@ class StoreProgress(msgspec.Struct, frozen=True):
     under_way: Mapping[str, tuple[int, int]] = {}
     chunks: Mapping[str, int] = {}
 
-    def heard(self, report: NodeTransfer) -> StoreProgress:
+    def with_report(self, report: NodeTransfer) -> UploadProgress:
         """Return the progress updated with a node's report about one file.
 
         Copies that are made after the file has finished are not counted.
@@ -52,10 +52,10 @@ class StoreProgress(msgspec.Struct, frozen=True):
         known = report.key in self.under_way
         if report.state != TransferState.DONE or not known:  # failed, a duplicate, or the earlier reports were lost
             return replace(self, under_way=rest, chunks=chunks)
-        return StoreProgress(self.done_bytes + report.bytes_done, self.done_copied + report.bytes_copied, rest, chunks)
+        return UploadProgress(self.done_bytes + report.bytes_done, self.done_copied + report.bytes_copied, rest, chunks)
 
     @property
-    def safe_bytes(self) -> int:
+    def durable_bytes(self) -> int:
         return self.done_bytes + sum(safe for safe, _ in self.under_way.values())
 
     @property
@@ -92,7 +92,9 @@ class Transfer(msgspec.Struct, frozen=True):
     path: str = ""  # the full local path of a finished download
     keys: frozenset[str] = frozenset()
     priority: int = 0
-    node_progress: StoreProgress = StoreProgress()  # for an upload: the replication progress that the node has reported
+    node_progress: UploadProgress = (
+        UploadProgress()
+    )  # for an upload: the replication progress that the node has reported
     stored_bytes: int = 0  # for an own upload: the total size of the files that are stored completely
 
     @property
@@ -100,14 +102,14 @@ class Transfer(msgspec.Struct, frozen=True):
         return self.rate.total
 
     @property
-    def safe_bytes(self) -> int:
+    def durable_bytes(self) -> int:
         """The number of bytes of an upload that are known to be durable, that is, on a write quorum of nodes."""
-        return min(max(self.stored_bytes, self.node_progress.safe_bytes), self.done_bytes)
+        return min(max(self.stored_bytes, self.node_progress.durable_bytes), self.done_bytes)
 
     @property
     def copied_bytes(self) -> int:
         """The number of bytes of an upload that are known to have their target number of copies."""
-        return min(self.node_progress.copied_bytes, self.safe_bytes)
+        return min(self.node_progress.copied_bytes, self.durable_bytes)
 
     @property
     def mean_per_s(self) -> float | None:
@@ -133,14 +135,14 @@ class Transfer(msgspec.Struct, frozen=True):
 Transfers = Mapping[str, Transfer]
 
 
-def after(transfers: Transfers, event: events.TransferEvent, now: float) -> Transfers:
+def apply_event(transfers: Transfers, event: events.TransferEvent, now: float) -> Transfers:
     """Return `transfers` updated with `event`. `now` is monotonic time.
 
     Events about unknown or finished transfers are ignored.
     """
     match event:
         case events.TransferReported():
-            return reported(transfers, event.link, event.transfer, now)
+            return apply_report(transfers, event.link, event.transfer, now)
         case events.TransferQueued():
             return {**transfers, event.id: _queued(event, now)}
         case events.FinishedCleared():
@@ -198,7 +200,7 @@ def _ended(transfer: Transfer, event: events.TransferEnded, now: float) -> Trans
     return replace(transfer, state=event.state, ended_at=now, text=event.text, place=place, path=event.path)
 
 
-def reported(transfers: Transfers, link: str, report: NodeTransfer, now: float) -> Transfers:
+def apply_report(transfers: Transfers, link: str, report: NodeTransfer, now: float) -> Transfers:
     """Return `transfers` updated with a report from the node on connection `link`.
 
     A report about an own transfer only adds its replication progress. Any other report creates or updates a separate
@@ -208,7 +210,7 @@ def reported(transfers: Transfers, link: str, report: NodeTransfer, now: float) 
     known = transfers.get(name)
     mine = _match_own_transfer(transfers.values(), report, now) if known is None else None
     if mine is not None:
-        return {**transfers, mine.id: replace(mine, node_progress=mine.node_progress.heard(report))}
+        return {**transfers, mine.id: replace(mine, node_progress=mine.node_progress.with_report(report))}
     if known is not None and known.ended:
         return transfers
     state = _parse_enum(TransferState, report.state, TransferState.ACTIVE)
@@ -228,7 +230,7 @@ def reported(transfers: Transfers, link: str, report: NodeTransfer, now: float) 
         state=state,
         size_bytes=report.bytes_total,
         rate=base.rate.observe(now, report.bytes_done),
-        node_progress=base.node_progress.heard(report),
+        node_progress=base.node_progress.with_report(report),
         text=report.error,
         ended_at=now if over else 0.0,
         files_done=1 if state is TransferState.DONE else 0,
@@ -241,7 +243,7 @@ def _parse_enum(kind: type[E], word: str, otherwise: E) -> E:
     return next((each for each in kind if each == word), otherwise)
 
 
-def link_gone(transfers: Transfers, link: str, now: float) -> Transfers:
+def fail_lost_transfers(transfers: Transfers, link: str, now: float) -> Transfers:
     """Return `transfers` with other clients' unfinished transfers on the lost connection `link` marked as failed.
 
     No more reports will arrive for them.
@@ -379,12 +381,12 @@ TABS: dict[str, frozenset[TransferState]] = {
     "done": frozenset((TransferState.DONE, TransferState.SKIPPED)),
     "failed": frozenset((TransferState.FAILED, TransferState.CANCELLED)),
 }
-NAMES = tuple(TABS)
+TAB_NAMES = tuple(TABS)
 
 
 def next_tab(tab: str, step: int) -> str:
     """Return the tab that is `step` positions after `tab`, wrapping around."""
-    return NAMES[(NAMES.index(tab) + step) % len(NAMES)]
+    return TAB_NAMES[(TAB_NAMES.index(tab) + step) % len(TAB_NAMES)]
 
 
 def in_tab(transfers: Iterable[Transfer], tab: str) -> list[Transfer]:
@@ -392,7 +394,7 @@ def in_tab(transfers: Iterable[Transfer], tab: str) -> list[Transfer]:
     return [transfer for transfer in transfers if transfer.state in TABS[tab]]
 
 
-class StoreRequested(msgspec.Struct, frozen=True):
+class UploadRequest(msgspec.Struct, frozen=True):
     """An upload that the user has requested.
 
     `origin` is the local path that was chosen, or "" if there were several. `folder` is the destination as typed. If
@@ -402,11 +404,11 @@ class StoreRequested(msgspec.Struct, frozen=True):
     plan: Plan
     origin: str
     folder: str = ""
-    excluded: Excluded = ALL
+    excluded: Excluded = NO_EXCLUDES
     slowly: bool = False
 
 
-class RetrieveRequested(msgspec.Struct, frozen=True):
+class DownloadRequest(msgspec.Struct, frozen=True):
     """A download of one key or folder that the user has requested.
 
     - `key` is a folder if it ends in a slash. `keys` then holds the keys below it.

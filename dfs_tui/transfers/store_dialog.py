@@ -20,13 +20,23 @@ from textual.widgets import Input
 from dfs_core.client import KeyEntry
 from dfs_core.client.excludes import Excluded
 from dfs_core.util.format import shell_line
-from dfs_tui.transfers.retrieve_dialog import chosen
-from dfs_tui.transfers.state import StoreRequested
-from dfs_tui.transfers.upload_plan import ALL, Conflict, Found, Plan, Scan, conflict_line, plan, room_lines, suggestion
+from dfs_tui.transfers.retrieve_dialog import option_line
+from dfs_tui.transfers.state import UploadRequest
+from dfs_tui.transfers.upload_plan import (
+    NO_EXCLUDES,
+    Conflict,
+    Plan,
+    Scan,
+    ScannedFile,
+    conflict_line,
+    plan,
+    space_lines,
+    suggestion,
+)
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, cell
 from dfs_tui.widgets.dialog import MARGIN, Dialog
-from dfs_tui.widgets.fields import DropInput, ListFolder, PathInput
+from dfs_tui.widgets.fields import DropInput, ListDirectory, PathInput
 from dfs_tui.widgets.list_dialog import ListDialog
 from dfs_tui.widgets.path_completion import expand, key_folders, split, split_path, user_home
 from dfs_tui.widgets.path_dialogs import BrowseDialog, choice_lines
@@ -53,7 +63,7 @@ class FileListDialog(ListDialog[frozenset[str]]):
     ]
     kind = "-browse"
 
-    def __init__(self, files: Sequence[Found], left_out: Collection[str], glyphs: Glyphs) -> None:
+    def __init__(self, files: Sequence[ScannedFile], left_out: Collection[str], glyphs: Glyphs) -> None:
         self._counted = Lines("file-list-count")
         table = VirtualTable("file-list", _COLUMNS)
         super().__init__("Files to store", table, glyphs, above=self._counted, keys=_KEYS)
@@ -106,7 +116,7 @@ ScanPaths = Callable[[Sequence[str], Excluded], Awaitable[Scan | str]]  # return
 DroppedPaths = Callable[[str], Awaitable[Sequence[str]]]
 
 
-class StoreDialog(Dialog[StoreRequested]):
+class StoreDialog(Dialog[UploadRequest]):
     """A dialog that prepares an upload and returns the request with its plan.
 
     ctrl+o browses for files, ctrl+l edits the file list, ctrl+t chooses what happens to existing keys, and ctrl+x edits
@@ -130,13 +140,13 @@ class StoreDialog(Dialog[StoreRequested]):
         paths: Sequence[str],
         *,
         scan: ScanPaths,
-        list_folder: ListFolder,
+        list_folder: ListDirectory,
         dropped: DroppedPaths,
         existing: Mapping[str, KeyEntry],
-        room: Callable[[str], tuple[int, int]],
+        free_space: Callable[[str], tuple[int, int]],
         glyphs: Glyphs,
         folder: str = "",
-        excluded: Excluded = ALL,
+        excluded: Excluded = NO_EXCLUDES,
         practice: Callable[[], Path] | None = None,
     ) -> None:
         super().__init__(glyphs)
@@ -147,8 +157,8 @@ class StoreDialog(Dialog[StoreRequested]):
         self._scan_paths = scan
         self._dropped, self._list_folder = dropped, list_folder
         self._existing = existing
-        self._free_space = room
-        self._space_shown = room(folder)
+        self._free_space = free_space
+        self._space_shown = free_space(folder)
         self._conflict = Conflict.SAME
         self._left_out: frozenset[str] = frozenset()
         self._shown_plan: Plan | None = None  # the plan on screen
@@ -194,7 +204,7 @@ class StoreDialog(Dialog[StoreRequested]):
         """Open the file browser, and add the files that the user picks to the upload."""
         _, folder, _ = split_path(self._path.value.strip())
         start = folder if "/" in self._path.value else str(Path(user_home()).absolute())
-        dialog = BrowseDialog(start, list_folder=self._list_folder, glyphs=self.glyphs)
+        dialog = BrowseDialog(start, list_directory=self._list_folder, glyphs=self.glyphs)
         self.app.push_screen(dialog, lambda paths: self.add_paths(paths) if paths else None)
 
     def action_edit_list(self) -> None:
@@ -300,7 +310,7 @@ class StoreDialog(Dialog[StoreRequested]):
         if paths:
             self.add_paths(paths)
         else:
-            field.take_text(text)
+            field.insert_pasted(text)
 
     def on_input_submitted(self, event: Input.Submitted) -> None:
         event.stop()
@@ -320,7 +330,7 @@ class StoreDialog(Dialog[StoreRequested]):
         made = self._plan()
         if made is not None and not made.problem and not self._scanning:
             origin = self._paths[0] if len(self._paths) == 1 else ""
-            self.dismiss(StoreRequested(made, origin, self._key.value, self._excluded))
+            self.dismiss(UploadRequest(made, origin, self._key.value, self._excluded))
 
     async def _add_samples(self, make: Callable[[], Path]) -> None:
         try:
@@ -423,13 +433,13 @@ class StoreDialog(Dialog[StoreRequested]):
             more = f" and {len(made.files) - 1} more" if many else ""
             lines.append((("keys    ", "dim"), (first, "strong"), (more, "dim")))
         self._space_shown = self._space_for(made)
-        lines += room_lines(made, *self._space_shown, self.glyphs)
+        lines += space_lines(made, *self._space_shown, self.glyphs)
         if self._patterns_row.display:
-            lines.append((("        ", ""), *chosen("ctrl+g", _CACHES, int(self._excluded.caches))))
+            lines.append((("        ", ""), *option_line("ctrl+g", _CACHES, int(self._excluded.caches))))
         if made.existing:
             lines.append(conflict_line(made, self.glyphs.ellipsis))
             choices = tuple(Conflict)
-            lines.append((("        ", ""), *chosen("ctrl+t", choices, choices.index(self._conflict))))
+            lines.append((("        ", ""), *option_line("ctrl+t", choices, choices.index(self._conflict))))
         for line in fmt.wrap(made.problem, 60):
             lines.append((("        ", ""), (self._short(line, 60), "bad")))
         return lines

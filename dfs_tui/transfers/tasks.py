@@ -21,8 +21,15 @@ from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import node_names
 from dfs_tui.cluster.types import Direction, Level, TransferState
 from dfs_tui.transfers import open_with, scan
-from dfs_tui.transfers.progress import RETRIEVE, STORE, FolderTally, StoreTally, Tell, advised
-from dfs_tui.transfers.state import PRIORITY_MAX, RetrieveRequested, StoreRequested
+from dfs_tui.transfers.progress import (
+    DOWNLOAD_ADVICE,
+    UPLOAD_ADVICE,
+    FolderDownloadTracker,
+    ReportProgress,
+    UploadTracker,
+    with_advice,
+)
+from dfs_tui.transfers.state import PRIORITY_MAX, DownloadRequest, UploadRequest
 from dfs_tui.widgets import format as fmt
 
 if TYPE_CHECKING:
@@ -90,12 +97,12 @@ class PrioritySlots:
     next slot. Running files keep their slots.
     """
 
-    def __init__(self, at_once: int) -> None:
-        self._free = at_once
+    def __init__(self, concurrency: int) -> None:
+        self._free = concurrency
         self._waiting: dict[asyncio.Event, Rank] = {}  # in order of arrival
 
     @asynccontextmanager
-    async def turn(self, rank: Rank) -> AsyncIterator[None]:
+    async def slot(self, rank: Rank) -> AsyncIterator[None]:
         """Wait for a slot and hold it for the duration of the block. A cancelled waiter consumes no slot.
 
         `rank` returns the caller's current priority.
@@ -120,11 +127,11 @@ class PrioritySlots:
             first.set()
 
 
-REST_S = 0.6  # delay before each sample image, so that the user has time to kill a node during the upload
-FILES_AT_ONCE = 4  # concurrent large files across all transfers; more would only slow each one down
-SMALL_AT_ONCE = 32  # small files are limited by disk and consensus latency, not bandwidth, and overlap well
+SAMPLE_DELAY_S = 0.6  # delay before each sample image, so that the user has time to kill a node during the upload
+LARGE_CONCURRENCY = 4  # concurrent large files across all transfers; more would only slow each one down
+SMALL_CONCURRENCY = 32  # small files are limited by disk and consensus latency, not bandwidth, and overlap well
 SMALL_BYTES = 1 << 20
-FAILURES_NOTED_MAX = 20  # the most failed files to log per transfer
+FAILURES_LOGGED_MAX = 20  # the most failed files to log per transfer
 
 
 class OwnTransfers:
@@ -134,15 +141,15 @@ class OwnTransfers:
         self.bridge = bridge
         self._serial = 0
         self.in_browser = False  # downloads are sent on to a browser, so their local paths are not shown
-        self._large = PrioritySlots(FILES_AT_ONCE)
-        self._small = PrioritySlots(SMALL_AT_ONCE)
+        self._large = PrioritySlots(LARGE_CONCURRENCY)
+        self._small = PrioritySlots(SMALL_CONCURRENCY)
         self._running: dict[str, asyncio.Task[None]] = {}
         self._gates: dict[str, PauseGate] = {}
         self._priorities: dict[str, int] = {}  # of unfinished transfers; the default is 0
-        self._retries: dict[str, StoreRequested | RetrieveRequested] = {}
+        self._retries: dict[str, UploadRequest | DownloadRequest] = {}
 
     @property
-    def carrying(self) -> int:
+    def unfinished(self) -> int:
         """The number of this dashboard's unfinished transfers, including those not yet in the view model."""
         return len(self._running)
 
@@ -157,9 +164,9 @@ class OwnTransfers:
         """Open a local file in its default application, and report the result."""
         shown = fmt.tilde(path)
         again = "Open retrieved files in Transfers (5), with enter."
-        with self.bridge.doing(f"{open_with.program()} {fmt.in_a_shell(shown)}", "Not opened", again) as action:
+        with self.bridge.track_action(f"{open_with.program()} {fmt.quote_path(shown)}", "Not opened", again) as action:
             await open_with.open_file(path)
-            action.said, action.outcome = f"Opened {shown}", "opened"
+            action.message, action.outcome = f"Opened {shown}", "opened"
 
     async def dropped_paths(self, text: str) -> Sequence[str]:
         """Return the existing paths that a dropped or pasted text names. On a disk error, log it and return ()."""
@@ -174,14 +181,14 @@ class OwnTransfers:
     def _slot(self, name: str, size_bytes: int) -> AbstractAsyncContextManager[None]:
         """Return a context manager that holds a slot for a file of this size, at the priority of transfer `name`."""
         slots = self._small if size_bytes < SMALL_BYTES else self._large
-        return slots.turn(lambda: self._priorities.get(name, 0))
+        return slots.slot(lambda: self._priorities.get(name, 0))
 
     def cancel(self, name: str) -> bool:
         """Cancel the transfer `name`. Returns False if it has ended or was not started by this dashboard."""
         task = self._running.get(name)
         return task is not None and task.cancel()
 
-    def hold(self, name: str) -> bool | None:
+    def toggle_pause(self, name: str) -> bool | None:
         """Pause the transfer `name`, or resume it if it is paused. Return whether it is now paused.
 
         Returns None if it has ended or was not started by this dashboard.
@@ -209,7 +216,7 @@ class OwnTransfers:
         self.bridge.receive(events.TransferPrioritised(name, priority))
         return priority
 
-    def again(self, name: str) -> StoreRequested | RetrieveRequested | None:
+    def take_retry(self, name: str) -> UploadRequest | DownloadRequest | None:
         """Remove and return the request that retries the failed or cancelled transfer `name`, or None if there is
         none.
         """
@@ -217,7 +224,7 @@ class OwnTransfers:
 
     # -- uploads and downloads
 
-    async def store(self, request: StoreRequested, made: dict[str, int] | None = None) -> bool:
+    async def store(self, request: UploadRequest, made: dict[str, int] | None = None) -> bool:
         """Upload all files of the request's plan, and return whether all of them were stored.
 
         If `made` is given, it is filled with the new version number of each key.
@@ -235,29 +242,31 @@ class OwnTransfers:
                 tracker.moved(0)  # marks the transfer as active instead of queued
                 if request.slowly:
                     async with alone:
-                        await self.bridge.clock.sleep(REST_S)
+                        await self.bridge.clock.sleep(SAMPLE_DELAY_S)
                 yield
 
         names = node_names(self.bridge.view)
-        tracker = StoreTally(plan.files, plan.folders, self._progress_callback(name), turn, names, compare=plan.compare)
+        tracker = UploadTracker(
+            plan.files, plan.folders, self._progress_callback(name), turn, names, compare=plan.compare
+        )
         if made is not None:
             tracker.made = made
-        with self.bridge.doing(store_line(request), plan.name, store_again(request)) as action:
+        with self.bridge.track_action(store_line(request), plan.name, store_again(request)) as action:
             fatal_error = ""  # an error that stopped all remaining files
             try:
-                with self.under_way(name) as gate:
-                    await gate.run_unpaused(lambda: self.bridge.source.ask(tracker.carry, wait_s=None))
+                with self.track_running(name) as gate:
+                    await gate.run_unpaused(lambda: self.bridge.source.call(tracker.run, wait_s=None))
             except SourceError as error:
-                fatal_error = advised(error.__cause__, str(error), STORE)
+                fatal_error = with_advice(error.__cause__, str(error), UPLOAD_ADVICE)
             except asyncio.CancelledError:
                 stored = f"{tracker.files_done} of {many} files were stored" if many > 1 else "nothing was stored"
                 self.bridge.receive(events.TransferEnded(name, TransferState.CANCELLED, stored))
                 raise
             finally:
-                if left := tracker.left():
+                if left := tracker.remaining():
                     self._retries[name] = replace(request, plan=plan.only(left))
             tracker.end()
-            for key, why in list(tracker.failures.items())[:FAILURES_NOTED_MAX]:
+            for key, why in list(tracker.failures.items())[:FAILURES_LOGGED_MAX]:
                 self.bridge.note(Level.ERROR, f"{key} was not stored: {why}")
             if left:
                 first = fatal_error or next(iter(tracker.failures.values()))
@@ -270,31 +279,31 @@ class OwnTransfers:
                 self.bridge.receive(events.TransferEnded(name, TransferState.DONE))
                 files = f" ({fmt.plural(many, 'file')})" if many > 1 else ""
                 same = f"; {fmt.count(len(tracker.same))} already had the same content" if tracker.same else ""
-                action.said, action.outcome = f"Stored {plan.name}{files}{same}", fmt.plural(many, "file")
+                action.message, action.outcome = f"Stored {plan.name}{files}{same}", fmt.plural(many, "file")
         return not left
 
-    def _progress_callback(self, name: str) -> Tell:
+    def _progress_callback(self, name: str) -> ReportProgress:
         return lambda *through: self.bridge.receive(events.TransferAdvanced(name, *through))
 
-    async def retrieve(self, request: RetrieveRequested) -> str:
+    async def retrieve(self, request: DownloadRequest) -> str:
         """Download a version of a key, or a folder, and return its local path.
 
         If the download is skipped because the file exists, return that file's path. If it fails, report the error and
         return "".
         """
         error_prefix = f"{request.key} {'is not complete' if request.is_folder else 'was not retrieved'}"
-        with self.bridge.doing(retrieve_line(request), error_prefix, retrieve_again(request)) as action:
+        with self.bridge.track_action(retrieve_line(request), error_prefix, retrieve_again(request)) as action:
             place, leaf = local_fs.local_names(request.place, request.base, request.leaf)
-            path = await local_fs.target_for(place, leaf, request.if_exists, folder=request.is_folder)
+            path = await local_fs.prepare_target(place, leaf, request.if_exists, folder=request.is_folder)
             may_replace = request.if_exists is IfExists.REPLACE and not request.is_folder
-            replaces = may_replace and await local_fs.existing([path])
+            replaces = may_replace and await local_fs.existing_paths([path])
             name, shown = self.new_id(), self._shown(path)
             keys = request.keys or frozenset((request.key,))
             self.bridge.receive(
                 events.TransferQueued(name, Direction.RETRIEVE, request.key, request.size_bytes, len(keys), keys, shown)
             )
             try:
-                with self.under_way(name) as gate:
+                with self.track_running(name) as gate:
                     written = await gate.run_unpaused(lambda: self._write(name, request, path))
             except asyncio.CancelledError:
                 self._retries[name] = _resume_request(request, path)
@@ -303,32 +312,34 @@ class OwnTransfers:
                 raise
             except SourceError as error:
                 self._retries[name] = _resume_request(request, path)
-                why = advised(error.__cause__, str(error), RETRIEVE)
+                why = with_advice(error.__cause__, str(error), DOWNLOAD_ADVICE)
                 self.bridge.receive(events.TransferEnded(name, TransferState.FAILED, why))
                 raise SourceError(why) from error
             if not written:
                 self.bridge.receive(events.TransferEnded(name, TransferState.SKIPPED, f"{shown} exists", shown, path))
-                action.said, action.outcome = f"Skipped {request.key}: {shown} exists", "skipped"
+                action.message, action.outcome = f"Skipped {request.key}: {shown} exists", "skipped"
                 return path
             action.outcome = shown = self._shown(written)
             self.bridge.receive(events.TransferEnded(name, TransferState.DONE, place=shown, path=written))
-            action.said = f"Retrieved {request.key} to {shown}" + (", replacing the existing file" if replaces else "")
+            action.message = f"Retrieved {request.key} to {shown}" + (
+                ", replacing the existing file" if replaces else ""
+            )
             if self.in_browser:
-                action.said = f"Your browser is downloading {request.key}"
+                action.message = f"Your browser is downloading {request.key}"
             return written
         return ""
 
     def _shown(self, path: str) -> str:
         return "your browser" if self.in_browser else fmt.tilde(path)
 
-    async def _write(self, name: str, request: RetrieveRequested, path: str) -> str:
+    async def _write(self, name: str, request: DownloadRequest, path: str) -> str:
         report = self._progress_callback(name)
         async with self._slot(name, request.size_bytes):
             report(0, 0, 0)
             if request.is_folder:
                 return await self._write_folder(request, path, report)
             if_exists, progress = request.if_exists, lambda moved: report(moved, 0, 0)
-            done = await self.bridge.source.ask(
+            done = await self.bridge.source.call(
                 lambda client: client.retrieve_path(
                     request.key, path, version=request.version, progress=progress, if_exists=if_exists
                 ),
@@ -337,11 +348,11 @@ class OwnTransfers:
             written = str(done.path) if if_exists is IfExists.NUMBER else path  # `done.path` has symlinks resolved
             return "" if done.skipped else written
 
-    async def _write_folder(self, request: RetrieveRequested, path: str, report: Tell) -> str:
-        tracker = FolderTally(request, path, report, node_names(self.bridge.view))
-        await self.bridge.source.ask(tracker.carry, wait_s=None)
+    async def _write_folder(self, request: DownloadRequest, path: str, report: ReportProgress) -> str:
+        tracker = FolderDownloadTracker(request, path, report, node_names(self.bridge.view))
+        await self.bridge.source.call(tracker.run, wait_s=None)
         failed = tracker.failures
-        for key, why in failed[:FAILURES_NOTED_MAX]:
+        for key, why in failed[:FAILURES_LOGGED_MAX]:
             self.bridge.note(Level.ERROR, f"{key} was not retrieved: {why}")
         if failed:
             every = fmt.plural(tracker.files + len(failed), "file")
@@ -349,7 +360,7 @@ class OwnTransfers:
         return path
 
     @contextmanager
-    def under_way(self, name: str) -> Iterator[PauseGate]:
+    def track_running(self, name: str) -> Iterator[PauseGate]:
         task = asyncio.current_task()
         assert task is not None
         self._running[name] = task
@@ -365,9 +376,9 @@ class OwnTransfers:
         return f"own/{self._serial:06}"
 
 
-def store_line(request: StoreRequested) -> str:
+def store_line(request: UploadRequest) -> str:
     """Return the `dfs-core store` command line that is equivalent to `request`, for the activity log."""
-    files, path = request.plan.files, fmt.in_a_shell(fmt.tilde(request.origin))
+    files, path = request.plan.files, fmt.quote_path(fmt.tilde(request.origin))
     if len(files) == 1 and files[0].path == request.origin:
         return f"dfs-core store {path} --key {shell_word(files[0].key)}"
     folder = request.folder.strip("/")
@@ -376,7 +387,7 @@ def store_line(request: StoreRequested) -> str:
     return f"dfs-core store -r {path}{prefix}{excluded}{' --exclude-caches' * request.excluded.caches}"
 
 
-def store_again(request: StoreRequested) -> str:
+def store_again(request: UploadRequest) -> str:
     """Return the dashboard command that reopens the upload dialog with the same path and destination folder.
 
     If the upload came from several paths, return instructions for the user instead.
@@ -390,7 +401,7 @@ def store_again(request: StoreRequested) -> str:
     return f":{shell_line(['store', fmt.tilde(request.origin), *options])}"
 
 
-def retrieve_again(request: RetrieveRequested) -> str:
+def retrieve_again(request: DownloadRequest) -> str:
     """Return the dashboard command that repeats a download, or instructions if it was of an older version.
 
     For a folder, or a download that overwrites a file, the command omits the destination, so that the dialog asks for
@@ -403,7 +414,7 @@ def retrieve_again(request: RetrieveRequested) -> str:
     return f":retrieve {shell_word(request.key)}{'' if asks else place}"
 
 
-def _resume_request(request: RetrieveRequested, path: str) -> RetrieveRequested:
+def _resume_request(request: DownloadRequest, path: str) -> DownloadRequest:
     """Return the request that resumes an interrupted download to `path`.
 
     A folder continues in the same directory, instead of in a new one with a number appended to its name.
@@ -415,15 +426,15 @@ def _resume_request(request: RetrieveRequested, path: str) -> RetrieveRequested:
     return replace(request, place=f"{folder}/", name=name, base="", if_exists=choice)
 
 
-def retrieve_line(request: RetrieveRequested) -> str:
+def retrieve_line(request: DownloadRequest) -> str:
     """Return the `dfs-core retrieve` command line that is equivalent to `request`, for the activity log."""
     if request.is_folder:
         place = request.place + (request.leaf if request.place.endswith("/") else "")
         choices = {IfExists.SKIP: " --if-exists skip", IfExists.REPLACE: " --if-exists replace"}
         choice, at = choices.get(request.if_exists, ""), f" --at '{fmt.exact_time(request.at_s)}'" * bool(request.at_s)
-        return f"dfs-core retrieve -r {shell_word(request.key)} -o {fmt.in_a_shell(place)}{choice}{at}"
+        return f"dfs-core retrieve -r {shell_word(request.key)} -o {fmt.quote_path(place)}{choice}{at}"
     version = f" --version {request.version}" if request.version else ""
     choice = "replace" if request.if_exists is IfExists.REPLACE else request.if_exists
     return (
-        f"dfs-core retrieve {shell_word(request.key)} -o {fmt.in_a_shell(request.place)}{version} --if-exists {choice}"
+        f"dfs-core retrieve {shell_word(request.key)} -o {fmt.quote_path(request.place)}{version} --if-exists {choice}"
     )

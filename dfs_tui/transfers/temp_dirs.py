@@ -21,7 +21,7 @@ _PREFIX = "dfs-tui-"
 _MARKERS_SUFFIX = ".stored"
 
 
-class PrivateFolder:
+class PrivateTempDir:
     """A private temporary directory that is deleted with this object or at process exit, except for `unstored` files.
 
     The constructor also cleans up the directories that killed processes have left behind. It does blocking I/O.
@@ -48,21 +48,21 @@ class PrivateFolder:
         return list(_unstored(self.path))
 
 
-def changed_at(path: Path) -> int:
+def mtime_ns(path: Path) -> int:
     """Return the file's mtime in nanoseconds, for detecting later modifications."""
     return path.stat().st_mtime_ns
 
 
-def note_opened(path: Path, at: int) -> None:
+def mark_opened(path: Path, at: int) -> None:
     """Start tracking the directory of the opened file `path`, so that cleanup keeps changes that are not uploaded.
 
     `at` is the file's current mtime in nanoseconds.
     """
     path.parent.with_suffix(_MARKERS_SUFFIX).mkdir()
-    note_stored(path, at)
+    mark_stored(path, at)
 
 
-def note_stored(path: Path, at: int) -> None:
+def mark_stored(path: Path, at: int) -> None:
     """Record that the file at `path` is stored in the cluster as it was at the mtime `at` (in nanoseconds).
 
     This has no effect unless the file is in the directory of an opened file.
@@ -79,7 +79,7 @@ def _unstored(directory: Path) -> Iterator[Path]:
             for file in markers.with_suffix("").iterdir():
                 marker = markers / file.name
                 scrap = file.name.startswith((".", "~", "#")) or file.name.endswith("~")  # editors' locks and backups
-                if changed_at(file) != changed_at(marker) if marker.exists() else not scrap:
+                if mtime_ns(file) != mtime_ns(marker) if marker.exists() else not scrap:
                     yield file
 
 

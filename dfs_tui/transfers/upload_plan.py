@@ -21,10 +21,10 @@ from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Tone, cell
 from dfs_tui.widgets.path_completion import numbered
 
-AT_ONCE_BYTES = 64 << 20  # a smaller file may be uploaded without the dialog
+INSTANT_BYTES_MAX = 64 << 20  # a smaller file may be uploaded without the dialog
 
 
-class Found(msgspec.Struct, frozen=True):
+class ScannedFile(msgspec.Struct, frozen=True):
     """A local file found by a scan.
 
     `name` is the end of its key: the file's name, or its relative path if it is in a dropped directory.
@@ -35,14 +35,14 @@ class Found(msgspec.Struct, frozen=True):
     size_bytes: int
 
 
-class Skipped(msgspec.Struct, frozen=True):
+class SkippedPath(msgspec.Struct, frozen=True):
     """A local path that will not be uploaded, and the reason."""
 
     path: str
     why: str
 
 
-ALL = Excluded()  # no exclude rules
+NO_EXCLUDES = Excluded()  # no exclude rules
 
 
 class Scan(msgspec.Struct, frozen=True):
@@ -53,9 +53,9 @@ class Scan(msgspec.Struct, frozen=True):
     """
 
     roots: tuple[str, ...]
-    files: tuple[Found, ...]
-    skipped: tuple[Skipped, ...] = ()
-    folders: tuple[Found, ...] = ()
+    files: tuple[ScannedFile, ...]
+    skipped: tuple[SkippedPath, ...] = ()
+    folders: tuple[ScannedFile, ...] = ()
 
     @property
     def size_bytes(self) -> int:
@@ -67,7 +67,7 @@ class Scan(msgspec.Struct, frozen=True):
         return len(self.files) == 1 and self.files[0].name == posixpath.basename(self.files[0].name)
 
 
-class ToStore(msgspec.Struct, frozen=True):
+class PlannedFile(msgspec.Struct, frozen=True):
     """A local file to upload, and the key to store it under."""
 
     path: str
@@ -90,18 +90,18 @@ class Plan(msgspec.Struct, frozen=True):
     `compare` is set, a file is skipped if its key already has the same content.
     """
 
-    files: tuple[ToStore, ...]
-    skipped: tuple[Skipped, ...]
+    files: tuple[PlannedFile, ...]
+    skipped: tuple[SkippedPath, ...]
     size_bytes: int
     name: str  # the name of the transfer: the key, or the common folder
     existing: int = 0
-    renamed: tuple[ToStore, ...] = ()  # files that got a new key because theirs exists
+    renamed: tuple[PlannedFile, ...] = ()  # files that got a new key because theirs exists
     first_existing: str = ""
     problem: str = ""
-    folders: tuple[ToStore, ...] = ()
+    folders: tuple[PlannedFile, ...] = ()
     compare: bool = True
 
-    def only(self, files: Sequence[ToStore]) -> Plan:
+    def only(self, files: Sequence[PlannedFile]) -> Plan:
         """Return a copy of this plan that is restricted to `files`."""
         size_bytes = sum(file.size_bytes for file in files)
         return replace(self, files=tuple(files), skipped=(), size_bytes=size_bytes, name=_name(files))
@@ -126,7 +126,7 @@ def plan(
     it ends in a slash, it is a folder even for a single file. A leading slash is removed, because keys have none.
     """
     wanted = [
-        ToStore(found.path, key_of(found, scan, typed), found.size_bytes)
+        PlannedFile(found.path, key_of(found, scan, typed), found.size_bytes)
         for found in scan.files
         if found.path not in left_out
     ]
@@ -145,23 +145,23 @@ def plan(
         renamed=tuple(renamed.values()),
         first_existing=there[0].key if there else "",
         problem=problem or _clash(files),
-        folders=tuple(ToStore(found.path, key_of(found, scan, typed), 0) for found in scan.folders),
+        folders=tuple(PlannedFile(found.path, key_of(found, scan, typed), 0) for found in scan.folders),
         compare=conflict is Conflict.SAME,
     )
 
 
-def at_once(scan: Scan, folder: str, existing: Container[str], copies: int, free_bytes: int) -> Plan | None:
+def instant_plan(scan: Scan, folder: str, existing: Container[str], copies: int, free_bytes: int) -> Plan | None:
     """Return the plan for an upload into `folder` that needs no dialog, or None if the user must confirm it.
 
     No dialog is needed for a single small file that has a new key and fits into the free space.
     """
     made = plan(scan, folder or suggestion(scan), existing)
-    asks = not scan.single or scan.skipped or made.existing or made.problem or scan.size_bytes >= AT_ONCE_BYTES
+    asks = not scan.single or scan.skipped or made.existing or made.problem or scan.size_bytes >= INSTANT_BYTES_MAX
     fits = free_bytes < 0 or made.size_bytes * copies <= free_bytes
     return made if fits and not asks else None
 
 
-def key_of(found: Found, scan: Scan, typed: str) -> str:
+def key_of(found: ScannedFile, scan: Scan, typed: str) -> str:
     """Return the key for the file `found`, given the destination that the user has `typed`."""
     where = typed.strip().lstrip("/")
     if scan.single and where and not where.endswith("/"):
@@ -170,13 +170,13 @@ def key_of(found: Found, scan: Scan, typed: str) -> str:
     return f"{folder}/{found.name}" if folder else found.name
 
 
-def _renamed(there: Sequence[ToStore], existing: Container[str], wanted: set[str]) -> dict[str, ToStore]:
+def _renamed(there: Sequence[PlannedFile], existing: Container[str], wanted: set[str]) -> dict[str, PlannedFile]:
     """Give each file in `there`, whose key already exists, a numbered key, and return the files by path.
 
     The new keys are neither in `existing` nor in `wanted`, the keys of the upload's other files.
     """
     given = set(wanted)
-    renamed: dict[str, ToStore] = {}
+    renamed: dict[str, PlannedFile] = {}
     for file in there:
         key = next(key for key in numbered(file.key) if key not in existing and key not in given)
         given.add(key)
@@ -193,12 +193,12 @@ def key_problem(key: str) -> str:
     return ""
 
 
-def _clash(files: Sequence[ToStore]) -> str:
+def _clash(files: Sequence[PlannedFile]) -> str:
     twice = next((key for key, count in Counter(file.key for file in files).items() if count > 1), "")
     return f"two files would be stored as {twice}: store them one by one" if twice else ""
 
 
-def _name(files: Sequence[ToStore]) -> str:
+def _name(files: Sequence[PlannedFile]) -> str:
     if len(files) == 1:
         return files[0].key
     shared = posixpath.commonpath([file.key for file in files]) if files else ""
@@ -209,7 +209,7 @@ NAME_CELLS = 26
 TIGHT = 0.9  # warn if an upload needs more than this fraction of the free space
 
 
-def room_lines(made: Plan, copies: int, free_bytes: int, glyphs: Glyphs) -> list[Cell]:
+def space_lines(made: Plan, copies: int, free_bytes: int, glyphs: Glyphs) -> list[Cell]:
     """Return the dialog lines that compare the space needed for all copies with `free_bytes` (-1 if unknown)."""
     need = made.size_bytes * copies
     too_much = 0 <= free_bytes < need

@@ -12,11 +12,11 @@ from dfs_tui.cluster.state import node_names
 from dfs_tui.transfers.render import (
     TRANSFER_COLUMNS,
     counts,
+    remaining_phrases,
     summary_line,
     tab_line,
     transfer_cells,
     transfers_empty,
-    what_is_left,
 )
 from dfs_tui.transfers.state import Transfer, in_order, in_tab, summarise
 from dfs_tui.transfers.watched_folders import watched_cells, watched_folders
@@ -41,8 +41,8 @@ def list_transfers(
     If `folders` is set, the folders that clients are syncing are listed first.
     """
     by_id = {transfer.id: transfer for transfer in shown}
-    width, names = table.name_width("name"), node_names(view_model.view)
-    wide = table.sentence_width("progress")
+    width, names = table.column_width("name"), node_names(view_model.view)
+    wide = table.width_to_end("progress")
     watched = watched_folders(view_model.view) if folders else {}
 
     def draw(row: str) -> Row:
@@ -92,7 +92,7 @@ class TransfersPane(Pane):
             marks.keep(view_model.transfers)
         subtitle = [f"{len(marks)} marked"] if marks else []
         subtitle += ["range: v ends it"] if marks is not None and marks.anchor else []
-        subtitle += [*counts(summary), *what_is_left(summary)]
+        subtitle += [*counts(summary), *remaining_phrases(summary)]
         subtitle += [f"{summary.failed} failed"] if summary.failed else []
         self.table.set_title("Transfers", f" {view_model.glyphs.dot} ".join(subtitle))
         self.tabs.set_lines([tab_line(every, self.tab)])

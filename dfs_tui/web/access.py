@@ -28,7 +28,7 @@ from urllib.parse import urlsplit
 
 SECRET_BYTES = 32
 PASSWORD_LENGTH_MIN = 10
-WRONG_MAX = 3
+WRONG_PASSWORDS_MAX = 3
 COOKIE = "dfs"
 LOOPBACK_NAMES = frozenset({"localhost", "127.0.0.1", "::1"})
 
@@ -55,7 +55,7 @@ class ListenAddress:
         return self.host == "localhost" or (_is_address(self.host) and ipaddress.ip_address(self.host).is_loopback)
 
     @property
-    def is_everywhere(self) -> bool:
+    def is_wildcard(self) -> bool:
         """True if this is a wildcard address (0.0.0.0 or ::), which listens on all interfaces."""
         return _is_address(self.host) and ipaddress.ip_address(self.host).is_unspecified
 
@@ -89,17 +89,17 @@ class AccessControl:
     `address` must have the port that the server actually listens on.
     """
 
-    where: ListenAddress
+    address: ListenAddress
     password: str = field(default="", repr=False)
-    place: str = field(default_factory=lambda: secrets.token_urlsafe(16), repr=False)
+    secret_path: str = field(default_factory=lambda: secrets.token_urlsafe(16), repr=False)
     _token: str = field(default="", repr=False)
     _wrong_passwords: int = 0
     _cookies: set[bytes] = field(default_factory=set, repr=False)
 
     def __post_init__(self) -> None:
-        if not self.where.is_loopback and len(self.password) < PASSWORD_LENGTH_MIN:
+        if not self.address.is_loopback and len(self.password) < PASSWORD_LENGTH_MIN:
             raise ValueError(
-                f"{self.where.host} is reachable from other machines: "
+                f"{self.address.host} is reachable from other machines: "
                 f"a password of at least {PASSWORD_LENGTH_MIN} characters is needed"
             )
         self.new_token()
@@ -115,7 +115,7 @@ class AccessControl:
     @property
     def link(self) -> str:
         """The current one-time login URL."""
-        where = ListenAddress("127.0.0.1", self.where.port) if self.where.is_everywhere else self.where
+        where = ListenAddress("127.0.0.1", self.address.port) if self.address.is_wildcard else self.address
         return f"http://{where.text}/enter?token={self._token}"
 
     def enter(self, token: str, password: str | None) -> TokenCheck:
@@ -129,7 +129,7 @@ class AccessControl:
                 return TokenCheck.PASSWORD_WANTED
             if not _same(password, self.password):
                 self._wrong_passwords += 1
-                if self._wrong_passwords >= WRONG_MAX:
+                if self._wrong_passwords >= WRONG_PASSWORDS_MAX:
                     self._token = ""
                     return TokenCheck.REFUSED
                 return TokenCheck.PASSWORD_WRONG
@@ -142,25 +142,25 @@ class AccessControl:
         self._cookies.add(_digest(cookie))
         return cookie
 
-    def knows(self, cookie: str | None) -> bool:
+    def is_valid_cookie(self, cookie: str | None) -> bool:
         """Return whether this server issued the cookie."""
         return cookie is not None and _digest(cookie) in self._cookies
 
     # -- request headers
 
-    def is_addressed(self, host: str | None) -> bool:
+    def is_valid_host(self, host: str | None) -> bool:
         """Return whether the Host header names this server.
 
         On a non-loopback address, any IP address is accepted too, but no other host name.
         """
         name, port = _split(host or "")
-        if port != self.where.port:
+        if port != self.address.port:
             return False
-        if name == self.where.host or (self.where.is_loopback and name in LOOPBACK_NAMES):
+        if name == self.address.host or (self.address.is_loopback and name in LOOPBACK_NAMES):
             return True
-        return not self.where.is_loopback and _is_address(name)
+        return not self.address.is_loopback and _is_address(name)
 
-    def is_own_page(self, origin: str | None, host: str | None) -> bool:
+    def is_same_origin(self, origin: str | None, host: str | None) -> bool:
         """Return whether the Origin header names the same server as the Host header."""
         if not origin or not host:
             return False

@@ -32,7 +32,7 @@ class BrowserDriver(WebDriver):
 
     def write(self, data: str) -> None:
         """Send the part of `data` that changes the screen to the browser window."""
-        super().write(self.screen_diff.sent(data))
+        super().write(self.screen_diff.diff(data))
 
     def start_application_mode(self) -> None:
         before = {number: signal.getsignal(number) for number in REPLACED_SIGNALS}

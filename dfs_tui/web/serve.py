@@ -24,7 +24,7 @@ def main(where: str, arguments: Sequence[str], title: str) -> int:
     """Serve the dashboard at the address `where` until interrupted, and return the exit code."""
     try:
         address = parse_address(where, PORT)
-        listener = bound(address, others=0 if address == parse_address(where, 0) else PORTS)
+        listener = bind_socket(address, others=0 if address == parse_address(where, 0) else PORTS)
         address = ListenAddress(address.host, listener.getsockname()[1])
         access = AccessControl(address, password_for(address, os.environ))
     except (ValueError, OSError) as error:
@@ -50,7 +50,7 @@ def password_for(address: ListenAddress, variables: Mapping[str, str]) -> str:
     return getpass.getpass(f"Password for browsers, at least {PASSWORD_LENGTH_MIN} characters: ")
 
 
-def bound(address: ListenAddress, *, others: int = 0) -> socket.socket:
+def bind_socket(address: ListenAddress, *, others: int = 0) -> socket.socket:
     """Return a socket bound to `address`. Port 0 picks a free port.
 
     If the port is in use, up to `others` following ports are tried. Raises OSError if none can be bound.
@@ -62,7 +62,7 @@ def bound(address: ListenAddress, *, others: int = 0) -> socket.socket:
     except BaseException as error:
         listener.close()
         if others and isinstance(error, OSError) and error.errno == errno.EADDRINUSE:
-            return bound(ListenAddress(address.host, address.port + 1), others=others - 1)
+            return bind_socket(ListenAddress(address.host, address.port + 1), others=others - 1)
         raise
     return listener
 
@@ -82,9 +82,9 @@ async def serve(listener: socket.socket, access: AccessControl, command: Sequenc
         asyncio.get_running_loop().add_signal_handler(number, stopped.set)
     server = WebServer(access, command, title, admitted)
     async with listening(server.application(), listener):
-        if not access.where.is_loopback:
+        if not access.address.is_loopback:
             print("Network traffic is not encrypted: use a TLS proxy or an SSH tunnel.")
-        if access.where.is_everywhere:
+        if access.address.is_wildcard:
             print("On another machine, replace 127.0.0.1 in the link with this machine's address.")
         print_link()
         print("ctrl+c stops the web server. The nodes keep running.", flush=True)

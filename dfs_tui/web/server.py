@@ -22,7 +22,7 @@ from aiohttp import WSMsgType, web
 from textual_serve.app_service import AppService
 from textual_serve.download_manager import DownloadManager
 
-from dfs_tui.transfers.temp_dirs import PrivateFolder
+from dfs_tui.transfers.temp_dirs import PrivateTempDir
 from dfs_tui.web import page
 from dfs_tui.web.access import COOKIE, AccessControl, TokenCheck
 
@@ -55,7 +55,7 @@ class WebServer:
     def application(self) -> web.Application:
         """Return the aiohttp application, with the access checks in front of every route."""
         app = web.Application(middlewares=[self._guard], client_max_size=FORM_BYTES_MAX)
-        prefix = f"/{self._access.place}"
+        prefix = f"/{self._access.secret_path}"
         app.add_routes(
             [
                 web.get("/enter", self._enter),
@@ -74,13 +74,13 @@ class WebServer:
     @web.middleware
     async def _guard(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         access = self._access
-        if not access.is_addressed(request.headers.get("Host")):
+        if not access.is_valid_host(request.headers.get("Host")):
             raise web.HTTPMisdirectedRequest(text="Wrong host name: open the printed link.\n")
         changes_state = request.method != "GET" or request.headers.get("Upgrade", "").lower() == "websocket"
         origin = request.headers.get("Origin")
-        if (changes_state or origin) and not access.is_own_page(origin, request.headers.get("Host")):
+        if (changes_state or origin) and not access.is_same_origin(origin, request.headers.get("Host")):
             raise web.HTTPForbidden(text="Requests from other web pages are not allowed.\n")
-        if request.path != "/enter" and not access.knows(request.cookies.get(COOKIE)):
+        if request.path != "/enter" and not access.is_valid_cookie(request.cookies.get(COOKIE)):
             raise web.HTTPForbidden(text="Open the link that dfs-tui printed. It works once.\n")
         response = await handler(request)
         if not response.prepared:
@@ -96,9 +96,13 @@ class WebServer:
             token, password = request.query.get("token", ""), None
         match self._access.enter(token, password):
             case TokenCheck.ADMITTED:
-                response = web.Response(status=303, headers={"Location": f"/{self._access.place}/"})
+                response = web.Response(status=303, headers={"Location": f"/{self._access.secret_path}/"})
                 response.set_cookie(
-                    COOKIE, self._access.new_cookie(), path=f"/{self._access.place}/", httponly=True, samesite="Strict"
+                    COOKIE,
+                    self._access.new_cookie(),
+                    path=f"/{self._access.secret_path}/",
+                    httponly=True,
+                    samesite="Strict",
                 )
                 self._admitted()
                 return response
@@ -122,7 +126,7 @@ class WebServer:
         self._windows += 1
         try:
             async with self._dashboard(socket, _side(request, "width", 80), _side(request, "height", 24)) as service:
-                with PrivateFolder() as directory:
+                with PrivateTempDir() as directory:
                     self._uploads[request.match_info["window"]] = service, directory
                     async for message in socket:
                         if message.type is WSMsgType.TEXT:

@@ -18,14 +18,14 @@ from rich.style import Style
 from dfs_tui.widgets.format import clip
 
 Tone = Literal["", "strong", "dim", "good", "warn", "bad", "accent"]
-Look = Tone | Style  # a literal Style only where the theme does not apply: images and highlighted code
-Span = tuple[str, Look]
+SpanStyle = Tone | Style  # a literal Style only where the theme does not apply: images and highlighted code
+Span = tuple[str, SpanStyle]
 Cell = tuple[Span, ...]
 # Maps column names to cells; a missing name is an empty cell. A cell under ">name" starts at that column and extends to
 # the end of the row, for sentences that do not fit in a column. A cell under "=name" is not drawn: it holds the full
 # text, which filtering and sorting use instead of the shortened text on screen.
 Row = Mapping[str, Cell]
-NOTHING: Cell = ()
+EMPTY_CELL: Cell = ()
 
 
 def cell(text: str, tone: Tone = "") -> Cell:
@@ -56,7 +56,7 @@ class Column:
 
 
 @dataclass(frozen=True, slots=True)
-class Placed:
+class SizedColumn:
     """A column together with the width that the layout gave it."""
 
     column: Column
@@ -66,7 +66,7 @@ class Placed:
 GAP = 2  # blank cells between columns
 
 
-def fit(columns: Sequence[Column], width: int) -> tuple[Placed, ...]:
+def fit(columns: Sequence[Column], width: int) -> tuple[SizedColumn, ...]:
     """Lay out the columns that fit in `width` cells, in order. If any column is flexible, they fill the width exactly.
 
     Columns are dropped by `priority`, highest number first. Columns with priority 0 are never dropped, so the caller
@@ -80,18 +80,18 @@ def fit(columns: Sequence[Column], width: int) -> tuple[Placed, ...]:
         kept.remove(max(droppable, key=lambda column: column.priority))
     spare = max(width - _total_width(kept), 0)
     shares = sum(column.flex for column in kept)
-    placed: list[Placed] = []
+    placed: list[SizedColumn] = []
     for column in kept:
         extra = 0
         if column.flex:
             extra = spare * column.flex // shares
             spare -= extra
             shares -= column.flex
-        placed.append(Placed(column, column.width + extra))
+        placed.append(SizedColumn(column, column.width + extra))
     return tuple(placed)
 
 
-def widened(columns: Sequence[Column], name: str, texts: Iterable[str], max_width: int) -> tuple[Column, ...]:
+def widen_column(columns: Sequence[Column], name: str, texts: Iterable[str], max_width: int) -> tuple[Column, ...]:
     """Return `columns` with the column `name` widened to fit the longest of `texts`, up to `max_width` cells."""
     wanted = min(max(map(cell_len, texts), default=0), max_width)
     return tuple(
@@ -186,7 +186,7 @@ class Glyphs:
     cursor: str
     full: str  # progress bar: done
     rest: str  # progress bar: not done yet
-    safe: str  # progress bar: durable, but not all copies exist yet
+    durable: str  # progress bar: durable, but not all copies exist yet
     sent: str  # progress bar: sent, but not yet known to be durable
     copy: str  # an existing copy
     no_copy: str  # a missing copy
@@ -209,21 +209,21 @@ class Glyphs:
     sparks: str  # eight heights, lowest first
     box: str
 
-    def way(self, direction: int) -> str:
+    def trend(self, direction: int) -> str:
         """Return the up or down arrow for a number that has changed in `direction`, or a space if `direction` is 0."""
         return self.rose if direction > 0 else self.fell if direction < 0 else " "
 
 
 UNICODE = Glyphs(
     up="●", starting="◌", suspect="◌", down="✖", stopped="○", leaving="◐", attention="▲", leader="★",
-    cursor="▸", full="▰", rest="▱", safe="▬", sent="▭", copy="●", no_copy="○",
+    cursor="▸", full="▰", rest="▱", durable="▬", sent="▭", copy="●", no_copy="○",
     store="↑", retrieve="↓", repair="⟳", done="✓",
     mark="✔", chunk="▇", queued="·", ellipsis="…", dash="—", dot="·", into="→",
     crumb="▸", sort_up="▲", sort_down="▼", rose="▲", fell="▼", sparks="▁▂▃▄▅▆▇█", box="round",
 )  # fmt: skip
 ASCII = Glyphs(
     up="*", starting=":", suspect="?", down="X", stopped="o", leaving="%", attention="!", leader="L",
-    cursor=">", full="#", rest="-", safe="=", sent=">", copy="#", no_copy=".",
+    cursor=">", full="#", rest="-", durable="=", sent=">", copy="#", no_copy=".",
     store="^", retrieve="v", repair="~", done="+",
     mark="*", chunk="#", queued=".", ellipsis="..", dash="-", dot="-", into="->",
     crumb=">", sort_up="^", sort_down="v", rose="+", fell="-", sparks="_.:-=+*#", box="ascii",
@@ -231,7 +231,7 @@ ASCII = Glyphs(
 
 
 @dataclass(frozen=True, slots=True)
-class Item:
+class MenuItem:
     """A menu item. `why_not` is the reason why it is disabled, or empty if it can be chosen."""
 
     id: str

@@ -19,7 +19,7 @@ def bar(share: float, width: int, glyphs: Glyphs, tone: Tone = "accent") -> Cell
     return (glyphs.full * filled, tone), (glyphs.rest * (width - filled), "dim")
 
 
-def layers(shares: Sequence[tuple[float, str, Tone]], width: int, glyphs: Glyphs) -> Cell:
+def stacked_bar(shares: Sequence[tuple[float, str, Tone]], width: int, glyphs: Glyphs) -> Cell:
     """Return a stacked bar that shows several fractions of the same total.
 
     `shares` holds (fraction, glyph, tone) tuples, smallest fraction first. Each fraction is rounded down, except the
@@ -106,7 +106,7 @@ def graph_lines(
     return lines
 
 
-def rows_of(values: Sequence[float], width: int, height: int, top: float, glyphs: Glyphs) -> list[str]:
+def graph_rows(values: Sequence[float], width: int, height: int, top: float, glyphs: Glyphs) -> list[str]:
     """Return a graph of `values` as `height` lines of text, top line first, on a scale from 0 to `top`."""
     scale = top or 1.0
     return [_row(values, width, height, row, scale, glyphs, flipped=False) for row in reversed(range(height))]

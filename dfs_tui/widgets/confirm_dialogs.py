@@ -9,7 +9,7 @@ from textual.app import ComposeResult
 from textual.widgets import Input
 
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Cell, Column, Glyphs, Item, Row, cell
+from dfs_tui.widgets.cells import Cell, Column, Glyphs, MenuItem, Row, cell
 from dfs_tui.widgets.dialog import Dialog, Prose, Result
 from dfs_tui.widgets.fields import Field
 from dfs_tui.widgets.list_dialog import ListDialog
@@ -65,14 +65,14 @@ class AskDialog(Dialog[Result]):
         self,
         title: str,
         label: str,
-        read: Callable[[str], Result | None],
-        effect: Callable[[str], Sequence[Cell]],
+        parse: Callable[[str], Result | None],
+        preview: Callable[[str], Sequence[Cell]],
         glyphs: Glyphs,
         *,
         above: Sequence[str | Cell] = (),
         field: Input | None = None,
         danger: bool = False,
-        refusal: str = "",
+        invalid_message: str = "",
     ) -> None:
         """`parse` converts the typed text to the dialog's result, or returns None if the text is not valid.
 
@@ -80,34 +80,34 @@ class AskDialog(Dialog[Result]):
         presses enter on invalid text; leave it empty if the preview already explains the problem.
         """
         super().__init__(glyphs)
-        self.heading, self._danger, self._invalid_message = title, danger, refusal
-        self._parse, self._preview = read, effect
-        self.typed = field or Field(id="answer", compact=True, select_on_focus=False)
+        self.heading, self._danger, self._invalid_message = title, danger, invalid_message
+        self._parse, self._preview = parse, preview
+        self.input_field = field or Field(id="answer", compact=True, select_on_focus=False)
         self._above, self._below = [Prose("answer-above", above)] if above else [], Prose("answer-below")
-        self._row = self.field(label, self.typed) if label else self.typed
+        self._row = self.field(label, self.input_field) if label else self.input_field
 
     def compose(self) -> ComposeResult:
         yield self.frame(self.heading, *self._above, self._row, self._below, danger=self._danger)
 
     def on_mount(self) -> None:
-        self.typed.focus()
-        self.typed.cursor_position = len(self.typed.value)
-        self.say()
+        self.input_field.focus()
+        self.input_field.cursor_position = len(self.input_field.value)
+        self.update_preview()
 
     def on_input_changed(self, event: Input.Changed) -> None:
         event.stop()
-        self.say()
+        self.update_preview()
 
     def on_input_submitted(self, event: Input.Submitted) -> None:
         event.stop()
-        if (result := self._parse(self.typed.value)) is not None:
+        if (result := self._parse(self.input_field.value)) is not None:
             self.dismiss(result)
         else:
-            self.say(self._invalid_message)
+            self.update_preview(self._invalid_message)
 
-    def say(self, error: str = "") -> None:
+    def update_preview(self, error: str = "") -> None:
         """Redraw the lines below the field: the message `error`, if any, then the preview of what enter would do."""
-        self._below.set_lines([cell(error, "warn"), *self._preview(self.typed.value)])
+        self._below.set_lines([cell(error, "warn"), *self._preview(self.input_field.value)])
 
 
 def ask_text(title: str, prompt: str, glyphs: Glyphs) -> AskDialog[str]:
@@ -128,10 +128,12 @@ def ask_name(name: str, text: Sequence[str | Cell], glyphs: Glyphs, *, verb: str
 
     refusal = f"That does not match {name}: nothing was changed."
     parse = {name: name}.get
-    return AskDialog(f"{verb} {name}?", "name", parse, preview, glyphs, above=[*text, ""], danger=True, refusal=refusal)
+    return AskDialog(
+        f"{verb} {name}?", "name", parse, preview, glyphs, above=[*text, ""], danger=True, invalid_message=refusal
+    )
 
 
-def ask_moment(parse: Callable[[str], float | str], now_s: float, glyphs: Glyphs) -> AskDialog[float]:
+def ask_point_in_time(parse: Callable[[str], float | str], now_s: float, glyphs: Glyphs) -> AskDialog[float]:
     """Return a dialog that prompts for a point in time in the past. Its result is in seconds since 1970.
 
     `parse` converts the typed text to a timestamp, or returns an error message.
@@ -164,7 +166,7 @@ class MenuDialog(ListDialog[str]):
 
     kind = "-menu"
 
-    def __init__(self, title: str, items: Sequence[Item], glyphs: Glyphs, *, chosen: str = "") -> None:
+    def __init__(self, title: str, items: Sequence[MenuItem], glyphs: Glyphs, *, chosen: str = "") -> None:
         longest = max((len(item.label) for item in items), default=0)
         label = Column("label", "", min(max(longest, LABEL_WIDTH), LABEL_WIDTH_MAX))
         table = VirtualTable("menu", (Column("key", "", 6), label, Column("text", "", 4, flex=1)))

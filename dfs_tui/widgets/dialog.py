@@ -154,14 +154,14 @@ class Dialog(ModalScreen[Result], Generic[Result]):
     def frame(self, title: str, *children: Widget, danger: bool = False) -> Container:
         """Return the dialog's frame around `children`. The title is never parsed as markup."""
         container = Container(*children, classes="dialog -danger" if danger else "dialog")
-        self.entitle(container, title)
+        self.set_frame_title(container, title)
         return container
 
-    def entitle(self, frame: Container, title: str) -> None:
+    def set_frame_title(self, frame: Container, title: str) -> None:
         """Change the title of the frame."""
         frame.border_title = Content(fmt.clip_middle(fmt.printable(title), 64, self.glyphs.ellipsis))
 
-    def conceal(self) -> None:
+    def hide_secrets(self) -> None:
         """Hide any secrets that the dialog shows. Called before a screenshot is saved."""
 
     @staticmethod

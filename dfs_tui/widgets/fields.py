@@ -57,7 +57,7 @@ class DropInput(Field):
         if event.text:
             self.post_message(self.Pasted(self, event.text))
 
-    def take_text(self, text: str) -> None:
+    def insert_pasted(self, text: str) -> None:
         """Insert the first line of pasted text at the cursor.
 
         Control characters are removed, since a line break would act as enter. Any other character is valid in a key,
@@ -90,7 +90,7 @@ class FilterLine(DropInput):
         self.post_message(FilterTyped("", closed=True))
 
 
-ListFolder = Callable[[str], Awaitable[Sequence[str]]]
+ListDirectory = Callable[[str], Awaitable[Sequence[str]]]
 
 
 class PathInput(DropInput):
@@ -109,9 +109,9 @@ class PathInput(DropInput):
 
         choices: tuple[str, ...]
 
-    def __init__(self, list_folder: ListFolder, *, value: str = "", id: str | None = None) -> None:  # noqa: A002
+    def __init__(self, list_directory: ListDirectory, *, value: str = "", id: str | None = None) -> None:  # noqa: A002
         super().__init__(value=value, id=id, compact=True, select_on_focus=False)
-        self._list_directory = list_folder
+        self._list_directory = list_directory
 
     def action_complete(self) -> None:
         """Complete the typed path. This runs in a worker, because listing a directory can be slow."""

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Self, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from dfs_core.client.filenames import one_spelling
+from dfs_core.client.filenames import to_nfc
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import NOTHING, Cell, Column, Row, cell, text_of
+from dfs_tui.widgets.cells import EMPTY_CELL, Cell, Column, Row, cell, text_of
 
 if TYPE_CHECKING:
     from dfs_tui.files.key_table import KeyTable
@@ -47,7 +47,7 @@ _AGE_UNITS = {"": 86400.0, **_SECONDS}
 _SIZE = re.compile(r"(\d+(?:\.\d+)?)([a-z]*)")
 
 
-def size_of(text: str) -> int | None:
+def parse_size(text: str) -> int | None:
     """Parse a size such as 80M, 1.5g or 4096 into bytes. Returns None if `text` is not a size."""
     found = _SIZE.fullmatch(text.strip().casefold().removesuffix("/s"))
     if found is None or found[2] not in _SIZE_UNITS:
@@ -70,9 +70,9 @@ class Filter(msgspec.Struct, frozen=True):
     tests: tuple[Test, ...] = ()
     nodes: tuple[str, ...] = ()  # nodes that must hold a copy; not checked by `select`, but by `KeyIndex`
 
-    def fits(self, text: str) -> bool:
+    def matches_words(self, text: str) -> bool:
         """Return whether `text` matches the filter's words (`word`, `!word`, `~fuzzy`). Comparisons are ignored."""
-        text = plain(text)
+        text = search_form(text)
         return (
             all(word in text for word in self.words)
             and not any(word in text for word in self.without)
@@ -80,7 +80,7 @@ class Filter(msgspec.Struct, frozen=True):
         )
 
     @property
-    def looks_at_values(self) -> bool:
+    def depends_on_values(self) -> bool:
         """Whether the filter tests more than key names, so that a change to an entry can hide or reveal it."""
         return bool(self.tests or self.nodes)
 
@@ -92,7 +92,7 @@ class Filter(msgspec.Struct, frozen=True):
             found = [at for at in found if test(values[at], wall_s)]
         if self.without or self.fuzzy:
             names = list(entries)
-            found = [at for at in found if self.fits(names[at])]
+            found = [at for at in found if self.matches_words(names[at])]
         return found
 
     def __bool__(self) -> bool:
@@ -102,13 +102,13 @@ class Filter(msgspec.Struct, frozen=True):
 def parse(text: str) -> Filter:
     """Parse the text of a filter for the list of keys. Any text is valid."""
     nodes = [part.partition(":")[2] for part in text.casefold().split() if _ON_NODE.fullmatch(part)]
-    words, tests = parted(
+    words, tests = split_terms(
         " ".join(part for part in text.split() if not _ON_NODE.fullmatch(part.casefold())), _comparison
     )
     return replace(words, text=text.strip(), tests=tests, nodes=tuple(nodes))
 
 
-def parted(text: str, comparison: Callable[[str], T | None]) -> tuple[Filter, tuple[T, ...]]:
+def split_terms(text: str, comparison: Callable[[str], T | None]) -> tuple[Filter, tuple[T, ...]]:
     """Split a filter text into a `Filter` with its plain words and a tuple of its parsed comparisons.
 
     `comparison` parses one term, and returns None if the term is not a comparison.
@@ -117,7 +117,7 @@ def parted(text: str, comparison: Callable[[str], T | None]) -> tuple[Filter, tu
     without: list[str] = []
     fuzzy: list[re.Pattern[str]] = []
     tests: list[T] = []
-    for part in plain(text).split():
+    for part in search_form(text).split():
         test = comparison(part)
         if test is not None:
             tests.append(test)
@@ -177,7 +177,7 @@ class Ordering(msgspec.Struct, frozen=True):
         """Return this ordering with the direction reversed. The default order is returned unchanged."""
         return replace(self, reverse=not self.reverse) if self.column else self
 
-    def in_this_order(self, ids: Sequence[str], cells: Callable[[str], Row]) -> Sequence[str]:
+    def sort(self, ids: Sequence[str], cells: Callable[[str], Row]) -> Sequence[str]:
         """Return `ids` sorted by the displayed values in the sort column.
 
         Numbers are compared by value, whatever their unit. Empty cells come last in both directions. The sort is
@@ -196,10 +196,10 @@ _UNKNOWN = 2
 
 def column_text(row: Row, column: str) -> str:
     """Return the full text of `column` in `row`, even if the cell is shortened on screen or spans several columns."""
-    return text_of(row.get(f"={column}") or row.get(column) or row.get(f">{column}") or NOTHING)
+    return text_of(row.get(f"={column}") or row.get(column) or row.get(f">{column}") or EMPTY_CELL)
 
 
-def amount(text: str) -> tuple[float, str] | None:
+def parse_quantity(text: str) -> tuple[float, str] | None:
     """Parse a displayed number such as "4.1 MiB" or "3 h 05 min". Returns None if `text` is not a number.
 
     The result is the value (in bytes for a size, in seconds for a duration) and the first unit as it was written.
@@ -219,7 +219,7 @@ def rank(text: str) -> Rank:
     stripped = _SIGNS.sub("", text.strip())
     if not stripped or stripped == "-":
         return (_UNKNOWN, 0.0, ())
-    number = amount(stripped)
+    number = parse_quantity(stripped)
     if number is not None:
         return (0, number[0], ())
     parts = (part for part in _DIGITS.split(stripped.casefold()) if part)
@@ -250,7 +250,9 @@ class RowFilter(msgspec.Struct, frozen=True):
 
     def passes(self, row: Row) -> bool:
         columns = dict.fromkeys(name.lstrip(">=") for name in row)
-        return self.words.fits(" ".join(column_text(row, name) for name in columns)) and all(t(row) for t in self.tests)
+        return self.words.matches_words(" ".join(column_text(row, name) for name in columns)) and all(
+            t(row) for t in self.tests
+        )
 
     def select(self, ids: Sequence[str], cells: Callable[[str], Row]) -> list[str]:
         """Return the ids of the matching rows, in their original order."""
@@ -262,7 +264,7 @@ def parse_rows(text: str, columns: Sequence[Column]) -> RowFilter:
     names = {_first_word(column.title): column.name for column in columns} | {
         column.name: column.name for column in columns
     }
-    words, tests = parted(text, lambda part: _parse_row_test(part, names))
+    words, tests = split_terms(text, lambda part: _parse_row_test(part, names))
     return RowFilter(text.strip(), words, tests)
 
 
@@ -308,7 +310,7 @@ def _compares(cell_text: str, sign: str, value: str) -> bool:
 
     `value` is interpreted in the cell's kind of unit: 5m is five minutes for a duration and 5 MiB for a size.
     """
-    found = amount(cell_text)
+    found = parse_quantity(cell_text)
     if found is None:
         return False
     number, unit = found
@@ -326,9 +328,9 @@ def _bytes(value: str) -> float | None:
     try:
         return float(value)
     except ValueError:
-        return size_of(value)
+        return parse_size(value)
 
 
-def plain(text: str) -> str:
+def search_form(text: str) -> str:
     """Normalise `text` for searching: case-folded, with composed accents, because macOS may store names decomposed."""
-    return one_spelling(text).casefold()
+    return to_nfc(text).casefold()

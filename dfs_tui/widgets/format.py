@@ -161,19 +161,19 @@ def clock(wall_s: float) -> str:
     return time.strftime("%H:%M:%S", time.localtime(wall_s))
 
 
-def in_a_shell(path: str) -> str:
+def quote_path(path: str) -> str:
     """Quote a path for a shell, leaving a leading tilde outside the quotes so that the shell expands it."""
     return f"~/{shell_word(path[2:]) if path[2:] else ''}" if path.startswith("~/") else shell_word(path)
 
 
-def listed(names: Sequence[str], many: str = "keys") -> str:
+def names_or_count(names: Sequence[str], many: str = "keys") -> str:
     """Return up to two names in full ("a and b"), or only their count if there are more ("12 keys")."""
     if len(names) <= 2:
         return " and ".join(names)
     return f"{count(len(names))} {many}"
 
 
-def named(names: Sequence[str]) -> str:
+def join_names(names: Sequence[str]) -> str:
     """Join all names as "a, b and c", for messages that must name everything that an action affects."""
     *before, last = names or ("",)
     return f"{', '.join(before)} and {last}" if before else last

@@ -15,7 +15,7 @@ from dfs_core.util.format import shell_word
 CHOICES_MAX = 200
 # A space within quotes does not end a word.
 _PARTS = re.compile(r"""(?P<blank> )|\\.?|'[^']*'?|"(?:\\.|[^"\\])*"?|[^ \\'"]+""", re.DOTALL)
-ListFolder = Callable[[str], Sequence[str]]
+ListDirectory = Callable[[str], Sequence[str]]
 
 
 class Completion(msgspec.Struct, frozen=True):
@@ -40,7 +40,7 @@ def expand(text: str) -> str:
     return user_home().rstrip("/") + text[1:] if text == "~" or text.startswith("~/") else text
 
 
-def complete(text: str, list_folder: ListFolder) -> Completion:
+def complete(text: str, list_directory: ListDirectory) -> Completion:
     """Complete a path as a shell does. Hidden names are offered only if the partial name starts with a dot.
 
     `list_directory` returns the names in a directory, with a trailing slash on subdirectories.
@@ -48,7 +48,7 @@ def complete(text: str, list_folder: ListFolder) -> Completion:
     if text == "~":
         return Completion("~/")
     kept, directory, start = split_path(text)
-    names = [name for name in list_folder(directory) if name.startswith(start)]
+    names = [name for name in list_directory(directory) if name.startswith(start)]
     if not start.startswith("."):
         names = [name for name in names if not name.startswith(".")]
     names.sort(key=lambda name: (not name.endswith("/"), name.casefold()))
@@ -102,7 +102,7 @@ def _unquoted(word: str) -> str:
     return word
 
 
-def path_offers(typed: TypedPath, names: Sequence[str]) -> list[CommandCompletion]:
+def path_completions(typed: TypedPath, names: Sequence[str]) -> list[CommandCompletion]:
     """Return a completed command line for each matching name. `names` lists the directory of the typed path."""
     found = complete(typed.text, lambda _: names)
     kept = typed.text.rpartition("/")

@@ -13,7 +13,7 @@ from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, cell
 from dfs_tui.widgets.confirm_dialogs import AskDialog
 from dfs_tui.widgets.dialog import MARGIN, Dialog, Result
-from dfs_tui.widgets.fields import DropInput, ListFolder, PathInput
+from dfs_tui.widgets.fields import DropInput, ListDirectory, PathInput
 from dfs_tui.widgets.list_dialog import ListDialog
 from dfs_tui.widgets.path_completion import split
 from dfs_tui.widgets.table import VirtualTable
@@ -22,7 +22,7 @@ from dfs_tui.widgets.text_lines import Lines
 CHOICES_SHOWN = 4
 
 
-class PlaceDialog(AskDialog[Result]):
+class PathDialog(AskDialog[Result]):
     """A dialog that prompts for a path, with tab completion. `footer` returns the last lines: hints and shortcuts.
 
     If the field starts out with a directory, typing or pasting an absolute path (or one that starts with `~/`) after it
@@ -35,35 +35,35 @@ class PlaceDialog(AskDialog[Result]):
         self,
         title: str,
         label: str,
-        place: str,
-        list_folder: ListFolder,
-        read: Callable[[str], Result],
-        effect: Callable[[str], Sequence[Cell]],
-        ending: Callable[[], Sequence[Cell]],
+        initial: str,
+        list_directory: ListDirectory,
+        parse: Callable[[str], Result],
+        preview: Callable[[str], Sequence[Cell]],
+        footer: Callable[[], Sequence[Cell]],
         glyphs: Glyphs,
         *,
         above: Sequence[Cell] = (),
     ) -> None:
-        self._directory = place if place.endswith("/") else ""
+        self._directory = initial if initial.endswith("/") else ""
         self._choices: Sequence[str] = ()
 
         def parse_typed(typed: str) -> Result | None:
-            return read(typed.strip()) if typed.strip() else None
+            return parse(typed.strip()) if typed.strip() else None
 
         def below(typed: str) -> Sequence[Cell]:
-            lines = effect(typed.strip()) if typed.strip() else [cell("type a directory or a path", "warn")]
-            return [*(choice_lines(self._choices, self.size.width - MARGIN, glyphs) or lines), *ending()]
+            lines = preview(typed.strip()) if typed.strip() else [cell("type a directory or a path", "warn")]
+            return [*(choice_lines(self._choices, self.size.width - MARGIN, glyphs) or lines), *footer()]
 
-        field = PathInput(list_folder, value=place, id="place")
+        field = PathInput(list_directory, value=initial, id="place")
         super().__init__(title, label, parse_typed, below, glyphs, above=above, field=field)
 
     def on_path_input_choices_found(self, message: PathInput.ChoicesFound) -> None:
         message.stop()
         self._choices = message.choices
-        self.say()
+        self.update_preview()
 
     def on_input_changed(self, event: Input.Changed) -> None:
-        field, self._choices = self.typed, ()
+        field, self._choices = self.input_field, ()
         if self._directory and field.value.startswith((f"{self._directory}/", f"{self._directory}~/")):
             at = field.cursor_position - len(self._directory)
             field.value, field.cursor_position = field.value.removeprefix(self._directory), at
@@ -71,7 +71,7 @@ class PlaceDialog(AskDialog[Result]):
     def on_drop_input_pasted(self, message: DropInput.Pasted) -> None:
         message.stop()
         words = split(message.text)
-        message.field.take_text(words[0] if len(words) == 1 else message.text)  # a dropped path may be quoted
+        message.field.insert_pasted(words[0] if len(words) == 1 else message.text)  # a dropped path may be quoted
 
 
 def choice_lines(choices: Sequence[str], width: int, glyphs: Glyphs) -> list[Cell]:
@@ -107,11 +107,11 @@ class BrowseDialog(ListDialog[tuple[str, ...]]):
     ]
     kind = "-browse"
 
-    def __init__(self, folder: str, *, list_folder: ListFolder, glyphs: Glyphs) -> None:
+    def __init__(self, directory: str, *, list_directory: ListDirectory, glyphs: Glyphs) -> None:
         self._path_line = Lines("browse-place")
         table = VirtualTable("browse", (Column("mark", "", 2), Column("name", "", 10, flex=1)))
         super().__init__("Choose what to store", table, glyphs, above=self._path_line, keys=_KEYS)
-        self._directory, self._list_directory = str(Path(folder).absolute()), list_folder
+        self._directory, self._list_directory = str(Path(directory).absolute()), list_directory
         self._names: list[str] = []
         self._marked: dict[str, None] = {}
         self._show_hidden = False
@@ -187,7 +187,7 @@ class BrowseDialog(ListDialog[tuple[str, ...]]):
         self._open_directory(self._directory, at=self.table.cursor_id)
 
 
-def ask_file(count: int, initial: str, name: str, list_folder: ListFolder, glyphs: Glyphs) -> PlaceDialog[str]:
+def ask_file(count: int, initial: str, name: str, list_directory: ListDirectory, glyphs: Glyphs) -> PathDialog[str]:
     """Return a dialog that asks where to save `count` log lines.
 
     `name` is the file name to use if the user enters a directory. An existing file is not overwritten: the new file
@@ -201,10 +201,10 @@ def ask_file(count: int, initial: str, name: str, list_folder: ListFolder, glyph
     title = f"Write {fmt.plural(count, 'line')} of the log"
     footer = [(), Dialog.buttons([("enter", "Write"), ("tab", "complete"), ("esc", "Cancel")])]
     above = [cell("The filtered lines, each with its date and time.", "dim"), ()]
-    return PlaceDialog(title, "to", initial, list_folder, str, preview, lambda: footer, glyphs, above=above)
+    return PathDialog(title, "to", initial, list_directory, str, preview, lambda: footer, glyphs, above=above)
 
 
-def ask_address(address: str, error: str, list_folder: ListFolder, glyphs: Glyphs) -> PlaceDialog[str]:
+def ask_address(address: str, error: str, list_directory: ListDirectory, glyphs: Glyphs) -> PathDialog[str]:
     """Return a dialog that prompts for a cluster's address after a connection has failed.
 
     `address` is the address that failed, and `error` is the reason.
@@ -214,4 +214,4 @@ def ask_address(address: str, error: str, list_folder: ListFolder, glyphs: Glyph
     footer = [cell("The dashboard connects as soon as the node responds.", "dim"), (), keys]
     above = [*(cell(line, "warn") for line in fmt.wrap(error, 68)), ()]
     title = "Where is the cluster?"
-    return PlaceDialog(title, "at", address, list_folder, str, lambda _: about, lambda: footer, glyphs, above=above)
+    return PathDialog(title, "at", address, list_directory, str, lambda _: about, lambda: footer, glyphs, above=above)

@@ -42,7 +42,7 @@ class Marks:
         """Add `rows` to the marked rows."""
         self.marked = self.marked.union(rows)
 
-    def span(self, rows: Sequence[str], row: str) -> bool:
+    def mark_range(self, rows: Sequence[str], row: str) -> bool:
         """Start a range selection at `row`, or finish the started one by marking all rows up to `row`.
 
         Returns True if a range was finished.
@@ -54,7 +54,7 @@ class Marks:
         self.anchor = ""
         return True
 
-    def up_to(self, rows: Sequence[str], row: str) -> None:
+    def mark_up_to(self, rows: Sequence[str], row: str) -> None:
         """Mark all rows from the most recently marked one to `row`. Start at the top if there is no such row."""
         start = self._last if self._last in rows else rows[0]
         self._mark_between(rows, start, row)
@@ -78,7 +78,7 @@ class Marks:
             self.marked = frozenset()
         return True
 
-    def drop(self) -> None:
+    def reset(self) -> None:
         """Remove all marks and cancel any range selection, so that they do not apply to the next action."""
         self.anchor = ""
         self.marked = frozenset()
@@ -113,12 +113,12 @@ class ViewHistory:
         self._at = 0
 
     @property
-    def here(self) -> str:
+    def current(self) -> str:
         return self._visited[self._at]
 
     def go(self, view: str) -> None:
         """Record `view` as the current view, and discard the forward history."""
-        if view == self.here:
+        if view == self.current:
             return
         self._visited = [*self._visited[: self._at + 1], view][-VISITS_MAX:]
         self._at = len(self._visited) - 1
@@ -128,7 +128,7 @@ class ViewHistory:
         if not 0 <= self._at + step < len(self._visited):
             return ""
         self._at += step
-        return self.here
+        return self.current
 
     @property
     def last(self) -> str:

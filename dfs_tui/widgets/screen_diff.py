@@ -33,7 +33,7 @@ class ScreenDiff:
         self._width = self._height = 0
         self._rows: dict[int, tuple[str, tuple[str, ...]]] = {}  # by row: the character and the style of each cell
 
-    def forget(self, size: tuple[int, int] | None = None) -> None:
+    def invalidate(self, size: tuple[int, int] | None = None) -> None:
         """Discard the copy of the screen, so that the next output is sent in full.
 
         Call this after the terminal was resized or cleared, or another program wrote to it. `size` is its new (columns,
@@ -42,12 +42,12 @@ class ScreenDiff:
         self._width, self._height = size or (self._width, self._height)
         self._rows = {}  # replaced, not cleared: another thread may still be using the old dict
 
-    def sent(self, text: str) -> str:
+    def diff(self, text: str) -> str:
         """Return the output to write to the terminal in place of `text`, with unchanged cells left out."""
         before, *moves = _MOVE.split(text)
         if before or not moves:
             if not _HARMLESS.fullmatch(text):
-                self.forget()
+                self.invalidate()
             return text
         rows, width, style, out = self._rows, self._width, "", []
         for row, column, chunk in zip(moves[::3], moves[1::3], moves[2::3], strict=True):

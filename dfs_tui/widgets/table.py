@@ -24,11 +24,23 @@ from textual.scroll_view import ScrollView
 from textual.scrollbar import ScrollTo
 from textual.strip import Strip
 
-from dfs_tui.widgets.cells import GAP, NOTHING, Cell, Column, Placed, Row, cell, clip_cell, fit, text_of, wrap_cell
+from dfs_tui.widgets.cells import (
+    EMPTY_CELL,
+    GAP,
+    Cell,
+    Column,
+    Row,
+    SizedColumn,
+    cell,
+    clip_cell,
+    fit,
+    text_of,
+    wrap_cell,
+)
 from dfs_tui.widgets.filter import Ordering, RowFilter, nothing_found
 from dfs_tui.widgets.format import clip, printable
 from dfs_tui.widgets.messages import CursorMoved, HeadingClicked, RowChosen
-from dfs_tui.widgets.text_lines import BoxTitles, LazyStyles, blanks, ground, line, tone_style
+from dfs_tui.widgets.text_lines import BoxTitles, LazyStyles, base_style, blanks, line, tone_style
 
 Cells = Callable[[str], Row]
 TableContents = tuple[Sequence[str], Cells, Sequence[Cell]]
@@ -136,7 +148,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         self._row = 0
         self.cursor_id = ""  # the id of the row under the cursor; empty if there are no rows
         self._painted: dict[int, tuple[Cell, ...]] = {}
-        self._placed: tuple[Placed, ...] = ()
+        self._placed: tuple[SizedColumn, ...] = ()
         self._placed_for = -1
         self._drawn_size = Size(0, 0)
 
@@ -156,16 +168,16 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         return self._row >= self._count - 1
 
     @property
-    def lines_wanted(self) -> int:
+    def full_height(self) -> int:
         """The height needed to show everything: the header and all rows, or the placeholder text of an empty table."""
         rows = len(self._unfiltered[0])  # unfiltered, so that typing a filter does not move other boxes
         return rows + 1 if rows else len(self._placeholder_lines()) + 3
 
-    def name_width(self, name: str) -> int:
+    def column_width(self, name: str) -> int:
         """Return the current width of the column `name`, or 0 if it is hidden."""
         return next((placed.width for placed in self._layout() if placed.column.name == name), 0)
 
-    def sentence_width(self, name: str) -> int:
+    def width_to_end(self, name: str) -> int:
         """Return the width from the start of the column `name` to the end of the row, or 0 if the column is hidden."""
         widths = {placed.column.name: placed.width for placed in self._layout()}
         after = list(widths)[list(widths).index(name) :] if name in widths else []
@@ -190,7 +202,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         ids, cells, empty = self._apply_filter((ids, cells, empty))
         resized = len(ids) != self._count  # the caller may pass the same list object with more rows
         if self.sorts != "app" and self.ordering.column and len(ids) <= SORTED_MAX:
-            ids = self.ordering.in_this_order(ids, cells)
+            ids = self.ordering.sort(ids, cells)
         self.ids, self._cells, self._empty = ids, cells, tuple(empty)
         self._count = len(ids)
         self._place_cursor(at_end=at_end)
@@ -203,7 +215,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
                 )  # the longer list can only be scrolled after the next layout
         self.refresh_rows()
 
-    def show_only(self, filtered: RowFilter) -> None:
+    def set_filter(self, filtered: RowFilter) -> None:
         """Set the filter, and apply it to the current rows."""
         self.filter = filtered
         if not filtered:
@@ -243,7 +255,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         """
         position = self._position(row_id)
         if position is None and self.filter and row_id in self._unfiltered[0]:
-            self.show_only(RowFilter())
+            self.set_filter(RowFilter())
             position = self._position(row_id)
         if position is None:
             return False
@@ -375,7 +387,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
             self._painted.clear()
         self._scroll_to_cursor()
 
-    def _layout(self) -> tuple[Placed, ...]:
+    def _layout(self) -> tuple[SizedColumn, ...]:
         available = max(self.size.width - self.margin_width - 1, 0)
         if available != self._placed_for:
             self._placed = fit(self.columns, available)
@@ -394,7 +406,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
             return (placeholder[y - 2],) if 0 <= y - 2 < len(placeholder) else ()
         cells = self._cells(self.ids[row])
         marked = self.marked is not None and self.ids[row] in self.marked
-        sign = cell("cursor", "strong" if self.styled_focused else "") if row == self._row else NOTHING
+        sign = cell("cursor", "strong" if self.styled_focused else "") if row == self._row else EMPTY_CELL
         mark = cell(self.glyphs.mark if marked else "", "good" if self.marked is not None else "")
         found: list[Cell] = [sign, mark]
         for placed in self._layout():
@@ -402,7 +414,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
             if wide is not None:
                 found.append(wide)
                 break
-            found.append(cells.get(placed.column.name, NOTHING))
+            found.append(cells.get(placed.column.name, EMPTY_CELL))
         return tuple(found)
 
     def _placeholder_lines(self) -> list[Cell]:
@@ -418,7 +430,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         content = self._line_content(y)
         self._painted[y] = content
         width = self.size.width
-        base = ground(self)
+        base = base_style(self)
         row = self.scroll_offset.y + y - 1
         if y == 0:
             return self._header(width, base) if self.ids else Strip.blank(width, base)
@@ -470,4 +482,4 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         return Strip(segments).adjust_cell_length(width, base).simplify()
 
 
-MOVING = frozenset(key for binding in VirtualTable.BINDINGS for key in binding.key.split(","))  # type: ignore[union-attr]
+NAVIGATION_KEYS = frozenset(key for binding in VirtualTable.BINDINGS for key in binding.key.split(","))  # type: ignore[union-attr]

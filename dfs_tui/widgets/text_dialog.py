@@ -33,13 +33,13 @@ class TextDialog(ListDialog[str]):
         glyphs: Glyphs,
         *,
         start: Literal["top", "end"] = "top",
-        again: str = "",
+        reload_hint: str = "",
     ) -> None:
-        keys = f"{again}, esc closes" if again else "esc closes"
+        keys = f"{reload_hint}, esc closes" if reload_hint else "esc closes"
         super().__init__(title, VirtualTable("text", _COLUMNS), glyphs, keys=keys)
         self._lines = tuple(lines) or (cell("It is empty.", "dim"),)
         self._start = start
-        self._reload_hint = again
+        self._reload_hint = reload_hint
 
     def on_mount(self) -> None:
         self.table.set_rows([str(number) for number in range(len(self._lines))], self._cells)

@@ -17,7 +17,7 @@ from textual.strip import Strip
 from textual.widget import Widget
 
 from dfs_tui.keymap import Action, fit_hints, key_name
-from dfs_tui.widgets.cells import UNICODE, Cell, Glyphs, Look, Span, Tone, clip_cell
+from dfs_tui.widgets.cells import UNICODE, Cell, Glyphs, Span, SpanStyle, Tone, clip_cell
 from dfs_tui.widgets.messages import ActionRequested
 
 
@@ -56,7 +56,7 @@ class LazyStyles:
         return Widget.get_component_styles(widget, *names)
 
 
-def ground(widget: Widget) -> Style:
+def base_style(widget: Widget) -> Style:
     """Return the widget's base style, cached."""
     cache = cast("LazyStyles", widget).tones
     if "" not in cache:
@@ -64,7 +64,7 @@ def ground(widget: Widget) -> Style:
     return cache[""]
 
 
-def tone_style(widget: Widget, tone: Look) -> Style:
+def tone_style(widget: Widget, tone: SpanStyle) -> Style:
     """Return the text style of `tone` from the widget's style sheet, or the null style for the empty tone.
 
     The result has no background, because the row sets that. A translucent text colour is blended with the widget's
@@ -166,7 +166,7 @@ class Lines(LazyStyles, Widget, BoxTitles):  # type: ignore[misc]  # a class met
 
     def render_line(self, y: int) -> Strip:
         spans = self.shown[y] if y < len(self.shown) else ()
-        return line(self, spans, self.size.width, ground(self), self.glyphs.ellipsis)
+        return line(self, spans, self.size.width, base_style(self), self.glyphs.ellipsis)
 
 
 class Clickable(Lines):

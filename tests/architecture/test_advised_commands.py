@@ -8,7 +8,7 @@ import click
 import pytest
 
 from dfs_core.cli.main import dfs_core_command
-from dfs_core.server.api.metrics import FIGURES
+from dfs_core.server.api.metrics import METRICS
 
 from .source_tree import ROOT, sources, sources_with
 
@@ -56,7 +56,7 @@ def test_commands_and_metrics_of_the_operations_manual_exist():
     manual = "".join((ROOT / "docs" / name).read_text(encoding="utf-8") for name in pages)
     lines = re.findall(r"^ *(?:\$ |ExecStart=\S*/)dfs-core (.*)$", manual, re.MULTILINE)
     assert [line for line in lines if not is_a_command(line.partition(" || ")[0])] == []
-    figures = {f"{name}_total" if figure.counts else name for name, figure in FIGURES.items()}
+    figures = {f"{name}_total" if figure.is_counter else name for name, figure in METRICS.items()}
     assert set(re.findall(r"\bdfs_\w+", manual)) <= figures
 
 

@@ -82,7 +82,7 @@ def test_a_path_may_be_text_and_one_value_stands_for_a_list_of_one():
         for argument in signature.parameters.values()
         if argument.annotation == "Path" or re.match(r"(Sequence|Iterable|list|tuple)\[", str(argument.annotation))
     ]
-    # Its fields are what they are afterwards; `several` and `given_path` take in the others.
+    # Its fields are what they are afterwards; `several` and `expand_path` take in the others.
     assert [each for each in wrong if not each.startswith("NodeConfig.__init__(")] == []
 
 

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from dfs_tui.app.saved_state import SavedSettings, written
+from dfs_tui.app.saved_state import SavedState, state_to_json
 from dfs_tui.web.access import ListenAddress
 from tests.tui.web.test_server import serve
 
@@ -41,7 +41,7 @@ async def check_foreign_page(browser: Browser, own_url: str) -> None:
 @pytest.mark.timeout(300)
 async def test_the_link_opens_the_dashboard_for_its_own_page_and_a_retrieved_file_is_a_download(tmp_path, monkeypatch):
     monkeypatch.setenv("DFS_HOME", str(tmp_path))
-    (tmp_path / "dashboard.json").write_text(written(SavedSettings(view="keys", flat=True, welcomed=True)))
+    (tmp_path / "dashboard.json").write_text(state_to_json(SavedState(view="keys", flat=True, welcomed=True)))
     saved = tmp_path / "downloads"
     saved.mkdir()
     dashboard = [sys.executable, "-m", "tests.tui.generated"]

@@ -13,7 +13,7 @@ from dfs_core.errors import ChunksCondemned, DfsError, NotEnoughCopies
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import Address, VersionId
 from dfs_core.replication.files.version_operations import KeyRemover
-from dfs_core.replication.files.writer import BytesSource, StoreRequest
+from dfs_core.replication.files.writer import BytesSource, UploadRequest
 from tests.simulation.cluster import NodeDied, SimCluster, SimNode
 from tests.simulation.gc_simulation import ChunkLost
 from tests.simulation.scenarios import play
@@ -51,7 +51,7 @@ class Moments:
 
     async def store(self, place: SimNode, key: str, content: bytes, *, min_copies: int = 0) -> FileStored:
         version = VersionId(self.cluster.random.randbytes(16))
-        request = StoreRequest(key, version, len(content), 0, 0o644, min_copies=min_copies)
+        request = UploadRequest(key, version, len(content), 0, 0o644, min_copies=min_copies)
         writer = place.ready.full.writer
         return await self.cluster.ask(place, writer.store(request, BytesSource(content), lambda *_: None))
 
@@ -214,7 +214,7 @@ def play_a_coordinator_that_sleeps_while_its_holders_restart() -> None:
         for place in (second, third):
             await at.cluster.kill(place, silently=False)
             await at.cluster.start(place)
-            await place.ready.chunk_service.crew.set("collect", "pause")
+            await place.ready.chunk_service.worker_pool.set("collect", "pause")
         await at.carried_out(index, second, third)
         coordinator.awake.set()
         await store

@@ -10,7 +10,7 @@ from dfs_core.errors import ChunksCondemned, FileChanged
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import Address, VersionId
 from dfs_core.replication.chunks.pins import ChunkPins
-from dfs_core.replication.files.writer import BytesSource, StoreRequest
+from dfs_core.replication.files.writer import BytesSource, UploadRequest
 from tests.cluster.gc_scenarios import Moments, Sleeping, moments
 from tests.simulation.cluster import SimNode
 
@@ -23,7 +23,7 @@ async def fail(at: Moments, place: SimNode) -> None:
     async def refuse(_: bytes) -> None:
         raise FileChanged("other")
 
-    request = StoreRequest("other", VersionId(at.cluster.random.randbytes(16)), len(NEW), 0, 0o644, confirm=refuse)
+    request = UploadRequest("other", VersionId(at.cluster.random.randbytes(16)), len(NEW), 0, 0o644, confirm=refuse)
     writer = place.ready.full.writer
     with pytest.raises(FileChanged):
         await at.cluster.ask(place, writer.store(request, BytesSource(NEW), lambda *_: None))
@@ -45,7 +45,7 @@ async def play_a_store_that_fails_beside_another_one(at: Moments) -> None:
 
 def test_without_asking_who_counts_on_them_another_store_fails(monkeypatch):
     moments(play_a_store_that_fails_beside_another_one)
-    monkeypatch.setattr(ChunkPins, "release", lambda self, addresses: [True] * len(addresses))
+    monkeypatch.setattr(ChunkPins, "approve_deletion", lambda self, addresses: [True] * len(addresses))
     with pytest.raises(ChunksCondemned):
         moments(play_a_store_that_fails_beside_another_one)
 
@@ -85,6 +85,6 @@ def test_without_waiting_for_the_verdict_a_store_that_begins_meanwhile_fails(mon
         return
 
     moments(play_a_store_that_begins_when_another_one_has_failed)
-    monkeypatch.setattr(ChunkPins, "settled", at_once)
+    monkeypatch.setattr(ChunkPins, "wait_for_deletion", at_once)
     with pytest.raises(ChunksCondemned):
         moments(play_a_store_that_begins_when_another_one_has_failed)

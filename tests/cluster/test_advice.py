@@ -44,9 +44,9 @@ from dfs_core.replication.log.consensus import Consensus
 from dfs_core.server import Node, db_repair
 from dfs_core.server.api import status
 from dfs_core.server.config import IDENTITY_NAME
-from dfs_core.server.members.return_grace import Returns
+from dfs_core.server.members.return_grace import ReturnGrace
 from dfs_core.store.base import Usage
-from dfs_core.store.deletion_hold import HoldingStore
+from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_tui.cluster import events
 from dfs_tui.cluster.render import lost
 from dfs_tui.gateways.view import access_empty
@@ -59,14 +59,14 @@ FILES = {f"file {number}": Random(number).randbytes(200_000) for number in range
 TABLE = {name: each for name, each in vars(advice).items() if isinstance(each, Advice)}
 PATIENCE_S = 60.0
 SOONER = {
-    "cli.commands.cluster.LOOK_S": 0.2,
-    "cli.commands.cluster.REPORTED_S": 1.0,
+    "cli.commands.cluster.POLL_S": 0.2,
+    "cli.commands.cluster.REPORT_DELAY_S": 1.0,
     "replication.log.feature_level.REPORT_WAIT_S": 1.0,
     "server.maintenance.follower_lag.STUCK_S": 2.0,
     "server.maintenance.health.REPEAT_S": 0.6,
     "server.maintenance.health.SHARE_S": 0.2,
     "server.maintenance.health.SILENT_S": 2.0,
-    "server.maintenance.vault_hold.LOOK_S": 0.2,
+    "server.maintenance.vault_hold.CHECK_INTERVAL_S": 0.2,
 }
 pytestmark = pytest.mark.timeout(400)  # a busy machine may need much of it several times
 _covered: set[Advice] = set()
@@ -138,7 +138,7 @@ async def says(world: World, words: str, *verb: str, node: Node | None = None) -
 
 def pattern_of(step: Advice, **names: object) -> re.Pattern[str]:
     """The sentence with these names, and with any others."""
-    any_name = dict.fromkeys(re.findall(r"{(\w+)}", step.words), "NAME")
+    any_name = dict.fromkeys(re.findall(r"{(\w+)}", step.template), "NAME")
     return re.compile(re.escape(step(**any_name | names)).replace("NAME", r"[^' ]+"))
 
 
@@ -247,7 +247,7 @@ async def test_a_single_node_grows_as_it_is_advised(own_world):
         await says(own_world, "3 of 3 voters up", "status")
 
 
-@state_of(advice.LET_ANOTHER_VOTE, advice.ASK_THERE)
+@state_of(advice.LET_ANOTHER_VOTE, advice.SEE_STATUS)
 async def test_a_witness_that_lost_its_votes_is_replaced(own_world):
     _, witness = await home(own_world)
     await own_world.end(witness)
@@ -256,7 +256,7 @@ async def test_a_witness_that_lost_its_votes_is_replaced(own_world):
     witness = await own_world.start("n3")
     await own_world.put("later", data=FILES["file 2"])  # there is something that it does not follow
     async with costs_nothing(own_world):
-        (status,) = await advises(own_world, advice.ASK_THERE)
+        (status,) = await advises(own_world, advice.SEE_STATUS)
         commands = await advises(own_world, advice.LET_ANOTHER_VOTE, *shlex.split(status)[1:], at=witness)
         await types(own_world, commands[0])
         await joins(own_world, await types(own_world, commands[1]))
@@ -279,7 +279,7 @@ async def test_a_machine_goes_on_alone_if_the_other_one_is_lost(own_world):
         _, said = await own_world.run(*shlex.split(force)[1:], folder="n1")
         name = re.search(r"--destroyed \S+", said)
         assert name, said
-        unfinished = own_world.place / "n1" / db_repair.NEXT_NAME
+        unfinished = own_world.place / "n1" / db_repair.NEXT_LOG_NAME
         unfinished.touch()
         again = await refuses(own_world, advice.FORCE_AGAIN, "n1")
         assert again == [force]
@@ -296,7 +296,7 @@ async def test_a_machine_goes_on_alone_if_the_other_one_is_lost(own_world):
     await old.stop()
 
 
-@state_of(advice.BEGIN_ANEW, advice.RESTORE_SECRETS, advice.ASK_AGAIN)
+@state_of(advice.REJOIN_AS_NEW_NODE, advice.RESTORE_SECRETS, advice.GET_NEW_INVITATION)
 async def test_a_machine_whose_files_are_damaged_gets_them_back_or_joins_again(own_world):
     for _ in range(2):
         await own_world.join("full")
@@ -314,11 +314,11 @@ async def test_a_machine_whose_files_are_damaged_gets_them_back_or_joins_again(o
     await own_world.end(await own_world.start("n2"))
     (folder / "identity" / IDENTITY_NAME).write_text("damaged")
     async with costs_nothing(own_world):
-        invite, _, remove, _ = await refuses(own_world, advice.BEGIN_ANEW, "n2")
+        invite, _, remove, _ = await refuses(own_world, advice.REJOIN_AS_NEW_NODE, "n2")
         invitation = await types(own_world, invite)
         await joins(own_world, invitation)
         join = ("join", line_of(invitation)[:-9], "--data-dir", str(own_world.place / "x"))
-        (invite,) = await advises(own_world, advice.ASK_AGAIN, *join)
+        (invite,) = await advises(own_world, advice.GET_NEW_INVITATION, *join)
         await joins(own_world, await types(own_world, invite))
         await types(own_world, remove, other.short)
         await says(own_world, "HEALTHY")
@@ -339,16 +339,16 @@ async def test_without_a_node_one_is_made_and_started(own_world):
     assert join in (await own_world.run("status", folder="none"))[1]
 
 
-@state_of(advice.LET_GO)
+@state_of(advice.ALLOW_OFFLINE)
 async def test_one_of_three_voters_that_often_goes_is_replaced_by_a_witness(own_world, monkeypatch):
     others = [await own_world.join("full") for _ in range(2)]
     await says(own_world, "3 of 3 voters up", "status")
-    monkeypatch.setattr(Returns, "is_habit", lambda self, node: node == others[0].node_id)
+    monkeypatch.setattr(ReturnGrace, "is_often_offline", lambda self, node: node == others[0].node_id)
     async with own_world.stopped():
         pass
     await says(own_world, "3 of 3 voters up", "status")
     (invite,) = await advises(own_world, advice.ADD_WITNESS, "doctor")
-    (let_go,) = await advises(own_world, advice.LET_GO, "doctor")
+    (let_go,) = await advises(own_world, advice.ALLOW_OFFLINE, "doctor")
     await joins(own_world, await types(own_world, invite))
     await types(own_world, let_go)
     await until(own_world, lambda: others[0].node_id not in own_world.node.voters and len(own_world.node.voters) == 3)
@@ -357,15 +357,15 @@ async def test_one_of_three_voters_that_often_goes_is_replaced_by_a_witness(own_
     assert "k" in await types(own_world, "dfs-core ls")
 
 
-@state_of(advice.ALLOW, advice.HEAL)
+@state_of(advice.ALLOW, advice.FOLLOW_HEALTH)
 async def test_a_store_succeeds_when_the_other_node_is_back(own_world, monkeypatch):
-    monkeypatch.setattr(manager, "RETURN_S", 0.5)
+    monkeypatch.setattr(manager, "RECONNECT_WAIT_S", 0.5)
     vault = await own_world.join("vault")
     await types(own_world, "dfs-core settings copies 2")
     await types(own_world, f"dfs-core peers ban {vault.node_id.short} --for 1h")
     source = own_world.place / "file"
     source.write_bytes(FILES["file 1"])
-    (heal,) = await advises(own_world, advice.HEAL, "store", str(source), "--key", "k")
+    (heal,) = await advises(own_world, advice.FOLLOW_HEALTH, "store", str(source), "--key", "k")
     await advises(own_world, advice.START, *shlex.split(heal)[1:])
     (allow,) = await advises(own_world, advice.ALLOW, "status")
     await types(own_world, allow)
@@ -391,7 +391,7 @@ async def test_a_paused_worker_goes_on(own_world):
     assert "paused" not in (await own_world.run("status"))[1]
 
 
-@state_of(advice.FIND_DISK, advice.MEND_LOST, advice.NAME_FILES)
+@state_of(advice.FIND_DISK, advice.RESTORE_LOST, advice.SEE_HEALTH_ITEMS)
 async def test_a_removed_disk_is_connected_again(own_world):
     await types(own_world, "dfs-core settings copies 1")
     await own_world.put("a", data=FILES["file 1"])
@@ -402,8 +402,8 @@ async def test_a_removed_disk_is_connected_again(own_world):
     await own_world.run("verify", own_world.key("a"))
     (lost,) = await advises(own_world, advice.FIND_DISK)
     assert own_world.key("a") in (await own_world.run(*shlex.split(lost)[1:]))[1]
-    await advises(own_world, advice.MEND_LOST, *shlex.split(lost)[1:])
-    (items,) = await advises(own_world, advice.NAME_FILES, "doctor")
+    await advises(own_world, advice.RESTORE_LOST, *shlex.split(lost)[1:])
+    (items,) = await advises(own_world, advice.SEE_HEALTH_ITEMS, "doctor")
     assert own_world.key("a") in (await own_world.run(*shlex.split(items)[1:]))[1]
     store.chunks.update(disk)
     async with own_world.stopped():
@@ -421,7 +421,7 @@ async def test_a_node_that_leaves_is_replaced_first(own_world):
         await says(own_world, "HEALTHY")
 
 
-@state_of(advice.DRAIN, advice.FORGET_LOST, advice.LOOK_AGAIN)
+@state_of(advice.DRAIN, advice.FORCE_REMOVE, advice.RETRY_SOON)
 async def test_a_node_with_the_only_copies_is_emptied_before_it_is_removed(own_world):
     other = await own_world.join("full")
     witness = await own_world.join("witness")
@@ -432,11 +432,11 @@ async def test_a_node_with_the_only_copies_is_emptied_before_it_is_removed(own_w
     await says(own_world, "HEALTHY")
     remove = ("remove", other.node_id.short)
     with patch.object(own_world.node.full.audit.audit, "only_on", side_effect=NotLeader):
-        await advises(own_world, advice.LOOK_AGAIN, *remove)
+        await advises(own_world, advice.RETRY_SOON, *remove)
     before = copies(own_world)
     await own_world.end(other)
     await advises(own_world, advice.START, *remove)
-    await advises(own_world, advice.FORGET_LOST, *remove)
+    await advises(own_world, advice.FORCE_REMOVE, *remove)
     other = await own_world.start("n2")
     async with costs_nothing(own_world):
         (drain,) = await advises(own_world, advice.DRAIN, *remove)
@@ -449,14 +449,14 @@ async def test_a_node_with_the_only_copies_is_emptied_before_it_is_removed(own_w
     await own_world.end(witness)
 
 
-@state_of(advice.LET_GO)
+@state_of(advice.ALLOW_OFFLINE)
 async def test_a_machine_that_often_goes_keeps_its_copies(own_world, monkeypatch):
     other, _ = await home(own_world)
-    monkeypatch.setattr(Returns, "is_habit", lambda self, node: node == other.node_id)
+    monkeypatch.setattr(ReturnGrace, "is_often_offline", lambda self, node: node == other.node_id)
     async with own_world.stopped():
         pass
     async with costs_nothing(own_world):
-        (let_go,) = await advises(own_world, advice.LET_GO, "doctor")
+        (let_go,) = await advises(own_world, advice.ALLOW_OFFLINE, "doctor")
         await types(own_world, let_go)
         await asyncio.sleep(1)
         await says(own_world, "HEALTHY")
@@ -537,14 +537,14 @@ async def test_a_machine_that_is_refused_joins_again(own_world, monkeypatch):
         await says(own_world, "HEALTHY")
 
 
-@state_of(advice.AWAIT_LEADER, advice.FREE_DISK, advice.UPGRADE, advice.MAKE_ROOM)
+@state_of(advice.AWAIT_LEADER, advice.FREE_DISK, advice.UPGRADE, advice.FREE_SPACE)
 async def test_a_node_goes_on_when_the_cause_has_ended(own_world, monkeypatch):
     other = await own_world.join("full")
     with monkeypatch.context() as patch:
         patch.setattr(Consensus, "leader", None)
         await advises(own_world, advice.AWAIT_LEADER)
     with monkeypatch.context() as patch:
-        patch.setattr(status, "LEVEL", 0)  # of the other node, which runs an older dfs
+        patch.setattr(status, "FEATURE_LEVEL", 0)  # of the other node, which runs an older dfs
         await says(own_world, "2 of 2 voters up", "status")
         await asyncio.sleep(0.6)
         await advises(own_world, advice.UPGRADE, "invite", "--role", "witness")
@@ -565,7 +565,7 @@ async def test_a_node_goes_on_when_the_cause_has_ended(own_world, monkeypatch):
     await own_world.put("a", data=FILES["file 1"])
     store = own_world.chunks[other.node_id]
     store.set_capacity(1)
-    await advises(own_world, advice.MAKE_ROOM)
+    await advises(own_world, advice.FREE_SPACE)
     store.set_capacity(GIB)
     await says(own_world, "HEALTHY")
 
@@ -592,7 +592,7 @@ async def test_a_vault_holds_what_the_cluster_orders_away(own_world, monkeypatch
     await answer_when(vault.status, lambda status: "the layout expects" not in str(status.alarms))
     with monkeypatch.context() as patch:
         full = Usage(1, 1, 2, 0, held_chunks=1, held_bytes=1)
-        patch.setattr(HoldingStore, "usage", AsyncMock(return_value=full))
+        patch.setattr(DeletionHoldStore, "usage", AsyncMock(return_value=full))
         invite, held = await advises(own_world, advice.SEE_HELD, "status", at=vault)
     await types(own_world, held, node=vault)
     await joins(own_world, await types(own_world, invite))
@@ -609,15 +609,15 @@ async def test_a_folder_is_synchronised_when_the_home_can_be_written(own_world):
     assert "come back" not in (await own_world.run(*sync))[1]
 
 
-@state_of(advice.CERTIFY, advice.MAKE_KEY)
+@state_of(advice.GET_CERTIFICATE, advice.MAKE_KEY)
 async def test_the_dashboard_says_how_to_get_in(own_world):
     refused = view_of(
         events.SourceOpened("nas", can_run_nodes=False, attached="nas:1"),
         events.LinkLost("nas", "refused", 12.0, denied=True),
     )
     said = "\n".join(map(text_of, lost(refused, 1.0))) + "\n".join(map(text_of, access_empty(())))
-    assert advice.CERTIFY()[1:] in said and advice.MAKE_KEY() in said
-    _heard.update((advice.CERTIFY, advice.MAKE_KEY))
+    assert advice.GET_CERTIFICATE()[1:] in said and advice.MAKE_KEY() in said
+    _heard.update((advice.GET_CERTIFICATE, advice.MAKE_KEY))
     invitation = await types(own_world, "dfs-core invite --role operator")
     await types(own_world, f"dfs-core join {line_of(invitation)}", folder="laptop")
     where = ("--connect", str(own_world.node.ready_line["listen"]))
@@ -637,19 +637,19 @@ def with_member(world: World, **facts: object) -> Any:
 FAILED = ServiceState("dfs.service", "/etc", installed=True, state="failed")
 ON_MACHINES: dict[Advice, Callable[[World, NodeStatus], Any]] = {
     advice.CONNECT_DISK: lambda *_: patch.object(mounts, "mount_of", side_effect=OSError(5, "Input/output error")),
-    advice.FASTER_DISK: lambda *_: patch.object(disk_checks, "sync_seconds", return_value=1.0),
+    advice.FASTER_DISK: lambda *_: patch.object(disk_checks, "measure_fsync", return_value=1.0),
     advice.INSTALL_APSW: lambda *_: patch("dfs_core.db.page_checksums.MISSING", "apsw is missing"),
     advice.INSTALL_SERVICE: lambda *_: patch("dfs_core.local.service.services_of", return_value=[]),
-    advice.NAME_ADDRESS: lambda world, _: with_member(world, forwarded="203.0.113.7:7420"),
+    advice.USE_DYNAMIC_DNS: lambda world, _: with_member(world, forwarded="203.0.113.7:7420"),
     advice.OPEN_PORT: lambda world, _: with_member(world, no_way_back="refused"),
     advice.REPLACE_DISK: lambda world, told: patch.dict(world.answers, {GetStatus: replace(told, damaged=1)}),
     advice.RUN_AS: lambda *_: patch.object(mounts, "mount_of", side_effect=PermissionError),
     advice.SEE_FOLDERS: lambda *_: patch(
-        "dfs_core.client.sync_service.config.listed", return_value=[SyncedFolder("1", "/srv/letters", "letters")]
+        "dfs_core.client.sync_service.config.load_folders", return_value=[SyncedFolder("1", "/srv/letters", "letters")]
     ),
     advice.SEE_SERVICE: lambda *_: patch("dfs_core.local.service.services_of", return_value=[FAILED]),
     advice.SET_CLOCK: lambda world, _: with_member(world, ahead_ms=60_000),
-    advice.STORE_AGAIN: lambda *_: patch.object(queue, "hopeless", return_value=[queue.Job("7", ["rm"], "/", 0)]),
+    advice.STORE_AGAIN: lambda *_: patch.object(queue, "stuck_jobs", return_value=[queue.Job("7", ["rm"], "/", 0)]),
 }
 
 
@@ -665,7 +665,7 @@ async def test_doctor_says_what_is_wrong_with_the_machine(own_world):
 async def test_nodes_of_a_local_cluster_are_stopped_by_who_started_them(own_world):
     root = own_world.place / "local"
     root.mkdir()
-    record = NodeRecord("n1", 3000, pid=os.getpid(), mark=process.mark_of(os.getpid()) or "")
+    record = NodeRecord("n1", 3000, pid=os.getpid(), mark=process.start_mark(os.getpid()) or "")
     state.save(root, ClusterRecord(made=1, nodes=(record,)))
     down = ("local", "down", "--root", str(root))
     with patch.object(process, "send_signal", side_effect=PermissionError):

@@ -8,10 +8,10 @@ import pytest
 
 from dfs_core.errors import KeyNotFound
 from dfs_core.model.ids import VersionId
-from dfs_core.model.layout import SERVES_OBJECTS
+from dfs_core.model.layout import LEVEL_S3
 from dfs_core.replication.files import version_operations
 from dfs_core.replication.files.version_operations import KeyRemover
-from dfs_core.replication.files.writer import StoreRequest
+from dfs_core.replication.files.writer import UploadRequest
 from tests.simulation.cluster import NodeDied, SimCluster, SimNode
 from tests.simulation.scenarios import play
 
@@ -23,7 +23,7 @@ async def compose(place: SimNode, version_id: VersionId) -> None:
     """As a client has it done."""
     full = place.ready.full
     sources = await full.lookup.find_all([(f"‛uploads/1/{number}", 0) for number in range(len(SIZES))])
-    request = StoreRequest("whole", version_id, sum(SIZES), 0, 0o644, attributes=lambda: (("a", "b"),))
+    request = UploadRequest("whole", version_id, sum(SIZES), 0, 0o644, attributes=lambda: (("a", "b"),))
     await full.copier.compose(request, sources, lambda *_: None)
 
 
@@ -37,7 +37,7 @@ async def killed_while_composing(cluster: SimCluster, seed: int) -> str:
     composing, other, third = chances.sample(cluster.nodes, 3)
     for number, content in enumerate(contents):
         await cluster.ask(other, other.ready.store(f"‛uploads/1/{number}", content))
-    await cluster.ask(composing, composing.ready.full.levels.reach(SERVES_OBJECTS))
+    await cluster.ask(composing, composing.ready.full.levels.require(LEVEL_S3))
     version_id = VersionId(chances.randbytes(VersionId.size))
     work = asyncio.create_task(cluster.ask(composing, compose(composing, version_id)))
     await asyncio.sleep(chances.uniform(0.0, 0.9))  # composing takes about 0.6 virtual seconds
@@ -50,7 +50,7 @@ async def killed_while_composing(cluster: SimCluster, seed: int) -> str:
     left = bool(other.ready.full.catalog.uploads())
     await cluster.start(composing)
     remover = KeyRemover(other.ready.full.context, other.ready.full.writer)
-    keys = await cluster.ask(other, remover.below("‛uploads/1", purge=True))
+    keys = await cluster.ask(other, remover.keys_below("‛uploads/1", purge=True))
     await cluster.ask(other, remover.remove(keys, purge=True))
     await cluster.until(
         lambda: all(not place.ready.full.catalog.uploads() for place in cluster.nodes), "no upload is left", 300.0
@@ -67,7 +67,7 @@ async def killed_while_composing(cluster: SimCluster, seed: int) -> str:
 
 
 def test_a_version_is_composed_completely_or_not_at_all(tmp_path, monkeypatch):
-    monkeypatch.setattr(version_operations, "CLAIMS_AT_ONCE", 2)
+    monkeypatch.setattr(version_operations, "REFER_BATCH_PAGES", 2)
 
     async def story(cluster: SimCluster) -> str:
         await cluster.pause("snapshot")  # whose chunks would be counted

@@ -9,7 +9,7 @@ import pytest
 from dfs_core.encoding.commands import Commit, SetCopies
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import Address
-from dfs_core.model.layout import CHOOSES_COPIES
+from dfs_core.model.layout import LEVEL_FOLDER_COPIES
 from dfs_core.replication.workers import resync
 from tests.cluster.gc_scenarios import Moments, Sleeping, moments
 from tests.simulation.gc_simulation import ChunkLost, run
@@ -21,7 +21,7 @@ Play = Callable[[Moments], Awaitable[None]]
 async def choose(at: Moments, path: str, copies: int) -> None:
     """Return when all references are counted for the new number."""
     full = at.cluster.nodes[0].ready.full
-    await at.cluster.ask(at.cluster.nodes[0], full.levels.reach(CHOOSES_COPIES))
+    await at.cluster.ask(at.cluster.nodes[0], full.levels.require(LEVEL_FOLDER_COPIES))
     command = SetCopies(at.cluster.random.randbytes(16), path, copies)
     await at.cluster.ask(at.cluster.nodes[0], full.consensus.propose(command))
     await at.cluster.until(lambda: not full.catalog.is_recounting(), "all references are counted", 30.0)
@@ -30,7 +30,7 @@ async def choose(at: Moments, path: str, copies: int) -> None:
 async def with_two_surplus_copies(at: Moments) -> None:
     """A folder that wants one copy has three. Two nodes know that theirs is too many, and do not delete it yet."""
     for place in at.cluster.nodes:
-        await place.ready.chunk_service.crew.set("rebalance", "pause")
+        await place.ready.chunk_service.worker_pool.set("rebalance", "pause")
     catalog = at.cluster.nodes[0].ready.full.catalog
     await at.store(at.cluster.nodes[0], "one/key", NEW)
     version = catalog.current("one/key")
@@ -46,7 +46,7 @@ async def with_two_surplus_copies(at: Moments) -> None:
 async def let_them_go(at: Moments, least: int = 1) -> None:
     """There are never fewer copies meanwhile."""
     for place in at.cluster.nodes:
-        await place.ready.chunk_service.crew.set("rebalance", "resume")
+        await place.ready.chunk_service.worker_pool.set("rebalance", "resume")
     for _ in range(100):
         check_copies(at, least)
         await asyncio.sleep(0.1)
@@ -94,7 +94,7 @@ def test_stores_have_the_copies_that_they_waited_for_whatever_else_happens(seed)
     """Equal contents in files that want one copy and in others that want two, while nodes crash and chunks go.
 
     Each takes a second of processor time. The first one fails without asking all full nodes, the second one if the log
-    accepts older answers of holders (`catalog/folder_copies.py`, `waited_for_fewer`).
+    accepts older answers of holders (`catalog/folder_copies.py`, `had_smaller_quorum`).
     """
     run(seed, single=3)
 
@@ -105,6 +105,6 @@ def test_without_asking_all_full_nodes_a_needed_copy_goes(play, monkeypatch):
         return [True] * len(request.copies)
 
     moments(play)
-    monkeypatch.setattr(resync, "ask_all", nobody_asked)
+    monkeypatch.setattr(resync, "approve_on_all_nodes", nobody_asked)
     with pytest.raises(ChunkLost):
         moments(play)

@@ -10,8 +10,8 @@ import pytest
 from dfs_core.catalog.log import LogStore
 from dfs_core.encoding.commands import Condemn, SetMember, SetPresence, SetSetting
 from dfs_core.errors import InvalidInput, StoreError
-from dfs_core.model.layout import COMES_AND_GOES
-from dfs_core.server.recovery.force_quorum import NEXT_NAME, Plan, force_majority
+from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES
+from dfs_core.server.recovery.force_quorum import NEXT_LOG_NAME, Plan, force_quorum
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.simulation.scenarios import play
 from tests.simulation.simulation import come_back, placed_vaults, seal_catalog
@@ -89,7 +89,7 @@ def test_vaults_with_too_little_space_for_two_copies_keep_one_of_everything(tmp_
 def forced(cluster: SimCluster, survivor: SimNode, lost: list[SimNode]) -> Plan:
     """Force a majority as the command does it, with random numbers of the seed."""
     names = [str(place.node_id)[:12] for place in lost]
-    plan = force_majority(survivor.folder, names, agree=lambda plan: True, token=cluster.random.randbytes).plan
+    plan = force_quorum(survivor.folder, names, agree=lambda plan: True, token=cluster.random.randbytes).plan
     assert plan is not None
     return plan
 
@@ -97,7 +97,7 @@ def forced(cluster: SimCluster, survivor: SimNode, lost: list[SimNode]) -> Plan:
 async def set_witness(cluster: SimCluster, vault: SimNode, votes: bool) -> None:
     """As 'dfs-core layout set'; returns once the voters are so."""
     first = cluster.nodes[0]
-    await cluster.ask(first, first.ready.full.levels.reach(COMES_AND_GOES))
+    await cluster.ask(first, first.ready.full.levels.require(LEVEL_INTERMITTENT_NODES))
     mark = SetPresence(cluster.random.randbytes(16), vault.node_id.digest, 0, witness=votes)
     await cluster.ask(first, first.ready.full.consensus.propose(mark))
     await cluster.until(lambda: (vault.node_id in first.ready.voters) == votes, "the voters are so", 20.0)
@@ -203,7 +203,7 @@ def test_a_node_that_votes_alone_and_lost_its_log_goes_on_without_a_laptop_that_
         await cluster.kill(one, silently=True)
         with pytest.raises(InvalidInput, match="add --last-voter"):
             forced(cluster, one, [])
-        force_majority(one.folder, [], agree=lambda plan: plan.followers == (laptop.node_id,), last_voter=True)
+        force_quorum(one.folder, [], agree=lambda plan: plan.followers == (laptop.node_id,), last_voter=True)
         cluster.nodes.remove(laptop)
         await cluster.start(one)
         await cluster.until(lambda: one.ready.full.consensus.leads, "it leads", 10.0)
@@ -228,7 +228,7 @@ def test_forcing_requires_the_complete_list_of_lost_nodes_and_consent(tmp_path):
             forced(cluster, vault, [second])
         names = [str(second.node_id), str(third.node_id)]
         with pytest.raises(InvalidInput, match="nothing was changed"):
-            force_majority(survivor.folder, names, agree=lambda plan: False)
+            force_quorum(survivor.folder, names, agree=lambda plan: False)
         for place in cluster.nodes:  # nothing was changed, anywhere
             await cluster.start(place)
         await cluster.ask(survivor, survivor.ready.store("key", b"1"))
@@ -272,12 +272,12 @@ def test_an_interrupted_force_did_nothing_or_is_completed_by_the_next(tmp_path, 
             patch.setattr(f"dfs_core.server.recovery.force_quorum.{'_swap' if decided else 'move_catalog'}", cut)
             with pytest.raises(KeyboardInterrupt):
                 forced(cluster, survivor, [second, third])
-        assert (survivor.folder / NEXT_NAME).exists()
+        assert (survivor.folder / NEXT_LOG_NAME).exists()
         if decided:
-            assert force_majority(survivor.folder, [], agree=lambda plan: False).plan is None
+            assert force_quorum(survivor.folder, [], agree=lambda plan: False).plan is None
         else:
             forced(cluster, survivor, [second, third])
-        assert not (survivor.folder / NEXT_NAME).exists()
+        assert not (survivor.folder / NEXT_LOG_NAME).exists()
         await cluster.start(survivor)
         await cluster.until(lambda: survivor.ready.full.consensus.leader == survivor.node_id, "it leads", 10.0)
         assert await cluster.ask(survivor, survivor.ready.retrieve("key")) == b"1"
@@ -321,7 +321,7 @@ def test_a_lone_voter_makes_its_catalog_again_from_a_stored_snapshot(tmp_path, l
         for laptop in asleep:
             await cluster.stop(laptop)
         await store(cluster, FILES)
-        await cluster.ask(place, place.ready.full.recovery.upkeep.take())
+        await cluster.ask(place, place.ready.full.recovery.snapshot_worker.take())
         await cluster.ask(place, place.ready.store("later", b"in the log only"))
         index = place.ready.full.catalog.snapshots()[-1].taken_at
         await asyncio.sleep(2.0)  # the pointer to the snapshot is saved

@@ -9,10 +9,10 @@ from functools import cache
 import pytest
 
 from dfs_core.catalog import apply_files, apply_gc
-from dfs_core.catalog.apply_context import Step
+from dfs_core.catalog.apply_context import ApplyContext
 from dfs_core.catalog.apply_files import new_pages
 from dfs_core.errors import DfsError
-from dfs_core.replication.chunks.gc_fence import FENCE_NAME, Fence
+from dfs_core.replication.chunks.gc_fence import FENCE_NAME, GcFence
 from dfs_core.store.node_state import NodeState
 from tests.ablations import COLLECTING, seeds
 from tests.cluster.gc_scenarios import CONTENT, OTHER, Moments, moments, retried
@@ -77,7 +77,7 @@ def test_the_checker_notices_a_chunk_deleted_outside_the_cluster(monkeypatch):
 def no_check_at_condemn(patch: pytest.MonkeyPatch) -> None:
     """Without the second reference count when Condemn is applied."""
 
-    def take_unreferenced(step: Step, addresses: Sequence[bytes]) -> dict[bytes, int | None]:
+    def take_unreferenced(step: ApplyContext, addresses: Sequence[bytes]) -> dict[bytes, int | None]:
         return dict.fromkeys(addresses)
 
     patch.setattr(apply_gc, "take_unreferenced", take_unreferenced)
@@ -93,10 +93,10 @@ def no_as_of_at_commit(patch: pytest.MonkeyPatch) -> None:
 def no_fence(patch: pytest.MonkeyPatch) -> None:
     """Without the rule that a holder answers only after it has executed the verdicts."""
 
-    async def reach(self: Fence, as_of: int) -> None:
+    async def reach(self: GcFence, as_of: int) -> None:
         return
 
-    patch.setattr(Fence, "reach", reach)
+    patch.setattr(GcFence, "wait_for", reach)
 
 
 def no_durable_fence(patch: pytest.MonkeyPatch) -> None:
@@ -193,12 +193,12 @@ def test_a_damaged_chunk_that_only_a_vault_still_holds_keeps_nobody_waiting():
         for address in held:
             vault.store.chunks[address] = bytes(len(vault.store.chunks[address]))
             for place, holder in ((first, second), (first, vault), (vault, vault), (vault, first)):
-                place.ready.chunk_service.owed.owe(address, holder.node_id)
+                place.ready.chunk_service.pending_copies.add(address, holder.node_id)
         for place in (first, vault):
-            await place.ready.chunk_service.owed.flush()
-            assert place.ready.chunk_service.owed.length()
+            await place.ready.chunk_service.pending_copies.flush()
+            assert place.ready.chunk_service.pending_copies.length()
         await at.cluster.until(
-            lambda: not any(place.ready.chunk_service.owed.length() for place in at.cluster.nodes),
+            lambda: not any(place.ready.chunk_service.pending_copies.length() for place in at.cluster.nodes),
             "nobody waits for chunks that nobody needs",
             60.0,
         )

@@ -72,7 +72,7 @@ def test_nothing_is_copied_while_a_machine_sleeps_that_comes_and_goes(tmp_path):
 
 
 def test_if_copies_on_machines_that_come_and_go_were_no_extra_ones_they_would_be_missed(tmp_path, monkeypatch):
-    monkeypatch.setattr(Layout, "guests", frozenset())
+    monkeypatch.setattr(Layout, "intermittent", frozenset())
     with pytest.raises(AssertionError, match="DEGRADED"):
         simulated(tmp_path, sleep_and_return, nodes=3, guests=1)
 

@@ -10,8 +10,8 @@ from dfs_core.encoding.control_messages import FileStored
 from dfs_core.errors import NoMajority, OutcomeUnknown
 from dfs_core.model.ids import VersionId
 from dfs_core.model.round_trips import FAR_S
-from dfs_core.replication.files.batch_writer import NewFile, store_together
-from dfs_core.replication.files.writer import StoreRequest
+from dfs_core.replication.files.batch_writer import NewFile, write_batch
+from dfs_core.replication.files.writer import UploadRequest
 from dfs_core.replication.log import leader_transfer
 from dfs_core.replication.log.forwarding import EntryForwarder
 from dfs_core.transport import mesh
@@ -57,7 +57,7 @@ async def store_from_both(cluster: SimCluster, rented: SimNode, home: SimNode, f
         await cluster.ask(place, place.ready.store(f"key {number}", b"tea" * 50_000))
     assert await cluster.ask(home, home.ready.retrieve("key 0")) == b"tea" * 50_000
     cluster.network.heal()
-    await cluster.until(lambda: via(home, friend) is via(friend, home) is None, "direct", 2 * mesh.DIRECT_AGAIN_S)
+    await cluster.until(lambda: via(home, friend) is via(friend, home) is None, "direct", 2 * mesh.DIRECT_RETRY_S)
     await cluster.ask(friend, friend.ready.store("key 2", b"tea"))
 
 
@@ -66,7 +66,7 @@ def test_a_home_that_the_leader_cannot_reach_stores_through_a_relay_until_the_di
 
 
 def test_without_relays_a_home_that_the_leader_cannot_reach_stores_nothing(tmp_path, monkeypatch):
-    monkeypatch.setattr(mesh, "relays", lambda link: False)
+    monkeypatch.setattr(mesh, "supports_relay", lambda link: False)
 
     async def story(cluster: SimCluster, rented: SimNode, home: SimNode, friend: SimNode) -> None:
         await cluster.until(lambda: not leads(home) or friend.ready.full.consensus.leader is None, "cut off", 20.0)
@@ -93,7 +93,7 @@ def test_the_node_that_reaches_all_leads_after_a_while(tmp_path):
 
 @pytest.mark.usefixtures("soon_better")
 def test_without_the_choice_of_a_leader_it_stays_where_a_relay_is_needed(tmp_path, monkeypatch):
-    monkeypatch.setattr(leader_transfer.LeaderChoice, "look", lambda self: None)
+    monkeypatch.setattr(leader_transfer.LeaderTransfer, "check", lambda self: None)
 
     async def story(cluster: SimCluster, rented: SimNode, home: SimNode, friend: SimNode) -> None:
         await home.clock.sleep(4 * leader_transfer.BETTER_FOR_S)
@@ -124,9 +124,9 @@ async def times_sent(cluster: SimCluster, leader: SimNode) -> float:
     before = sum(link.wire.sent_bytes for link in links if link)
     contents = [memoryview(bytearray(Random(number).randbytes(3000))) for number in range(40)]
     ids = [VersionId(cluster.random.randbytes(VersionId.size)) for _ in contents]
-    requests = [StoreRequest(str(each), each, len(data), 1, 0o644) for each, data in zip(ids, contents, strict=True)]
+    requests = [UploadRequest(str(each), each, len(data), 1, 0o644) for each, data in zip(ids, contents, strict=True)]
     files = [NewFile(*each, lambda *_: None) for each in zip(requests, contents, strict=True)]
-    stored = await cluster.ask(leader, store_together(leader.ready.full.writer, files))
+    stored = await cluster.ask(leader, write_batch(leader.ready.full.writer, files))
     assert all(isinstance(each, FileStored) for each in stored)
     consensus = leader.ready.full.consensus
     newest = consensus.last_index

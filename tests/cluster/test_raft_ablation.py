@@ -90,8 +90,8 @@ class CutsOffWhatAnOldMessageDoesNotHave(Raft):
 
     def _take_entries(self, entries: Sequence[LogEntry]) -> None:
         if entries and self._commit_index < entries[0].index <= self._log.last_index:
-            self._log.cut_from(entries[0].index)
-            self._membership.cut_from(entries[0].index)
+            self._log.truncate_from(entries[0].index)
+            self._membership.truncate_from(entries[0].index)
         super()._take_entries(entries)
 
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from dfs_core.errors import InvalidInput, Refused
-from dfs_core.model.raft import SLOWER_MAX, Raft
+from dfs_core.model.raft import TIMEOUT_FACTOR_MAX, Raft
 from dfs_core.model.raft_leader import LeaderState
 from dfs_core.model.raft_types import (
     AppendEntries,
@@ -289,7 +289,7 @@ def test_a_voter_that_has_lost_its_vote_does_not_say_that_a_leader_still_leads()
     seat.disk.lose_entries(0, seat.founding, terms=100)
     table.restart(3)
     leader, voter = table.core(1), table.core(3)
-    assert leader.read_index_if({voter.node}, voter.told_term) is None
+    assert leader.read_index_if({voter.node}, voter.reported_term) is None
     stale = leader.read_index_if({voter.node}, voter.term)
     assert stale is not None
     assert stale < index
@@ -489,7 +489,7 @@ def test_without_measured_round_trips_a_busy_line_changes_the_leader():
 def test_a_dead_leader_is_replaced_however_slow_the_line_was(slow_s):
     cluster, dead, _ = settled(delay_s=lambda node: slow_s)
     cluster.crash(dead)
-    cluster.run_until(lambda: bool(cluster.leaders()), limit_s=0.7 if not slow_s else 0.7 * SLOWER_MAX)
+    cluster.run_until(lambda: bool(cluster.leaders()), limit_s=0.7 if not slow_s else 0.7 * TIMEOUT_FACTOR_MAX)
 
 
 KEPT_BYTES = 2_000  # about six stores

@@ -13,8 +13,8 @@ from dfs_core.errors import ChunkNotFound, NotEnoughCopies
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import Address
 from dfs_core.model.placement import holders
-from dfs_core.replication.chunks.budget import Windows
-from dfs_core.replication.chunks.deferred_fsync import Unsynced
+from dfs_core.replication.chunks.budget import WindowSizes
+from dfs_core.replication.chunks.deferred_fsync import DeferredFsyncQueue
 from tests.cluster.gc_scenarios import Moments
 from tests.simulation.cluster import SimCluster
 from tests.simulation.scenarios import play
@@ -142,14 +142,14 @@ def test_a_slow_node_delays_its_own_transfers_and_not_the_cluster(tmp_path):
             lambda: (
                 len(slow.store.chunks) == 60
                 and not window.used
-                and not any(each.ready.chunk_service.owed.length() for each in cluster.nodes)
+                and not any(each.ready.chunk_service.pending_copies.length() for each in cluster.nodes)
             ),
             "the slow node has every chunk, and nothing waits",
             120.0,
         )
         assert await cluster.ask(slow, slow.ready.retrieve("large")) == CONTENT
 
-    play(1, tmp_path, work, windows=Windows(store=WINDOW_BYTES))
+    play(1, tmp_path, work, windows=WindowSizes(upload=WINDOW_BYTES))
 
 
 FILE_CONTENT = Random(3).randbytes(200_000)
@@ -194,16 +194,16 @@ def store_with_slow_disks_and_lose_the_power_and_one_disk(folder: Path) -> bytes
             await cluster.start(place)
         return await cluster.ask(first, first.ready.retrieve("key"))
 
-    return play(1, folder, work, windows=Windows(hurried=0))
+    return play(1, folder, work, windows=WindowSizes(defer_fsync_after=0))
 
 
 def test_a_store_that_counts_unsynced_copies_is_lost_with_the_power_and_one_disk(tmp_path, monkeypatch):
     assert store_with_slow_disks_and_lose_the_power_and_one_disk(tmp_path / "as it is") == FILE_CONTENT
-    take = Unsynced.take
+    take = DeferredFsyncQueue.put
 
-    async def counted_at_once(unsynced: Unsynced, address: Address, data: memoryview) -> Stored:
+    async def counted_at_once(unsynced: DeferredFsyncQueue, address: Address, data: memoryview) -> Stored:
         return msgspec.structs.replace(await take(unsynced, address, data), durable=True)
 
-    monkeypatch.setattr(Unsynced, "take", counted_at_once)
+    monkeypatch.setattr(DeferredFsyncQueue, "put", counted_at_once)
     with pytest.raises(ChunkNotFound):
         store_with_slow_disks_and_lose_the_power_and_one_disk(tmp_path / "otherwise")

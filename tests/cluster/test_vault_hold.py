@@ -10,7 +10,7 @@ from dfs_core.encoding.control_messages import ChangeSetting, CollectNow, Confir
 from dfs_core.errors import NotEnoughCopies, NotFound
 from dfs_core.limits import MIB
 from dfs_core.model.ids import Address
-from dfs_core.store.deletion_hold_index import HeldIndex
+from dfs_core.store.deletion_hold_index import DeletionHoldIndex
 from tests.simulation.attacker import HIGHEST, taken_over
 from tests.simulation.attacks import CARRIED_OUT_S, FILES, Past, attack, attacked, stolen_laptop
 from tests.simulation.cluster import SimCluster
@@ -63,14 +63,14 @@ def test_without_the_hold_files_are_lost(tmp_path, story):
 
 
 def test_with_a_record_of_the_newest_snapshot_only_files_are_lost(tmp_path, monkeypatch):
-    add = HeldIndex.add_root
+    add = DeletionHoldIndex.add_root
 
-    def add_instead(index: HeldIndex, *arrived: Any) -> None:
+    def add_instead(index: DeletionHoldIndex, *arrived: Any) -> None:
         add(index, *arrived)
         with index.reading() as connection:
             connection.execute("DELETE FROM root WHERE up_s < (SELECT max(up_s) FROM root)")
 
-    monkeypatch.setattr(HeldIndex, "add_root", add_instead)
+    monkeypatch.setattr(DeletionHoldIndex, "add_root", add_instead)
     with pytest.raises(AssertionError, match="has lost every state"):
         attacked(1, tmp_path, steal_a_laptop)
 
@@ -107,7 +107,7 @@ def test_a_vault_that_is_filled_keeps_the_past_and_its_space_returns(tmp_path):
 
         # the owner frees the junk, and later the rest goes by itself
         await store.save()
-        junk_held = store.index.chosen(arrived_s=began_s, release=True)
+        junk_held = store.index.count_matching(arrived_s=began_s, release=True)
         assert junk_held.chunks
         assert await store.free() == junk_held.chunks
         await past.check()

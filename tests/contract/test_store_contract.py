@@ -10,8 +10,8 @@ from dfs_core.clock import SystemClock
 from dfs_core.errors import DfsError
 from dfs_core.model.ids import Address
 from dfs_core.store.base import Buffer, ChunkStore, Durability
-from dfs_core.store.deletion_hold import HoldingStore
-from dfs_core.store.deletion_hold_index import HELD_NAME, HeldIndex
+from dfs_core.store.deletion_hold import DeletionHoldStore
+from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.store.open import open_store
 from dfs_core.testing.store_contract import ChunkStoreContract, numbered
@@ -91,7 +91,7 @@ class AnswersInSetOrder(MemoryChunkStore):
 class DeletesNeighbours(MemoryChunkStore):
     async def delete(self, address: Address) -> bool:
         found = address in self.chunks
-        for near in [held for held in self.chunks if held.bucket == address.bucket]:
+        for near in [held for held in self.chunks if held.partition == address.partition]:
             del self.chunks[near]
         return found
 
@@ -148,8 +148,8 @@ class TestHoldingStore(ChunkStoreContract):
 
     @pytest.fixture(params=["nothing held", "some held"])
     async def store(self, tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[ChunkStore]:
-        index = HeldIndex(tmp_path / HELD_NAME)
-        store = HoldingStore(await open_store(tmp_path), index, SystemClock())
+        index = DeletionHoldIndex(tmp_path / HELD_NAME)
+        store = DeletionHoldStore(await open_store(tmp_path), index, SystemClock())
         if request.param == "some held":
             held = numbered(40)
             await store.put_many(list(held.items()))

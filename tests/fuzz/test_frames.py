@@ -13,14 +13,14 @@ from dfs_core.encoding.codec import CODECS
 from dfs_core.encoding.frame import Kind, MessageFlag, encode_frame, encode_header
 from dfs_core.errors import RemoteProtocolError
 from dfs_core.limits import FRAME_BYTES_MAX, MIB
-from dfs_core.transport.hello import Hello, HelloFacts, encode_hello
+from dfs_core.transport.hello import Hello, HelloFields, encode_hello
 from dfs_core.transport.protocol import Connection, State
 from tests.support.frames import FrameDecoder
 
 VECTORS = json.loads((Path(__file__).parents[1] / "vectors" / "frames.json").read_text(encoding="utf-8"))
 MESSAGES = json.loads((Path(__file__).parents[1] / "vectors" / "messages.json").read_text(encoding="utf-8"))
 FRAMES = [bytes.fromhex(case["bytes"]) for case in VECTORS["frames"]]
-GREETING = encode_frame(Kind.HELLO, encode_hello(Hello.of(HelloFacts(), cluster=b"c" * 16)))
+GREETING = encode_frame(Kind.HELLO, encode_hello(Hello.of(HelloFields(), cluster=b"c" * 16)))
 
 
 def mangled(rng: random.Random) -> bytes:
@@ -53,7 +53,7 @@ def feed(connection: Connection, data: bytes, step: int) -> None:
 
 
 def greeted(greeting: bytes = GREETING) -> Connection:
-    connection = Connection(Hello.of(HelloFacts(), cluster=b"c" * 16), dialled=False, codecs=CODECS, now=0.0)
+    connection = Connection(Hello.of(HelloFields(), cluster=b"c" * 16), dialled=False, codecs=CODECS, now=0.0)
     feed(connection, greeting, 10**9)
     return connection
 

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from dfs_core.encoding.codec import CODECS
 from dfs_core.encoding.messages import BY_TAG
 from dfs_core.errors import RemoteProtocolError
-from dfs_core.transport.hello import Hello, HelloFacts, decode_hello, encode_hello
+from dfs_core.transport.hello import Hello, HelloFields, decode_hello, encode_hello
 
 VECTORS = json.loads((Path(__file__).parents[1] / "vectors" / "messages.json").read_text(encoding="utf-8"))
 NAMES = sorted(CODECS)
@@ -75,7 +75,7 @@ def test_an_announced_size_allocates_no_memory(name, claim, size):
 @given(seed=st.integers(0, 2**32))
 def test_a_mangled_hello_is_a_hello_or_refused(seed):
     rng = random.Random(seed)
-    facts = HelloFacts(1, b"n" * 16, 2, 3, b"g", "version", b"record")
+    facts = HelloFields(1, b"n" * 16, 2, 3, b"g", "version", b"record")
     data = mangle(encode_hello(Hello.of(facts, cluster=b"c" * 16, node=b"n" * 32)), rng)
     with contextlib.suppress(RemoteProtocolError):
         assert isinstance(decode_hello(data), Hello)

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from dfs_core.local import LocalCluster
-from dfs_core.local.process import mark_of, wait_until
+from dfs_core.local.process import start_mark, wait_until
 from tests.support.cli import draw_base_port
 from tests.support.terminal import Terminal
 
@@ -158,7 +158,7 @@ def test_the_demo_has_real_nodes_and_leaves_nothing_behind(killed, tmp_path):
         (root,) = Path(folder).glob("dfs-demo-*")
         cluster = LocalCluster(root)
         assert [node.state for node in cluster.nodes()] == ["running"] * 2
-        processes = [(node.pid or 0, mark_of(node.pid or 0)) for node in cluster.nodes()]
+        processes = [(node.pid or 0, start_mark(node.pid or 0)) for node in cluster.nodes()]
         if killed:
             terminal.child.kill(signal.SIGKILL)
             terminal.leaves()
@@ -167,4 +167,4 @@ def test_the_demo_has_real_nodes_and_leaves_nothing_behind(killed, tmp_path):
             terminal.press("q")
             assert terminal.leaves() == 0, "it asks about no node"
         assert not list(Path(folder).iterdir())
-        assert not [pid for pid, mark in processes if mark_of(pid) == mark]
+        assert not [pid for pid, mark in processes if start_mark(pid) == mark]

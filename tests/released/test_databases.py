@@ -13,8 +13,8 @@ from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.schema import logical_rows, open_catalog, recompute
 from dfs_core.catalog.snapshot import install_snapshot
 from dfs_core.db import page_checksums
-from dfs_core.db.page_checksums import has_sums
-from dfs_core.server.db_upgrade import adopt_databases
+from dfs_core.db.page_checksums import has_checksums
+from dfs_core.server.db_upgrade import upgrade_databases
 from dfs_core.store.node_state import NodeState
 from tests.support.crash_disk import Step, on_disk, power_cuts, recorded_sqlite
 
@@ -65,20 +65,20 @@ def check_whole(folder: Path, entries: int) -> None:
 @pytest.mark.parametrize("level", [0, 1, 2])
 def test_databases_of_the_last_release_open_whole_and_get_checksums(tmp_path, level):
     folder = unpacked(level, tmp_path)
-    adopt_databases(folder)
+    upgrade_databases(folder)
     check_whole(folder, ENTRIES)
     assert read_log(folder)[0].term == 7
     state = NodeState(folder / "state.sqlite")
     assert (state.get("members"), state.next_boot()) == (b"who was here", 4)
     state.close()
-    assert all(has_sums(path) for path in folder.glob("*.sqlite"))
+    assert all(has_checksums(path) for path in folder.glob("*.sqlite"))
 
 
 def test_a_catalog_without_room_for_checksums_is_installed_with_them(tmp_path):
     older = unpacked(2, tmp_path) / "catalog.sqlite"
-    assert not has_sums(older)
+    assert not has_checksums(older)
     install_snapshot(older, tmp_path / "new.sqlite")
-    assert has_sums(older) and has_sums(tmp_path / "new.sqlite")
+    assert has_checksums(older) and has_checksums(tmp_path / "new.sqlite")
     assert rows(older) == rows(tmp_path / "new.sqlite")
 
 
@@ -92,18 +92,18 @@ def test_a_folder_may_go_back_to_the_last_release_and_forward_again(tmp_path, mo
     folder, entries = unpacked(2, tmp_path), ENTRIES
     for step, older in enumerate((False, True, True, False, False, True)):
         if step == room_until:
-            monkeypatch.setattr(page_checksums, "renew", no_room)
+            monkeypatch.setattr(page_checksums, "rewrite", no_room)
         if older:
             run("tests.released.database_workload", program(SECOND_COMMIT), str(folder))
         else:
-            adopt_databases(folder)
+            upgrade_databases(folder)
             use(folder)
         entries += 11
     for _ in range(2):
-        adopt_databases(folder)
+        upgrade_databases(folder)
         check_whole(folder, entries)
         monkeypatch.undo()
-    assert all(has_sums(path) and path not in page_checksums.unchecked for path in folder.glob("[cl]*.sqlite"))
+    assert all(has_checksums(path) and path not in page_checksums.unchecked for path in folder.glob("[cl]*.sqlite"))
 
 
 def test_a_power_cut_while_a_file_gets_checksums_loses_nothing(tmp_path, monkeypatch):
@@ -120,7 +120,7 @@ def test_a_power_cut_while_a_file_gets_checksums_loses_nothing(tmp_path, monkeyp
         monkeypatch.setattr(os, "replace", recorded)
         expected = read_log(folder)
         monkeypatch.undo()
-    assert len(expected[1]) == ENTRIES and has_sums(folder / "log.sqlite")
+    assert len(expected[1]) == ENTRIES and has_checksums(folder / "log.sqlite")
     copy = str(folder / "log.sqlite.new")
     steps.insert(next(at for at, step in enumerate(steps) if step.path == copy), Step("create", copy))
     ends = [at for at, step in enumerate(steps, 1) if step.kind != "write" or at % 40 == 0]

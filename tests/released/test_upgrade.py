@@ -15,7 +15,7 @@ from dfs_core.client import Client, FileVersion, MemberChange, PeerUnreachable, 
 from dfs_core.errors import NodeFailed
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.local import LocalCluster
-from dfs_core.model.layout import LIMITS_RIGHTS
+from dfs_core.model.layout import LEVEL_PERMISSIONS
 from tests.support.cli import Cli, draw_base_port
 
 from ..process.helpers import eventually
@@ -126,7 +126,7 @@ async def test_once_all_nodes_are_upgraded_a_cluster_keeps_the_released_program_
         return {each for (each,) in asked(cluster, "PRAGMA user_version")}
 
     with node_running(Cli(home), home / "vault", *(node.listen for node in cluster.nodes())):
-        await eventually(schemas, lambda found: found == {1 + LIMITS_RIGHTS})
+        await eventually(schemas, lambda found: found == {1 + LEVEL_PERMISSIONS})
     await cluster.stop("n3")
     with pytest.raises(NodeFailed, match="written by a newer dfs"):
         await old.start("n3")
@@ -136,7 +136,7 @@ async def test_once_all_nodes_are_upgraded_a_cluster_keeps_the_released_program_
 
 @pytest.mark.timeout(240)
 async def test_parts_that_the_released_program_stored_are_composed_once_all_nodes_are_upgraded(program, tmp_path):
-    """Attributes and composed versions need a head that the released program cannot read (`SERVES_OBJECTS`)."""
+    """Attributes and composed versions need a head that the released program cannot read (`LEVEL_S3`)."""
     old = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(program)})
     new = LocalCluster(tmp_path / "local")
     contents = [bytes([number]) * size for number, size in enumerate((3_000_000, 5, 70_000))]

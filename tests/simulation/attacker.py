@@ -19,9 +19,9 @@ from dfs_core.encoding.peer_messages import AskMembers, AskVerdicts, MembersKnow
 from dfs_core.errors import DfsError, NotAllowed
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.transport.exchange import Exchange
-from dfs_core.transport.hello import Hello, HelloFacts, Purpose
+from dfs_core.transport.hello import Hello, HelloFields, Purpose
 from dfs_core.transport.link import Link
-from dfs_core.transport.listener import Welcome
+from dfs_core.transport.listener import LinkCallbacks
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.support.memory_network import MemoryDoor
 from tests.vectors.make_messages import value_of
@@ -34,7 +34,7 @@ _fields = cache(msgspec.structs.fields)
 class Attacker:
     """Dials as `member`. `verdict`: what it says was condemned, to nodes that ask it."""
 
-    def __init__(self, cluster: SimCluster, member: NodeId, facts: HelloFacts | None = None) -> None:
+    def __init__(self, cluster: SimCluster, member: NodeId, facts: HelloFields | None = None) -> None:
         """`facts`: as a full node tells them about itself; None: it is an operator."""
         self._facts, self.member = facts, member
         self._door = MemoryDoor(cluster.network, member)
@@ -45,8 +45,8 @@ class Attacker:
         """A link to this node. PeerUnreachable: it refuses this member."""
         purpose: Purpose = "peer" if self._facts else "control"
         cluster = place.ready.cluster.digest
-        hello = Hello.of(self._facts or HelloFacts(), cluster=cluster, node=self.member.digest, purpose=purpose)
-        welcome = Welcome(lambda _: "full", lambda: hello, self._answer, lambda *_: None)
+        hello = Hello.of(self._facts or HelloFields(), cluster=cluster, node=self.member.digest, purpose=purpose)
+        welcome = LinkCallbacks(lambda _: "full", lambda: hello, self._answer, lambda *_: None)
         return await self._door.dial(f"10.0.0.{place.number}:7420", welcome, expected=None, role=lambda _: "full")
 
     async def _answer(self, exchange: Exchange) -> None:
@@ -80,7 +80,7 @@ async def taken_over(cluster: SimCluster, place: SimNode) -> Attacker:
     """The attacker plays this full node from now on, and says of itself what that node told another one."""
     link = next(each for each in cluster.nodes if each is not place).ready.context.peers.link(place.node_id)
     assert link is not None
-    facts = msgspec.convert(link.hello, HelloFacts, from_attributes=True)
+    facts = msgspec.convert(link.hello, HelloFields, from_attributes=True)
     await cluster.kill(place, silently=True)
     return Attacker(cluster, place.node_id, facts)
 

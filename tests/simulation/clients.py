@@ -10,10 +10,10 @@ from dfs_core.encoding.control_messages import FileStored
 from dfs_core.errors import DfsError, FileChanged, KeyNotFound, NoMajority, NotEnoughCopies, NotFound, Refused
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import VersionId
-from dfs_core.replication.files.batch_writer import NewFile, store_together
+from dfs_core.replication.files.batch_writer import NewFile, write_batch
 from dfs_core.replication.files.reader import OpenVersion
 from dfs_core.replication.files.version_operations import FileCopier, KeyRemover
-from dfs_core.replication.files.writer import BytesSource, StoreRequest
+from dfs_core.replication.files.writer import BytesSource, UploadRequest
 from dfs_core.server.full_node import FullParts
 from tests.simulation.cluster import NodeDied, SimCluster, SimNode
 
@@ -180,12 +180,12 @@ class SimClient:
             if files and room < 0:
                 break
             version_id = VersionId(self._random.randbytes(VersionId.size))
-            request = StoreRequest(key, version_id, len(content), 0, 0o644)
+            request = UploadRequest(key, version_id, len(content), 0, 0o644)
             attempts.append(self._history.begin(key, content, version_id.digest))
             files.append(NewFile(request, memoryview(bytearray(content)), lambda *_: None))
         results: Sequence[FileStored | Exception]
         try:
-            results = await self._cluster.ask(place, store_together(writer, files))
+            results = await self._cluster.ask(place, write_batch(writer, files))
         except (DfsError, NodeDied) as error:
             results = [error] * len(files)
         for attempt, result in zip(attempts, results, strict=True):
@@ -200,7 +200,7 @@ class SimClient:
         version_id = VersionId(self._random.randbytes(VersionId.size))
         size = len(content) if self._random.random() < 0.8 else -1
         confirm = _refuse if self._random.random() < FAILS else None
-        request = StoreRequest(key, version_id, size, 0, 0o644, confirm=confirm)
+        request = UploadRequest(key, version_id, size, 0, 0o644, confirm=confirm)
         full = place.ready.full
         attempt = self._history.begin(key, content, version_id.digest)
         try:

@@ -25,19 +25,19 @@ from dfs_core.encoding.peer_messages import Admitted, Redeem
 from dfs_core.errors import FileDamaged
 from dfs_core.limits import CHUNK_BYTES_MIN, GIB, LOG_KEPT_BYTES
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.layout import LEVEL
-from dfs_core.replication.chunks.budget import Windows
+from dfs_core.model.layout import FEATURE_LEVEL
+from dfs_core.replication.chunks.budget import WindowSizes
 from dfs_core.replication.log.admission import WITNESS
 from dfs_core.server.cluster_init import init
 from dfs_core.server.cluster_join import set_up_member
 from dfs_core.server.config import CONFIG_NAME, IDENTITY_NAME, NodeConfig
-from dfs_core.server.db_repair import Repairs, cause_of
+from dfs_core.server.db_repair import DatabaseRepairs, restart_cause
 from dfs_core.server.environment import Environment
 from dfs_core.server.node import Node
 from dfs_core.store import blocking_io
 from dfs_core.store.base import Buffer, ChunkStore, Durability, Usage
 from dfs_core.store.blocking_io import finish_in_thread
-from dfs_core.store.data_dir import DataFolder
+from dfs_core.store.data_dir import DataDir
 from dfs_core.store.memory import MemoryChunkStore
 from tests.simulation.loop import OWNER, VirtualLoop
 from tests.simulation.packed_chunks import PackedChunks
@@ -72,7 +72,7 @@ class Newcomer:
             zone="",
             capacity=CAPACITY_BYTES,
             addresses=[_address(self.number)],
-            level=LEVEL,
+            level=FEATURE_LEVEL,
             away_ms=self._away_ms,
         )
         record, spent = admission.check(request)
@@ -82,7 +82,7 @@ class Newcomer:
     def settle(self, place: Path) -> None:
         """Write down, in a folder of its own, what it was told."""
         settings = {"listen": _address(self.number), "bootstrap": self._invitation.addresses, "hold": self._hold}
-        with DataFolder.create(place) as folder:
+        with DataDir.create(place) as folder:
             folder.write_secret("identity", IDENTITY_NAME, self.identity.to_pem())
             set_up_member(folder, self.identity, self._invitation, self._welcome, settings, capacity=CAPACITY_BYTES)
 
@@ -244,7 +244,7 @@ class SimCluster:
         self._wanted_nodes = nodes
         others = [("vault", 0)] * vaults + [(WITNESS, 0)] * witness + [("full", AWAY_MS)] * guests
         self._wanted = [("full", 0)] * (nodes - 1) + others
-        self._settings, self._log_kept_bytes, self._windows = settings or {}, log_kept_bytes, windows or Windows()
+        self._settings, self._log_kept_bytes, self._windows = settings or {}, log_kept_bytes, windows or WindowSizes()
         self.nodes: list[SimNode] = []
         self._numbers = 1  # used so far
 
@@ -351,7 +351,7 @@ class SimCluster:
 
     async def _live(self, place: SimNode, started: asyncio.Future[None]) -> None:
         """One process: after damage, its node starts again."""
-        life, repairs = place.life, Repairs(place.folder, self.loop.time)
+        life, repairs = place.life, DatabaseRepairs(place.folder, self.loop.time)
         try:
             while (cause := await self._live_until_damaged(place, started)) is not None:
                 place.repairs += 1
@@ -379,7 +379,7 @@ class SimCluster:
                 started.set_result(None)
             await node.run()
         except (BaseExceptionGroup, FileDamaged) as error:
-            cause = cause_of(error)
+            cause = restart_cause(error)
             if cause is None:
                 raise
             place.node = place.without_catalog = None
@@ -420,7 +420,7 @@ class SimCluster:
 
     async def pause(self, worker: str) -> None:
         for place in self.full_nodes:
-            await self.ask(place, place.ready.chunk_service.crew.set(worker, "pause"))
+            await self.ask(place, place.ready.chunk_service.worker_pool.set(worker, "pause"))
 
     # -- asking
 
@@ -497,8 +497,8 @@ def _rarely_collecting() -> Iterator[None]:
 
 
 def _unsteady(random: Random) -> Callable[[], float]:
-    """A clock for `thread.Short`. A jump during a call lets threads run the next ones, until another jump."""
-    times = accumulate(2 * blocking_io.WARY_S * (random.random() < 0.005) for _ in count())
+    """A clock for `InlineRunner`. A jump during a call lets threads run the next ones, until another jump."""
+    times = accumulate(2 * blocking_io.COOLDOWN_MAX_S * (random.random() < 0.005) for _ in count())
     return lambda: next(times)
 
 

@@ -18,7 +18,7 @@ from random import Random
 from dfs_core.encoding.commands import SetCopies, SetMember, SetPresence
 from dfs_core.errors import DfsError, NoMajority, OutcomeUnknown, Refused
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.layout import CHOOSES_COPIES, COMES_AND_GOES
+from dfs_core.model.layout import LEVEL_FOLDER_COPIES, LEVEL_INTERMITTENT_NODES
 from dfs_core.model.member import State
 from tests.simulation.cluster import AWAY_MS, CAPACITY_BYTES, Newcomer, NodeDied, SimCluster, SimNode
 from tests.simulation.rollback import put_back
@@ -286,7 +286,7 @@ class BadLuck:
         full = asked.node.full
         command = SetPresence(self._random.randbytes(16), place.node_id.digest, away_ms, witness)
         with suppress(DfsError, NodeDied):
-            await self._cluster.ask(asked, full.levels.reach(COMES_AND_GOES))
+            await self._cluster.ask(asked, full.levels.require(LEVEL_INTERMITTENT_NODES))
             await self._cluster.ask(asked, full.consensus.propose(command, timeout_s=2.0))
             self.figures["marked"] += 1
 
@@ -299,7 +299,7 @@ class BadLuck:
             return
         command = SetCopies(self._random.randbytes(16), path, copies)
         with suppress(DfsError, NodeDied):
-            await self._cluster.ask(asked, asked.node.full.levels.reach(CHOOSES_COPIES))
+            await self._cluster.ask(asked, asked.node.full.levels.require(LEVEL_FOLDER_COPIES))
             await self._cluster.ask(asked, asked.ready.full.consensus.propose(command, timeout_s=2.0))
             self.figures["chosen"] += 1
 
@@ -308,7 +308,7 @@ class BadLuck:
         knows = next((place.node.full for place in self._cluster.full_nodes if place.node is not None), None)
         if knows is None:
             return
-        guests = {each.node for each in knows.catalog.layout().members if each.comes_and_goes}
+        guests = {each.node for each in knows.catalog.layout().members if each.is_intermittent}
         places = [place for place in self._cluster.nodes if place.node_id in guests]
         if asleep := [place for place in places if not place.running]:
             for place in asleep:

@@ -26,9 +26,9 @@ from dfs_core.encoding.commands import AnyCommand, Commit, Condemn, Outcome, Set
 from dfs_core.errors import ChunkNotFound, DfsError, KeyNotFound
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import Address, VersionId
-from dfs_core.model.layout import CHOOSES_COPIES
+from dfs_core.model.layout import LEVEL_FOLDER_COPIES
 from dfs_core.replication.files.version_operations import KeyRemover
-from dfs_core.replication.files.writer import BytesSource, FileWriter, StoreRequest
+from dfs_core.replication.files.writer import BytesSource, FileWriter, UploadRequest
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.workers import gc
 from tests.simulation.cluster import NodeDied, SimChunkStore, SimCluster, SimNode, run_seed
@@ -111,7 +111,7 @@ class CollectChaos:
         await cluster.found()
         for number in range(self._single):
             full = cluster.nodes[0].ready.full
-            await cluster.ask(cluster.nodes[0], full.levels.reach(CHOOSES_COPIES))
+            await cluster.ask(cluster.nodes[0], full.levels.require(LEVEL_FOLDER_COPIES))
             command = SetCopies(self.random.randbytes(16), f"key {number}", 1)
             await cluster.ask(cluster.nodes[0], full.consensus.propose(command))
         self.laggard = self.random.choice(cluster.nodes)
@@ -133,7 +133,7 @@ class CollectChaos:
         if place.is_vault:
             return
         full = place.ready.full
-        full.gc.worker.unknown = AllSeeing(self.cluster).unknown
+        full.gc.worker.list_orphans = AllSeeing(self.cluster).unknown
         writer: FileWriter = full.writer
         writer.consensus = full.gc.worker.consensus = SleepyLog(full.consensus, self.random)
 
@@ -154,7 +154,7 @@ class CollectChaos:
 
     async def _store(self, place: SimNode, key: str, dice: Random) -> None:
         content = dice.choice(self.contents)
-        request = StoreRequest(key, VersionId(dice.randbytes(16)), len(content), 0, 0o644)
+        request = UploadRequest(key, VersionId(dice.randbytes(16)), len(content), 0, 0o644)
         store = place.ready.full.writer.store(request, BytesSource(content), lambda *_: None)
         await self.cluster.ask(place, store)
         self.figures.stored += 1
@@ -170,7 +170,7 @@ class CollectChaos:
         while not self._stopping:
             for place in self.cluster.full_nodes:
                 if place.node is not None:
-                    place.node.chunk_service.crew.hurry("collect")
+                    place.node.chunk_service.worker_pool.run_now("collect")
             await asyncio.sleep(self.random.uniform(0.01, 0.1))
 
     async def _storm(self) -> None:
@@ -270,7 +270,7 @@ class CollectChaos:
         return (
             all(known.values())
             and not any((counts.unreferenced, counts.condemned, counts.uploads))
-            and not any(place.ready.chunk_service.owed.length() for place in self.cluster.full_nodes)
+            and not any(place.ready.chunk_service.pending_copies.length() for place in self.cluster.full_nodes)
             and not any(part.writer.window.used for part in parts)
         )
 

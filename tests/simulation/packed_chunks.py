@@ -5,7 +5,7 @@ from collections.abc import Iterator, MutableMapping
 from pathlib import Path
 
 from dfs_core.limits import KIB
-from dfs_core.model.ids import BUCKET_COUNT, Address
+from dfs_core.model.ids import PARTITION_COUNT, Address
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.packs import Packs
 
@@ -30,7 +30,7 @@ class PackedChunks(MutableMapping[Address, bytes]):
     @property
     def size_bytes(self) -> int:
         """Of all chunks."""
-        return self._packs.held.stored_bytes
+        return self._packs.totals.stored_bytes
 
     def __getitem__(self, address: Address) -> bytes:
         data = self._packs.read(address)
@@ -40,7 +40,7 @@ class PackedChunks(MutableMapping[Address, bytes]):
 
     def __setitem__(self, address: Address, data: bytes) -> None:
         """Store a new chunk, or damage a stored one."""
-        place = self._packs.place_of(address)
+        place = self._packs.location_of(address)
         if place is None:
             self._packs.add([(address, data)])
             return
@@ -59,10 +59,10 @@ class PackedChunks(MutableMapping[Address, bytes]):
         self._packs.delete(list(self))
 
     def __iter__(self) -> Iterator[Address]:
-        return iter([address for address, _ in self._packs.page(None, 1_000_000, BUCKET_COUNT)])
+        return iter([address for address, _ in self._packs.page(None, 1_000_000, PARTITION_COUNT)])
 
     def __len__(self) -> int:
-        return self._packs.held.chunks
+        return self._packs.totals.chunks
 
     def __contains__(self, address: object) -> bool:
-        return isinstance(address, Address) and self._packs.place_of(address) is not None
+        return isinstance(address, Address) and self._packs.location_of(address) is not None

@@ -231,9 +231,9 @@ SETTINGS = RaftSettings(
     # So small that batches are cut, windows fill and old entries must be read from disk.
     entries_bytes_max=300,
     window_messages=3,
-    passed_bytes_min=1,
+    forwarded_bytes_min=1,
     wait_beats=3,
-    alone_beats=5,
+    direct_beats=5,
     recent_bytes_max=600,
     apply_bytes_max=400,
 )
@@ -445,7 +445,7 @@ class RaftCluster:
         before = self.checks.acknowledged_index
 
         def asked(raft: Raft) -> None:
-            term = raft.told_term
+            term = raft.reported_term
             self.at(next(self._late_s), self.in_this_life(leader, lambda raft: answered(raft, term)))
 
         def answered(raft: Raft, term: int) -> None:

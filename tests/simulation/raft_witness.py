@@ -11,7 +11,7 @@ from random import Random
 from dfs_core.errors import InvalidInput, NotLeader
 from dfs_core.model.raft import Raft
 from dfs_core.model.raft_types import RaftMessage, Ready, Role, SnapshotPlace, SnapshotWanted
-from dfs_core.model.raft_witness import WitnessCompaction, committed_here, shared_place
+from dfs_core.model.raft_witness import WitnessCompaction, committed_here, shared_position
 from tests.simulation.raft_cluster import SETTINGS, Disk, RaftCluster, RaftViolation, SimNode, node_id
 
 WITNESS = node_id(3)
@@ -78,7 +78,9 @@ class WitnessCluster(RaftCluster):
         def answer(raft: Raft) -> None:
             if raft.role is not Role.LEADER or self.weather.cut & {(WITNESS, leader.id), (leader.id, WITNESS)}:
                 return
-            place = shared_place(raft, {one.id for one in self.full}, b"" if self.without == BEGINS_LATER else WITNESS)
+            place = shared_position(
+                raft, {one.id for one in self.full}, b"" if self.without == BEGINS_LATER else WITNESS
+            )
             committed = raft.durable_index if self.without == ONLY_COMMITTED else committed_here(raft)
             self.at(self._travel_s(), self.in_this_life(witness, lambda own: told(own, place, committed)))
 
@@ -86,7 +88,7 @@ class WitnessCluster(RaftCluster):
             if wanted is not None and place is not None and place.index >= wanted.index:
                 own.install_snapshot(place, self.clock(witness))
                 return
-            self.forgetting.hear(leader.id, committed)
+            self.forgetting.record(leader.id, committed)
             last = self.forgetting.last(own.possible_voters() - {WITNESS}, place.index if place else 0)
             self.checkpoint(witness)
             self.compact(witness, 0 if self.without == KEEPS_ENTRIES else max(0, witness.disk.applied - last))

@@ -16,12 +16,12 @@ from dfs_core.catalog.query import CatalogReader
 from dfs_core.catalog.schema import open_catalog, recompute
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.errors import ChunkNotFound, Refused
-from dfs_core.limits import CHUNK_BYTES_MIN, HANDED_OUT_BYTES, KIB, LOG_KEPT_BYTES, SEAL_OVERHEAD_BYTES
+from dfs_core.limits import ASSUMED_CHUNK_BYTES, CHUNK_BYTES_MIN, KIB, LOG_KEPT_BYTES, SEAL_OVERHEAD_BYTES
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.placement import holders
-from dfs_core.replication.chunks.budget import Windows
+from dfs_core.replication.chunks.budget import WindowSizes
 from dfs_core.replication.files.reader import FileReader
-from dfs_core.server.db_repair import LOOK_S as LOOK_S_FOR_DAMAGE
+from dfs_core.server.db_repair import POLL_INTERVAL_S as DAMAGE_POLL_S
 from dfs_core.server.recovery.restore import check_file, lost_versions, rescue_catalog
 from tests.simulation.clients import ANSWER_WITHIN_S, DONE, OPEN, SIZES, VOID, Attempt, History, SimClient, read_whole
 from tests.simulation.cluster import NodeDied, SimCluster, SimNode, run_seed
@@ -56,9 +56,9 @@ async def seal_catalog(cluster: SimCluster) -> None:
     full = cluster.full_nodes[0]
     await cluster.until(lambda: full.ready.full.catalog.layout().vault_copies > 0, "copies belong on vaults", WITHIN_S)
     try:
-        await cluster.ask(full, full.ready.full.recovery.upkeep.take())
+        await cluster.ask(full, full.ready.full.recovery.snapshot_worker.take())
     except Refused:  # the leader took its regular one at the same time
-        await cluster.ask(full, full.ready.full.recovery.upkeep.take())
+        await cluster.ask(full, full.ready.full.recovery.snapshot_worker.take())
     number = full.ready.full.catalog.snapshots()[-1].number
     await cluster.until(
         lambda: all(place.ready.pointers.newest >= number for place in placed_vaults(cluster)), "all know it", WITHIN_S
@@ -104,14 +104,14 @@ async def restored(sheet, newest_first, left):
 SEALED_BYTES = CHUNK_BYTES_MIN + SEAL_OVERHEAD_BYTES  # of a whole chunk, as the setting has it
 # A node that has not read the settings since it joined cuts chunks of the default size: then a file is one chunk.
 LARGEST_BYTES = max(SIZES) + SEAL_OVERHEAD_BYTES
-WINDOWS = Windows(
-    store=2 * SEALED_BYTES,
-    stores=3 * SEALED_BYTES,
-    retrieve=2 * SEALED_BYTES,
-    retrieves=3 * SEALED_BYTES,
-    peer=HANDED_OUT_BYTES + SEALED_BYTES,
-    peers=2 * HANDED_OUT_BYTES + SEALED_BYTES,
-    hurried=CHUNK_BYTES_MIN,
+WINDOWS = WindowSizes(
+    upload=2 * SEALED_BYTES,
+    uploads=3 * SEALED_BYTES,
+    download=2 * SEALED_BYTES,
+    downloads=3 * SEALED_BYTES,
+    peer=ASSUMED_CHUNK_BYTES + SEALED_BYTES,
+    peers=2 * ASSUMED_CHUNK_BYTES + SEALED_BYTES,
+    defer_fsync_after=CHUNK_BYTES_MIN,
 )
 LINK_QUEUE_BYTES = 256 * KIB
 LINK_REQUESTS = 64
@@ -133,8 +133,8 @@ class Bounds:
         if not place.is_vault:
             full = node.full
             # What was condemned while it was stored is held once more, to be sent again; a retrieve's only one is free.
-            self._meet(place, "bytes being stored", full.writer.window.used, WINDOWS.stores + 2 * LARGEST_BYTES)
-            self._meet(place, "bytes read ahead", full.reader.window.used, WINDOWS.retrieves + 4 * LARGEST_BYTES)
+            self._meet(place, "bytes being stored", full.writer.window.used, WINDOWS.uploads + 2 * LARGEST_BYTES)
+            self._meet(place, "bytes read ahead", full.reader.window.used, WINDOWS.downloads + 4 * LARGEST_BYTES)
             unsaved = full.consensus.last_index - full.consensus.durable_index
             self._meet(place, "log entries that are not on disk", unsaved, UNSAVED_ENTRIES)
         peers, members = node.context.peers, node.context.members.layout.members
@@ -254,7 +254,7 @@ class Simulation:
             for check in checks:
                 with suppress(NodeDied):
                     await self.cluster.ask(place, asyncio.to_thread(check))
-        await asyncio.sleep(2 * LOOK_S_FOR_DAMAGE)
+        await asyncio.sleep(2 * DAMAGE_POLL_S)
         await self._all_run()
 
     async def _all_run(self) -> None:
@@ -268,7 +268,8 @@ class Simulation:
         return all(
             part.consensus.applied_index == newest and part.consensus.leader is not None for part in parts
         ) and not any(
-            place.ready.chunk_service.owed.length() or (not place.is_vault and place.ready.full.writer.window.used)
+            place.ready.chunk_service.pending_copies.length()
+            or (not place.is_vault and place.ready.full.writer.window.used)
             for place in self.cluster.nodes
         )
 
@@ -367,7 +368,7 @@ class Simulation:
     def _check_numbers(self, catalog: CatalogReader) -> None:
         """Each chunk needs as many copies as the largest number of the keys that refer to it."""
         usual, needed = catalog.layout().copies, dict[bytes, int]()
-        for version in catalog.chunked("", 0, 100_000):
+        for version in catalog.chunked_versions("", 0, 100_000):
             (number,) = catalog.copies_for([version.key])
             for address, _ in catalog.chunks_of(version.version_id):
                 needed[address] = max(needed.get(address, 0), number or usual)

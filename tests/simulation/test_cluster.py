@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from dfs_core.errors import NoMajority
-from dfs_core.server.api.keys import catch_up_patiently
+from dfs_core.server.api.keys import catch_up_with_retries
 from tests.simulation.cluster import NodeDied, SimCluster
 from tests.simulation.loop import OWNER, Deadlock, Livelock, RealWorldRefused, VirtualLoop
 from tests.simulation.scenarios import play
@@ -72,7 +72,7 @@ def test_a_read_waits_for_the_next_leader_if_the_last_one_loses_power(tmp_path):
         (leader,) = (place for place in cluster.nodes if place.ready.full.consensus.leads)
         reader = next(place for place in cluster.nodes if place is not leader)
         await cluster.kill(leader, silently=True)
-        assert await cluster.ask(reader, catch_up_patiently(reader.ready.full.consensus))
+        assert await cluster.ask(reader, catch_up_with_retries(reader.ready.full.consensus))
 
     play(5, tmp_path, work)
 

@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from dfs_core.model.raft_types import Configuration
-from dfs_core.model.raft_witness import shared_place
+from dfs_core.model.raft_witness import shared_position
 from tests.simulation.raft_cluster import RaftCluster, RaftViolation, node_id
 from tests.simulation.raft_witness import ONLY_COMMITTED, ROOMY, RULES, WitnessChaos, WitnessCluster
 
@@ -90,6 +90,6 @@ def test_a_witness_begins_behind_what_a_full_node_lacks_only_if_it_votes(votes):
     else:  # the other full node lacks it, and only the old witness has it
         cluster.act(leader, lambda raft, now: raft.change_configuration(Configuration.of(VOTERS, [new.id]), now))
     cluster.run_for(0.2)
-    place = shared_place(cluster.core(leader), {leader.id, away.id}, lacking.id)
+    place = shared_position(cluster.core(leader), {leader.id, away.id}, lacking.id)
     begins = 0 if place is None else place.index
     assert begins == cluster.core(leader).first_index - 1 if votes else begins <= shared

@@ -4,7 +4,7 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
-from dfs_core.store.packs import look_into
+from dfs_core.store.packs import open_packs_read_only
 
 
 @dataclass(frozen=True)
@@ -28,9 +28,9 @@ class PackedChunk:
 
 def chunks_on_disk(folder: Path) -> dict[str, Path | PackedChunk]:
     found: dict[str, Path | PackedChunk] = {}
-    packs = look_into(folder)
+    packs = open_packs_read_only(folder)
     for address, _ in packs.page(None, 1_000_000, 4096):
-        place = packs.place_of(address)
+        place = packs.location_of(address)
         assert place is not None
         path, at, size = place
         found[str(address)] = PackedChunk(str(address), Path(path), at, size)

@@ -45,8 +45,8 @@ class RecordingDisk(Disk):
         self.steps: list[Step] = []
         self._open: dict[int, str] = {}
 
-    def make_folder(self, path: str) -> None:
-        super().make_folder(path)
+    def make_directory(self, path: str) -> None:
+        super().make_directory(path)
         self.steps.append(Step("make_folder", path))
 
     def create(self, path: str) -> int:
@@ -72,12 +72,12 @@ class RecordingDisk(Disk):
         super().truncate(path, size)
         self.steps.append(Step("truncate", path, at=size))
 
-    def sync(self, file: int) -> None:
-        super().sync(file)
+    def fsync(self, file: int) -> None:
+        super().fsync(file)
         self.steps.append(Step("sync", self._open[file]))
 
-    def sync_folder(self, path: str) -> None:
-        super().sync_folder(path)
+    def fsync_directory(self, path: str) -> None:
+        super().fsync_directory(path)
         self.steps.append(Step("sync_folder", path))
 
     def rename(self, source: str, target: str) -> None:
@@ -92,8 +92,8 @@ class RecordingDisk(Disk):
         super().unlink(path)
         self.steps.append(Step("unlink", path))
 
-    def sync_below(self, folder: str) -> None:
-        super().sync_below(folder)
+    def fsync_tree(self, folder: str) -> None:
+        super().fsync_tree(folder)
         self.steps.append(Step("sync_below", folder))
 
 
@@ -378,13 +378,13 @@ def recorded_sqlite(steps: list[Step]) -> Iterator[None]:
     """Inside the block, SQLite's steps on the files it opens, and our own syncs, are added to `steps`."""
     if not _recorders:
         _recorders.append(_Recorder())
-    sync_path = fsync.sync_path
+    sync_path = fsync.fsync_path
 
     def synced(path: Path | str) -> None:
         sync_path(path)
         steps.append(Step("sync_folder" if Path(path).is_dir() else "sync", str(path)))
 
-    with mock.patch.object(fsync, "sync_path", synced), _recorders[0].recording(steps):
+    with mock.patch.object(fsync, "fsync_path", synced), _recorders[0].recording(steps):
         yield
 
 

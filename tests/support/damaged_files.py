@@ -66,7 +66,7 @@ def _check(monkeypatch: pytest.MonkeyPatch, calls: tuple[str, ...], check: Calla
 def damage(monkeypatch: pytest.MonkeyPatch, *paths: Path, number: int = UNREADABLE) -> None:
     """From now on, these files can be neither opened nor looked at, renamed, replaced or deleted."""
     damaged = {str(path) for path in paths}
-    monkeypatch.setattr(errors, "passed_over", set())  # folders of earlier tests may have had the same names
+    monkeypatch.setattr(errors, "skipped_files", set())  # folders of earlier tests may have had the same names
 
     def check(*named: Any) -> None:
         for path in named:

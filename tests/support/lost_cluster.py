@@ -53,9 +53,9 @@ class LostCluster:
     async def take_snapshot(self) -> None:
         """Return when the vault could restore everything."""
         parts, chunks = self.full.full.recovery, self._world.chunks[self.full.node_id].chunks
-        await parts.upkeep.take()
+        await parts.snapshot_worker.take()
         newest = self.full.full.catalog.snapshots()[-1].number
-        await until(lambda: parts.known(self.vault.node_id) == newest)
+        await until(lambda: parts.newest_snapshot_on(self.vault.node_id) == newest)
         await until(lambda: chunks.keys() <= self.vault_chunks.keys())
 
     async def come_back(self, *, at_ms: int | None = None) -> None:

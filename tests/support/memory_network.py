@@ -21,8 +21,8 @@ from dfs_core.limits import HELLO_TIMEOUT_S
 from dfs_core.model.ids import NodeId
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.link import Link
-from dfs_core.transport.listener import Welcome
-from dfs_core.transport.relay import both
+from dfs_core.transport.listener import LinkCallbacks
+from dfs_core.transport.relay import run_both_directions
 from dfs_core.transport.sockets import Wire
 
 _HIGH_BYTES, _LOW_BYTES = 1024 * 1024, 256 * 1024
@@ -196,7 +196,11 @@ class Stream(asyncio.Transport):
 
     async def carry(self) -> None:
         try:
-            await (both(self._receive(), self._send()) if self._asked else both(self._send(), self._receive()))
+            await (
+                run_both_directions(self._receive(), self._send())
+                if self._asked
+                else run_both_directions(self._send(), self._receive())
+            )
         except DfsError:
             pass
         finally:
@@ -292,7 +296,7 @@ class MemoryDoor:
 
     def __init__(self, network: MemoryNetwork, node: NodeId) -> None:
         self._network, self.node = network, node
-        self._welcome: Welcome | None = None
+        self._welcome: LinkCallbacks | None = None
         self.context = contextvars.copy_context()  # context of the opener, in which received messages are handled
         self._accepted: Callable[[Link], None] = lambda link: None
         self._tasks: set[asyncio.Task[None]] = set()
@@ -301,7 +305,7 @@ class MemoryDoor:
     def trust(self, certificates: Sequence[bytes]) -> None:
         """Identities cannot be forged here; only the role look-up decides."""
 
-    async def listen(self, host: str, port: int, welcome: Welcome, accepted: Callable[[Link], None]) -> int:
+    async def listen(self, host: str, port: int, welcome: LinkCallbacks, accepted: Callable[[Link], None]) -> int:
         """Accept connections for `host:port`, with any values."""
         self._welcome, self._accepted = welcome, accepted
         self._network.doors[f"{host}:{port}"] = self
@@ -385,5 +389,5 @@ class MemoryDoor:
         await asyncio.gather(*(link.close("the node is stopping") for link in list(self._links)))
 
 
-def _link(wire: Wire, welcome: Welcome, **other_end: Any) -> Link:
+def _link(wire: Wire, welcome: LinkCallbacks, **other_end: Any) -> Link:
     return Link(wire, welcome.hello(), handler=welcome.handler, notified=welcome.notified, **other_end)

@@ -8,17 +8,17 @@ from typing import Any
 from unittest.mock import patch
 
 from dfs_core.client.sync_service import daemon, worker
-from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, changing, listed, wishing
+from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, edit_folders, load_folders, with_request
 from dfs_core.client.sync_service.daemon import SyncDaemon
-from dfs_core.client.sync_service.state import FolderState, answered, read_state
+from dfs_core.client.sync_service.state import FolderState, question_digests, read_state
 from tests.world import World
 
 
 @contextlib.contextmanager
 def soon() -> Iterator[None]:
     """What is written or tried again after a while happens at once."""
-    pauses = dict.fromkeys(("AWAY_S", "FAILED_S", "FILES_S"), (0.05,))
-    with patch.multiple(worker, DOUBT_S=0.1, **pauses), patch.object(daemon, "WRITE_S", 0.01):
+    pauses = dict.fromkeys(("UNAVAILABLE_RETRY_S", "ERROR_RETRY_S", "FILE_RETRY_S"), (0.05,))
+    with patch.multiple(worker, QUESTION_RECHECK_S=0.1, **pauses), patch.object(daemon, "STATE_WRITE_INTERVAL_S", 0.01):
         yield
 
 
@@ -37,16 +37,16 @@ class Machine:
         return made
 
     def change(self, act: Callable[[list[SyncedFolder]], object]) -> None:
-        with changing(self.place) as folders:
+        with edit_folders(self.place) as folders:
             act(folders)
         if self._runner is not None:
-            self._runner.look()
+            self._runner.reload()
 
     def wish(self, act: str) -> None:
         """Answer what the first folder asks."""
 
         def ask(folders: list[SyncedFolder]) -> None:
-            folders[0] = wishing(folders[0], act, answered(read_state(folders[0], self.place).questions))
+            folders[0] = with_request(folders[0], act, question_digests(read_state(folders[0], self.place).questions))
 
         self.change(ask)
 
@@ -64,6 +64,6 @@ class Machine:
 
     async def until(self, reached: Callable[[FolderState], object], folder: int = 0) -> FolderState:
         async with asyncio.timeout(30):
-            while not reached(state := read_state(listed(self.place)[folder], self.place)):
+            while not reached(state := read_state(load_folders(self.place)[folder], self.place)):
                 await asyncio.sleep(0.01)
         return state

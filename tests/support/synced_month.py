@@ -21,8 +21,8 @@ import msgspec
 
 from dfs_core.client.filenames import original_name
 from dfs_core.client.folders import delete_guard, safe_replace, watch
-from dfs_core.client.local_writer import put_new
-from dfs_core.client.sync_service.config import listed
+from dfs_core.client.local_writer import rename_no_replace
+from dfs_core.client.sync_service.config import load_folders
 from dfs_core.client.sync_service.state import FolderState, read_state
 from dfs_core.disk.mounts import Mount
 from tests.support.sync_machines import Machine, soon
@@ -56,7 +56,7 @@ class Person:
             self._runner = None
 
     def state(self) -> FolderState:
-        return read_state(listed(self.machine.place)[0], self.machine.place)
+        return read_state(load_folders(self.machine.place)[0], self.machine.place)
 
     def pause(self, *, paused: bool) -> None:
         self.is_paused = paused
@@ -94,7 +94,7 @@ class Person:
         new = path.with_name(f".{path.name}.swp")
         new.write_text(content)
         self.discard(path)
-        while not put_new(new, path):  # another version has just arrived
+        while not rename_no_replace(new, path):  # another version has just arrived
             self.discard(path)
 
     def rename(self, name: str, other: str) -> None:
@@ -103,7 +103,7 @@ class Person:
         if old.exists() and not new.exists():
             new.parent.mkdir(parents=True, exist_ok=True)
             old.rename(taken)
-            while not put_new(taken, new):
+            while not rename_no_replace(taken, new):
                 self.discard(new)
 
     def remove_folder(self, name: str) -> None:
@@ -242,7 +242,7 @@ async def month(world: World, place: Path, seed: int, days: int = DAYS) -> None:
     with (
         soon(),
         patch.object(delete_guard, "mounts_of", made.mounts_of),
-        patch.object(watch, "GATHER_S", 0.02),
+        patch.object(watch, "DEBOUNCE_S", 0.02),
         patch.object(safe_replace, "time", clock),
     ):
         await made.live(days)

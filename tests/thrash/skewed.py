@@ -30,7 +30,7 @@ def skew(by_s: float) -> None:
 
 def delay_commits(longest_s: float, dice: Random) -> None:
     """From here on the first store that this process coordinates sleeps before it commits, and others now and then."""
-    decide, slept = FileWriter.decide, False
+    decide, slept = FileWriter.propose, False
 
     async def delayed(self: FileWriter, command: AnyCommand) -> Outcome:
         nonlocal slept
@@ -45,7 +45,7 @@ def delay_commits(longest_s: float, dice: Random) -> None:
             _log.info(CONDEMNED)
             raise
 
-    FileWriter.decide = delayed
+    FileWriter.propose = delayed
 
 
 if __name__ == "__main__":

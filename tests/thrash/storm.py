@@ -13,7 +13,7 @@ from blake3 import blake3
 
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.client import Client, DfsError, KeyNotFound, NoMajority, NotEnoughCopies
-from dfs_core.limits import HURRIED_BYTES, KIB, MIB
+from dfs_core.limits import DEFER_FSYNC_AFTER_BYTES, KIB, MIB
 from tests.thrash.nodes import NODES, ThrashCluster, ThrashNode
 from tests.thrash.skewed import ASLEEP, CONDEMNED
 
@@ -29,7 +29,7 @@ _TOLD = {
     SLEPT: re.compile(re.escape(ASLEEP)),
     CONDEMNED_MEANWHILE: re.compile(re.escape(CONDEMNED)),
     COLLECTED: re.compile(r"(\d[\d,]*) chunks without references were deleted"),
-    OUT: re.compile(r" is out: "),
+    OUT: re.compile(r" as out: "),
 }
 
 
@@ -73,7 +73,7 @@ class Figures:
 KEYS_EACH = 12
 ANSWER_WITHIN_S = 150.0  # whatever happens, a client is not left without an answer for longer
 _SIZES = (0, 100, 4 * KIB, 70 * KIB, MIB, MIB + 1, 3 * MIB)
-_LARGE = HURRIED_BYTES + 8 * MIB  # the last copies of its last chunks are synced after the answer
+_LARGE = DEFER_FSYNC_AFTER_BYTES + 8 * MIB  # the last copies of its last chunks are synced after the answer
 
 
 @dataclass

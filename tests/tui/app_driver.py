@@ -63,7 +63,7 @@ class Drive:
         """Press keys as a person does: one after the other."""
         for key in keys:
             await self.pilot.press(key)
-            self.app.call_later(self.app.drops.settle_keys)
+            self.app.call_later(self.app.drops.flush_keys)
             await self.pilot.pause()
             self.app.pump()
             await self.pilot.pause()  # what the key opened is made in the first, and painted in this one

@@ -15,13 +15,13 @@ from pathlib import Path
 from unittest import mock
 
 from dfs_core.client import KeyDetail
-from dfs_core.client.folders.sync_run import Synced
+from dfs_core.client.folders.sync_run import SyncOutcome
 from dfs_tui.app import cluster_switcher as clusters_module
 from dfs_tui.app import dashboard as app_module
 from dfs_tui.cluster import events
 from dfs_tui.cluster.types import Level, LocalNode, NewNode, ProcessState
 from dfs_tui.local_pane import tasks
-from dfs_tui.local_pane.state import Comparison, Like
+from dfs_tui.local_pane.state import CompareResult, Comparison
 from dfs_tui.transfers import open_with
 from tests.tui.app_driver import dashboard, make_tree
 from tests.tui.states import states
@@ -71,10 +71,10 @@ async def _inspected(drive):
     app = drive.app
 
     def known():
-        facts = app.bridge.facts
+        facts = app.bridge.key_detail
         if not isinstance(facts, KeyDetail) or facts.entry.key != app.keys.pane.table.cursor_id:
             return isinstance(facts, str)
-        return app.bridge.looked is not None
+        return app.bridge.preview is not None
 
     await _settle(drive, lambda: known() or not app.keys.pane.detail.display)
 
@@ -141,17 +141,22 @@ async def _beside(size, tree, keep):
         await drive.press("4")
         drive.app.folders.open("pics/")
         await drive.press("m")
-        await _settle(drive, lambda: bool(drive.app.sides.folder.path))
+        await _settle(drive, lambda: bool(drive.app.local_pane.folder.path))
         await keep("keys-beside", drive)
-        drive.app.sides.show_comparison(found := Comparison(str(tree), "pics/"))
+        drive.app.local_pane.show_comparison(found := Comparison(str(tree), "pics/"))
         found.at_s = drive.clock.wall()
-        likes = {"a b.raw": Like.NEWER, "sub/c.raw": Like.SAME, "sub/d.raw": Like.THERE, "theirs.txt": Like.THERE}
+        likes = {
+            "a b.raw": CompareResult.NEWER,
+            "sub/c.raw": CompareResult.SAME,
+            "sub/d.raw": CompareResult.THERE,
+            "theirs.txt": CompareResult.THERE,
+        }
         for name, like in likes.items():
-            found.note(f"pics/{name}", like)
+            found.record(f"pics/{name}", like)
         await drive.press("j", "space", "tab")
         await keep("keys-compared", drive)
-        steps = [Synced("store", "pics/a b.raw", "", 3000), Synced("remove", "pics/theirs.txt", "", 3000)]
-        with mock.patch.object(tasks, "preview", mock.AsyncMock(return_value=tasks.Preview(steps, []))):
+        steps = [SyncOutcome("store", "pics/a b.raw", "", 3000), SyncOutcome("remove", "pics/theirs.txt", "", 3000)]
+        with mock.patch.object(tasks, "preview_sync", mock.AsyncMock(return_value=tasks.SyncPreview(steps, []))):
             await drive.press("tab", "ctrl+s")
             await _settle(drive, lambda: "to move" in drive.text)
             await keep("dialog-synchronise", drive)
@@ -208,7 +213,7 @@ async def _clusters(drive, keep):
     clusters = drive.app.clusters
     before, source = clusters.known, drive.app.bridge.source
     clusters.known = dict.fromkeys(("demo", "office", "nas.lan:7420", "cabin"), lambda: source)
-    with mock.patch.object(clusters_module, "ask_regularly", ask):
+    with mock.patch.object(clusters_module, "poll_status", ask):
         await drive.press("w")
         await _settle(drive, lambda: "no answer" in drive.text)
         await keep("clusters", drive)
@@ -247,7 +252,7 @@ async def _dialogs(drive, tree, keep):
     await _settle(drive, lambda: "demod" in drive.text)
     await keep("dialog-recovery-shown", drive)
     await drive.press("escape")
-    drive.app.chaos.obey(("30s", "7"))
+    drive.app.chaos.run_command(("30s", "7"))
     await keep("dialog-chaos", drive)
     await drive.press("escape")
     await drive.paste(str(tree))
@@ -257,7 +262,7 @@ async def _dialogs(drive, tree, keep):
     await keep("dialog-store-list", drive)
     await drive.press("escape", "escape")
     await _conflicts(drive, tree, keep)
-    with mock.patch.object(open_with, "why_not", lambda: ""):  # as if there were a desktop
+    with mock.patch.object(open_with, "why_unavailable", lambda: ""):  # as if there were a desktop
         await drive.app.transfers.open_path(str(tree.parent / "setup.sh"))
     await keep("dialog-open", drive)
     await drive.press("escape")

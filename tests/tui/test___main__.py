@@ -105,7 +105,7 @@ def test_options_to_stop_and_to_keep_the_nodes_exclude_each_other(capsys):
     ],
 )
 def test_the_locale_decides_about_unicode(variables, unicode):
-    assert command.speaks_unicode(variables) == unicode
+    assert command.locale_is_unicode(variables) == unicode
 
 
 @pytest.mark.parametrize(
@@ -146,5 +146,5 @@ def test_the_list_has_the_clusters_of_this_machine_and_of_the_settings(monkeypat
     (tmp_path / "local" / "cluster.json").write_text("{}")
     found = command.others_of(command.options_of(["--connect", "office:7420", "--read-only"]), named)
     own = ("this machine", str(tmp_path / "node"))
-    assert [(each.label, each.place) for each in found] == [own, ("local", ""), ("nas", "nas.lan:7420")]
+    assert [(each.label, each.location) for each in found] == [own, ("local", ""), ("nas", "nas.lan:7420")]
     assert command.others_of(command.options_of(["--demo"]), named) == []

@@ -4,7 +4,7 @@ import re
 from functools import cache
 
 from dfs_tui.cluster.types import ProcessState
-from dfs_tui.keymap import ACTIONS, USUAL, key_name
+from dfs_tui.keymap import ACTIONS, DEFAULT_KEY_TABLE, key_name
 from dfs_tui.widgets.table import VirtualTable
 from tests.tui.app_driver import Drive, dashboard
 from tests.tui.states import states
@@ -13,7 +13,7 @@ from tests.tui.states import states
 def off(view: str) -> set[str]:
     """Keys, as they are written, that do nothing with --read-only in this view."""
     keys = {key for action in ACTIONS for key in action.keys}
-    return {key_name(key) for key in keys if not USUAL.action_for(key, view).reads}
+    return {key_name(key) for key in keys if not DEFAULT_KEY_TABLE.action_for(key, view).reads}
 
 
 @cache

@@ -5,7 +5,7 @@ import dataclasses
 import msgspec
 
 from dfs_core import client as api
-from dfs_tui.cluster.types import filled
+from dfs_tui.cluster.types import with_defaults
 from tests.tui.generated.content import entry_of as entry_of
 
 CALLED = {"size_bytes": "bytes", "capacity_bytes": "capacity", "free_bytes": "free", "repair_limit": "repair_bytes_s"}
@@ -26,18 +26,18 @@ def replace(value, **changes):
 def status_of(*, node, **known):
     """What a node tells about itself."""
     usual = {"state": "ready", "role": "full", "copies": 3, "recovery_confirmed": True}
-    return filled(api.NodeStatus, node=node, **usual | _named(known))
+    return with_defaults(api.NodeStatus, node=node, **usual | _named(known))
 
 
 def peer_of(*, address="", **known):
     """A member that votes, with one address."""
     usual = {"member_state": "joined", "role": "full", "voter": True, "seen_s": -1.0, "rtt_ms": -1.0}
-    return filled(api.PeerStatus, addresses=[address] if address else [], **usual | _named(known))
+    return with_defaults(api.PeerStatus, addresses=[address] if address else [], **usual | _named(known))
 
 
 def worker_of(name, state, **known):
     """A background worker."""
-    return filled(api.WorkerStatus, name=name, state=state, **{"oldest_s": -1.0} | known)
+    return with_defaults(api.WorkerStatus, name=name, state=state, **{"oldest_s": -1.0} | known)
 
 
 def version_of(version, size, stored_s, stored_by="", *, removed=False, digest=""):
@@ -61,7 +61,7 @@ def preview_of(moved_chunks, moved_bytes, usable_before, usable_after, **known):
     nodes = [api.NodeBytes(*share) for share in known.pop("shares", ())]
     sums = {"moved_chunks": moved_chunks, "moved_bytes": moved_bytes}
     sums |= {"usable_before": usable_before, "usable_after": usable_after}
-    return filled(api.LayoutPreviewed, nodes=nodes, **sums, **usual | known)
+    return with_defaults(api.LayoutPreviewed, nodes=nodes, **sums, **usual | known)
 
 
 def facts_of(key, current, chunks, holders=(), chunk_copies=(), history=(), *, stale=False):
@@ -74,4 +74,6 @@ def facts_of(key, current, chunks, holders=(), chunk_copies=(), history=(), *, s
 
 def matches(wanted, entry, wall_s):
     """What `Filter.select` does, for a single key."""
-    return wanted.fits(entry.key) and all(test(getattr(entry, column), wall_s) for column, test in wanted.tests)
+    return wanted.matches_words(entry.key) and all(
+        test(getattr(entry, column), wall_s) for column, test in wanted.tests
+    )

@@ -9,13 +9,13 @@ from typing import TypeVar
 from dfs_core.client import DfsError
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster import events
-from dfs_tui.cluster.source import Source, failure
+from dfs_tui.cluster.source import Source, to_source_error
 from dfs_tui.cluster.state import ClusterView, reduce
 from dfs_tui.cluster.types import LocalNode, ProcessState
 from dfs_tui.files.state import KeyIndex
 from dfs_tui.logs.state import EventLog
-from dfs_tui.transfers.progress import StoreTally
-from dfs_tui.transfers.state import after
+from dfs_tui.transfers.progress import UploadTracker
+from dfs_tui.transfers.state import apply_event
 from dfs_tui.widgets.cells import ASCII
 from tests.tui.values import peer_of, status_of
 
@@ -77,11 +77,11 @@ class RealSource(Source):
     def __init__(self, client):
         self.client = client
 
-    async def ask(self, use, link="", *, wait_s=0.0):
+    async def call(self, use, link="", *, wait_s=0.0):
         try:
             return await use(self.client)
         except DfsError as error:
-            raise failure(error, str(error)) from error
+            raise to_source_error(error, str(error)) from error
 
 
 def view_of(*happened, now=0.0):
@@ -109,7 +109,7 @@ def transfers_of(*happened, before=None, now=0.0):
     """The transfers after these events."""
     found = before or {}
     for event in happened:
-        found = after(found, event, now)
+        found = apply_event(found, event, now)
     return found
 
 
@@ -123,7 +123,7 @@ def index_of(*entries, loading=False):
     """A key list that was read."""
     index = KeyIndex()
     index.apply([events.KeysListed(entries, complete=not loading)], WALL_S)
-    index.settle(WALL_S)
+    index.refresh(WALL_S)
     return index
 
 
@@ -169,6 +169,6 @@ class HandClock:
 
 async def store(source, *files, folders=(), compare=True):
     """Store these files, as many at once as the source likes."""
-    tally = StoreTally(files, folders, lambda *_: None, lambda _: contextlib.nullcontext(), {}, compare=compare)
-    await source.ask(tally.carry, wait_s=None)
+    tally = UploadTracker(files, folders, lambda *_: None, lambda _: contextlib.nullcontext(), {}, compare=compare)
+    await source.call(tally.run, wait_s=None)
     return tally

@@ -17,13 +17,13 @@ async def test_waiting_requests_are_handled_by_one_call(at_once):
         await free.wait()
         return [-one for one in asked]
 
-    together = Batcher(answer, at_once=at_once, questions_max=3)
+    together = Batcher(answer, concurrency=at_once, batch_size_max=3)
     tasks = []
     for number in range(at_once):
-        tasks.append(asyncio.create_task(together.ask(number)))
+        tasks.append(asyncio.create_task(together.submit(number)))
         while len(calls) == number:
             await asyncio.sleep(0)
-    tasks += [asyncio.create_task(together.ask(number)) for number in range(10, 16)]
+    tasks += [asyncio.create_task(together.submit(number)) for number in range(10, 16)]
     await asyncio.sleep(0)
     tasks[0].cancel()
     tasks[at_once + 1].cancel()
@@ -31,7 +31,7 @@ async def test_waiting_requests_are_handled_by_one_call(at_once):
     found = await asyncio.gather(*tasks, return_exceptions=True)
     assert [each for each in found if isinstance(each, int)] == [*range(-1, -at_once, -1), -10, -12, -13, -14, -15]
     assert calls == [*([number] for number in range(at_once)), [10, 12, 13], [14, 15]]
-    assert [await together.ask(number) for number in (7, 8)] == [-7, -8]
+    assert [await together.submit(number) for number in (7, 8)] == [-7, -8]
 
 
 async def test_errors_reach_their_own_requests_and_no_later_ones():
@@ -43,10 +43,10 @@ async def test_errors_reach_their_own_requests_and_no_later_ones():
         return [one if one else KeyError(one) for one in asked]
 
     together = Batcher(answer)
-    found = await asyncio.gather(together.ask(1), together.ask(2), return_exceptions=True)
+    found = await asyncio.gather(together.submit(1), together.submit(2), return_exceptions=True)
     assert [type(each) for each in found] == [OSError, OSError]
     fails.append(False)
-    found = await asyncio.gather(together.ask(3), together.ask(0), return_exceptions=True)
+    found = await asyncio.gather(together.submit(3), together.submit(0), return_exceptions=True)
     assert [type(each) for each in found] == [int, KeyError]
 
 
@@ -55,5 +55,5 @@ async def test_cancelling_a_call_cancels_its_waiting_requests():
         raise asyncio.CancelledError
 
     together = Batcher(answer)
-    found = await asyncio.gather(together.ask(1), together.ask(2), return_exceptions=True)
+    found = await asyncio.gather(together.submit(1), together.submit(2), return_exceptions=True)
     assert [type(each) for each in found] == [asyncio.CancelledError, asyncio.CancelledError]

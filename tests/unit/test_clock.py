@@ -2,7 +2,7 @@ import asyncio
 
 import pytest
 
-from dfs_core.clock import SystemClock, awake
+from dfs_core.clock import SystemClock, awake_timeout
 
 
 async def test_sleep_yields_to_other_tasks_and_takes_at_least_its_time():
@@ -31,7 +31,7 @@ def test_a_deadline_does_not_pass_while_the_process_is_stopped():
         answer = loop.create_future()
         loop.call_soon(lambda: setattr(loop, "stopped_s", 60.0))  # behind it, all timers are due at once
         loop.call_later(60.0, lambda: loop.call_soon(loop.call_soon, answer.set_result, "here"))
-        async with awake(5.0):
+        async with awake_timeout(5.0):
             return str(await answer)
 
     loop = StoppableLoop()
@@ -45,14 +45,14 @@ def test_a_deadline_does_not_pass_while_the_process_is_stopped():
 async def test_a_deadline_passes_while_the_process_runs(seconds):
     began = SystemClock().now()
     with pytest.raises(TimeoutError):
-        async with awake(seconds):
+        async with awake_timeout(seconds):
             await asyncio.Event().wait()
     assert round(SystemClock().now() - began, 6) >= seconds
 
 
 async def test_a_task_cancelled_within_a_deadline_is_cancelled():
     async def wait() -> None:
-        async with awake(60.0):
+        async with awake_timeout(60.0):
             await asyncio.Event().wait()
 
     waiting = asyncio.create_task(wait())

@@ -8,7 +8,7 @@ from contextlib import closing
 import apsw
 import pytest
 
-from dfs_core.db.connection import open_readonly, open_writable, sync_folder, transaction, translated
+from dfs_core.db.connection import fsync_directory, open_readonly, open_writable, transaction, translate_errors
 from dfs_core.disk import fsync
 from dfs_core.errors import DfsError, FileDamaged, StoreError, StoreFull
 
@@ -21,7 +21,7 @@ def path(tmp_path):
 
 
 def make(path, marker=7, version=1, schema=SCHEMA):
-    return open_writable(path, marker=marker, schema_version=version, schema=schema, synced=True)
+    return open_writable(path, marker=marker, schema_version=version, schema=schema, durable=True)
 
 
 def test_a_database_is_created_once_and_opened_again(path):
@@ -42,7 +42,7 @@ def test_a_file_that_lacks_its_end_is_damaged(path):
 
 
 def test_a_format_that_sqlite_never_had_is_damage(path):
-    with pytest.raises(FileDamaged), translated(path):
+    with pytest.raises(FileDamaged), translate_errors(path):
         raise apsw.SQLError("unsupported file format")
 
 
@@ -87,7 +87,7 @@ def test_a_missing_directory_or_a_missing_file_to_read_is_a_store_error(path):
 def test_a_reader_cannot_write(path):
     make(path).close()
     connection = open_readonly(path, marker=7, schema_version=1)
-    with pytest.raises(StoreError), translated(path):
+    with pytest.raises(StoreError), translate_errors(path):
         connection.execute("INSERT INTO tea VALUES (1)")
     connection.close()
 
@@ -123,9 +123,9 @@ def test_a_large_transaction_writes_nothing_before_it_commits(path):
 def test_sqlite_errors_become_store_errors(path):
     connection = make(path)
     connection.execute("PRAGMA max_page_count = 4")
-    with pytest.raises(StoreFull), translated(path), transaction(connection):
+    with pytest.raises(StoreFull), translate_errors(path), transaction(connection):
         connection.executemany("INSERT INTO tea VALUES (?)", [(leaf,) for leaf in range(10_000)])
-    with pytest.raises(StoreError) as raised, translated(path):
+    with pytest.raises(StoreError) as raised, translate_errors(path):
         connection.execute("SELECT nonsense")
     assert isinstance(raised.value, DfsError) and not isinstance(raised.value, StoreFull)
     connection.close()
@@ -159,7 +159,7 @@ def test_a_full_disk_is_distinguished_from_a_broken_one(path, monkeypatch, code,
         monkeypatch.setattr(tempfile, "TemporaryFile", write)
     error = apsw.IOError("disk I/O error")
     error.extendedresult = code
-    with pytest.raises(StoreError) as raised, translated(path):
+    with pytest.raises(StoreError) as raised, translate_errors(path):
         raise error
     assert type(raised.value) is kind
     assert list(path.parent.iterdir()) == []
@@ -169,15 +169,15 @@ def test_an_fsync_without_space_is_reported_as_a_full_disk(path, monkeypatch):
     def sync(_):
         raise QUOTA
 
-    monkeypatch.setattr(fsync, "sync_path", sync)
+    monkeypatch.setattr(fsync, "fsync_path", sync)
     with pytest.raises(StoreFull):
-        sync_folder(path.parent)
+        fsync_directory(path.parent)
 
 
 def test_on_macos_commits_flush_the_cache_of_the_drive(path):
     """The pragmas hold everywhere and do something only there."""
     for synced in (True, False):
-        connection = open_writable(path, marker=7, schema_version=1, schema=SCHEMA, synced=synced)
+        connection = open_writable(path, marker=7, schema_version=1, schema=SCHEMA, durable=synced)
         assert connection.execute("PRAGMA fullfsync").fetchone() == (1,)
         assert connection.execute("PRAGMA checkpoint_fullfsync").fetchone() == (1,)
         connection.close()

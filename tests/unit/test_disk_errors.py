@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from dfs_core.disk.errors import our_errors
+from dfs_core.disk.errors import translate_os_errors
 from dfs_core.errors import StoreError, StoreFull
 
 
@@ -22,7 +22,7 @@ from dfs_core.errors import StoreError, StoreFull
     ],
 )
 def test_an_os_error_becomes_a_store_error_with_advice(number, kind, hint):
-    with pytest.raises(StoreError, match=hint) as raised, our_errors("/data/x"):
+    with pytest.raises(StoreError, match=hint) as raised, translate_os_errors("/data/x"):
         raise OSError(number, os.strerror(number))
     assert type(raised.value) is kind
     assert "/data/x" in str(raised.value)
@@ -31,6 +31,6 @@ def test_an_os_error_becomes_a_store_error_with_advice(number, kind, hint):
 
 def test_dfs_errors_and_programming_errors_are_unchanged():
     for error in (StoreError("x"), ValueError("y")):
-        with pytest.raises(type(error)) as raised, our_errors("/data"):
+        with pytest.raises(type(error)) as raised, translate_os_errors("/data"):
             raise error
         assert raised.value is error

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from dfs_core.disk.fsync import sync_below, sync_files, sync_path
+from dfs_core.disk.fsync import fsync_files, fsync_path, fsync_tree
 from dfs_core.store.durable_io import Disk
 
 F_FULLFSYNC = 51
@@ -49,7 +49,7 @@ def macos(monkeypatch: pytest.MonkeyPatch, calls: Calls) -> Calls:
 
 
 def test_on_linux_fsync_is_enough(tmp_path, calls):
-    sync_path(tmp_path)
+    fsync_path(tmp_path)
     assert calls.made == [("fsync", str(tmp_path))]
 
 
@@ -59,33 +59,33 @@ def test_many_files_are_fsynced_one_by_one_where_syncfs_hides_failures(tmp_path,
     paths = [tmp_path / str(number) for number in range(40)]
     for path in paths:
         path.touch()
-    sync_files([str(path) for path in paths])
+    fsync_files([str(path) for path in paths])
     assert sorted(name for _, name in calls.made) == sorted(str(path) for path in paths[:each])
 
 
 def test_on_macos_files_and_names_are_flushed_from_the_cache_of_the_drive(tmp_path, macos):
     disk = Disk()
     disk.write_new(str(tmp_path / "a"), b"tea")
-    disk.sync_folder(str(tmp_path))
+    disk.fsync_directory(str(tmp_path))
     assert macos.made == [("full", str(tmp_path / "a")), ("full", str(tmp_path))]
 
 
 @pytest.mark.parametrize("unknown", [errno.ENOTSUP, errno.ENOTTY, errno.EINVAL])
 def test_on_macos_a_network_share_falls_back_to_fsync(tmp_path, macos, unknown):
     macos.unknown = unknown
-    sync_path(tmp_path)
+    fsync_path(tmp_path)
     assert macos.made == [("fsync", str(tmp_path))]
 
 
 def test_on_macos_an_error_of_the_disk_is_raised(tmp_path, macos):
     macos.unknown = errno.EIO
     with pytest.raises(OSError, match=os.strerror(errno.EIO)):
-        sync_path(tmp_path)
+        fsync_path(tmp_path)
 
 
 def test_on_macos_a_directory_is_fsynced_file_by_file_and_the_drive_flushed_once(tmp_path, macos):
     (tmp_path / "f").mkdir()
     (tmp_path / "f" / "a").write_bytes(b"tea")
-    sync_below(tmp_path)
+    fsync_tree(tmp_path)
     names = [str(tmp_path), str(tmp_path / "f" / "a"), str(tmp_path / "f")]
     assert macos.made == [*(("fsync", name) for name in names), ("full", str(tmp_path))]

@@ -13,8 +13,8 @@ def test_defaults_lie_between_minimum_and_maximum():
 
 def test_the_largest_sealed_chunk_fits_all_other_limits():
     assert limits.SEALED_BYTES_MAX == limits.CHUNK_BYTES_MAX + limits.SEAL_OVERHEAD_BYTES
-    assert limits.SEALED_BYTES_MAX <= limits.STORE_WINDOW_BYTES <= limits.STORES_WINDOW_BYTES
-    assert limits.CHUNK_BYTES_MAX <= limits.RETRIEVE_WINDOW_BYTES <= limits.RETRIEVES_WINDOW_BYTES
+    assert limits.SEALED_BYTES_MAX <= limits.UPLOAD_WINDOW_BYTES <= limits.UPLOADS_WINDOW_BYTES
+    assert limits.CHUNK_BYTES_MAX <= limits.DOWNLOAD_WINDOW_BYTES <= limits.DOWNLOADS_WINDOW_BYTES
 
 
 def test_a_page_of_references_fits_its_message_and_its_entry():

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from dfs_core.util.log_format import LogLines
+from dfs_core.util.log_format import LogFormatter
 from tests.architecture.source_tree import sources
 
 HOSTILE = "/\x1b[2J\n2026-01-01 ERROR forged\x00/\u202ex"
@@ -18,12 +18,12 @@ def lines_of(formatter: logging.Formatter, text: str, error: Exception | None = 
 
 
 def test_untrusted_text_is_escaped_in_a_log():
-    formatter = LogLines("%(levelname)s %(message)s")
+    formatter = LogFormatter("%(levelname)s %(message)s")
     assert lines_of(formatter, HOSTILE) == [r"ERROR /\x1b[2J\n2026-01-01 ERROR forged\x00/\u202ex"]
     first, *others = lines_of(formatter, "failed", ValueError(HOSTILE))
     assert first == "ERROR failed"
     assert all(line.startswith("  ") and line.isprintable() for line in others)
-    formatter.named = lambda text: text.replace("1234", HOSTILE)
+    formatter.rewrite = lambda text: text.replace("1234", HOSTILE)
     assert len(lines_of(formatter, "1234 is away")) == 1
 
 
@@ -40,7 +40,7 @@ def say(*_, **__):
 """
 PROGRAMS = {
     "the S3 endpoint": "from dfs_core.cli.commands import serve\nserve.with_client = say\nserve.s3.main([])",
-    "a node": "from dfs_core.server import process\nprocess.Repairs = say\nprocess.run_node(config)",
+    "a node": "from dfs_core.server import process\nprocess.DatabaseRepairs = say\nprocess.run_node(config)",
 }
 
 
@@ -56,5 +56,5 @@ def test_every_log_uses_the_escaping_formatter():
     for source in sources():
         if source.path != "dfs_core/util/log_format.py":
             counts = [source.text.count(f"{each}(") for each in ("StreamHandler", "FileHandler", "basicConfig")]
-            made = source.text.count("LogLines(")
+            made = source.text.count("LogFormatter(")
             assert counts in ([made, 0, made], [0, 0, 0]) and "logging.Formatter" not in source.text, source.path

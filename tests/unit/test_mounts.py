@@ -8,7 +8,7 @@ import psutil
 import pytest
 
 from dfs_core.disk import mounts
-from dfs_core.disk.mounts import Mount, changes_unseen, devices_without_ctime, mount_of, mounts_of
+from dfs_core.disk.mounts import Mount, devices_without_ctime, misses_inotify_events, mount_of, mounts_of
 
 TABLE = rb"""22 1 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw
 30 22 8:2 / /home rw - ext4 /dev/sda2 rw,nobarrier
@@ -87,5 +87,5 @@ def test_file_systems_without_a_reliable_ctime_are_recognised(tmp_path, monkeypa
 def test_shares_that_other_machines_can_change_are_recognised():
     """inotify(7) reports neither what other machines change nor what a program for FUSE does by itself."""
     shares = "nfs4 cifs lustre virtiofs fuse.gvfsd-fuse fuse.ceph-fuse fuse.juicefs fuse.mergerfs fuse"
-    assert all(map(changes_unseen, shares.split()))
-    assert not any(map(changes_unseen, ("ext4", "btrfs", "vfat", "fuseblk", "tmpfs", "")))
+    assert all(map(misses_inotify_events, shares.split()))
+    assert not any(map(misses_inotify_events, ("ext4", "btrfs", "vfat", "fuseblk", "tmpfs", "")))

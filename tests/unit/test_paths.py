@@ -9,7 +9,7 @@ import pytest
 from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.local import state
 from dfs_core.local.state import ClusterRecord, NodeRecord
-from dfs_core.paths import given_path, home, local_root, meant_node, node_data_dir, operator_dir, own_node
+from dfs_core.paths import expand_path, home, local_root, meant_node, node_data_dir, operator_dir, own_node
 from dfs_core.store.data_dir import MARKER_NAME
 
 
@@ -64,7 +64,7 @@ def test_without_a_home_directory_the_error_names_the_variable_to_set():
         meant_node()
     assert own_node() is None
     with pytest.raises(InvalidInput, match="full path"):
-        given_path("~/node")
+        expand_path("~/node")
 
 
 @pytest.mark.usefixtures("homeless")
@@ -85,11 +85,11 @@ def test_the_parent_of_a_data_directory_is_not_taken_for_the_data_directory(own_
 
 def test_an_unexpanded_tilde_is_the_home_directory(monkeypatch):
     monkeypatch.setenv("HOME", "/home/me")
-    assert given_path("~/node") == Path("/home/me/node")
-    assert given_path("./~/node") == Path.cwd() / "~" / "node" == given_path(given_path("./~/node"))
-    assert given_path("a~b") == Path("a~b")
+    assert expand_path("~/node") == Path("/home/me/node")
+    assert expand_path("./~/node") == Path.cwd() / "~" / "node" == expand_path(expand_path("./~/node"))
+    assert expand_path("a~b") == Path("a~b")
     with pytest.raises(InvalidInput, match="~nobody-of-that-name"):
-        given_path("~nobody-of-that-name/node")
+        expand_path("~nobody-of-that-name/node")
 
 
 def make_node(folder: Path) -> Path:

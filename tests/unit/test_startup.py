@@ -80,13 +80,13 @@ def test_output_uses_the_locale_on_a_terminal_and_utf8_in_a_pipe(latin):
 def test_garbage_collection_is_normal_after_importing():
     program = """
 import gc
-from dfs_core.util.startup import all_imported, importing
+from dfs_core.util.startup import end_imports, begin_imports
 usual = gc.get_threshold()
-all_imported()
+end_imports()
 assert gc.get_freeze_count() == 0, "nobody has said before that it was importing"
-importing()
+begin_imports()
 assert gc.get_threshold() > usual
-all_imported()
+end_imports()
 assert gc.get_threshold() == usual and gc.get_freeze_count() > 1000
 """
     assert run(program).returncode == 0

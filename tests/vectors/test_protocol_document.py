@@ -11,7 +11,7 @@ from dfs_core.encoding.frame import Kind, encode_header, parse_header
 from dfs_core.encoding.messages import ALL_MESSAGES, senders_of, tag_of
 from dfs_core.errors import RemoteProtocolError
 from dfs_core.transport.hello import Hello
-from dfs_core.transport.protocol import MOVES, Input, State
+from dfs_core.transport.protocol import TRANSITIONS, Input, State
 from dfs_core.transport.roles import RECOVERY
 from tests.architecture.source_tree import ROOT, maker
 
@@ -66,7 +66,7 @@ def test_the_states_are_drawn_as_they_are():
     inputs = [Input.HELLO, Input.FRAME, Input.GOODBYE, Input.CLOSE, Input.LOST]
     for state in State:
         for happened, cell in zip(inputs, LIFE[state.name], strict=True):
-            expected = MOVES.get((state, happened))
+            expected = TRANSITIONS.get((state, happened))
             assert cell == (expected.name if expected else cell)
             assert expected is not None or cell in ("error", "–")
 
@@ -82,7 +82,7 @@ def test_the_states_are_drawn_as_they_are():
         ("2,097,152", limits.STREAM_CREDIT_BYTES == 2_097_152),
         (
             "65,536 bytes and 4 requests",
-            (limits.STRANGER_MESSAGE_BYTES_MAX, limits.STRANGER_REQUESTS_MAX) == (65_536, 4),
+            (limits.JOINER_MESSAGE_BYTES_MAX, limits.JOINER_REQUESTS_MAX) == (65_536, 4),
         ),
         ("16 for one member, 64 in all", (limits.RELAYS_PER_MEMBER, limits.RELAYS_MAX) == (16, 64)),
         ("at most 262,144 bytes of a stream", limits.RELAY_WINDOW_BYTES == 262_144),

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, TextIO
 import click
 
 from dfs_core.cli.options import json_option, node_options, with_node
-from dfs_core.cli.output import out_facts, out_json, out_table
-from dfs_core.cli.progress import decision_of
-from dfs_core.cli.run import Where, with_client
+from dfs_core.cli.output import out_fields, out_json, out_table
+from dfs_core.cli.progress import with_wait_notice
+from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.errors import InvalidInput
 from dfs_core.util.format import format_wall
@@ -50,7 +50,7 @@ def create(
     key_id: str,
     secret_file: TextIO | None,
     as_json: bool,
-    where: Where,
+    where: NodeSelector,
 ) -> int:
     """Create an access key called NAME, and print its id and secret.
 
@@ -72,7 +72,7 @@ def create(
         request = client.create_access(
             name, read_only, bucket, deletes=not no_delete, prefix=prefix, key_id=key_id, secret=secret
         )
-        created = await decision_of(client, request)
+        created = await with_wait_notice(client, request)
         if as_json:
             out_json(created)
             return 0
@@ -81,7 +81,7 @@ def create(
             if len(secret) < _SAFE_SECRET_LENGTH:
                 say(f"the secret has only {len(secret)} characters and could be guessed: replace this access key soon")
             return 0
-        out_facts([("access key id", created.access_key_id), ("secret access key", created.secret_access_key)])
+        out_fields([("access key id", created.access_key_id), ("secret access key", created.secret_access_key)])
         say("the secret will not be shown again; 'dfs-core access revoke' revokes the access key")
         return 0
 
@@ -121,5 +121,5 @@ async def list_(client: Client, as_json: bool) -> None:
 @with_node
 async def revoke(client: Client, key: str) -> None:
     """Revoke an access key, given by its name or id. All nodes reject it within a second."""
-    await decision_of(client, client.revoke_access(key))
+    await with_wait_notice(client, client.revoke_access(key))
     out(f"{key} is revoked")

@@ -9,7 +9,7 @@ import click
 
 from dfs_core.cli.options import json_option, local_options, with_local_node, with_node
 from dfs_core.cli.output import out_json, out_table
-from dfs_core.cli.run import OK, PART, Where, with_client
+from dfs_core.cli.run import OK, PARTIAL, NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.errors import InvalidInput
 from dfs_core.util.format import format_wall
@@ -35,7 +35,7 @@ def alerts() -> None:
 @click.argument("address")
 @json_option
 @local_options
-def add(kind: str, address: str, as_json: bool, where: Where) -> int:
+def add(kind: str, address: str, as_json: bool, where: NodeSelector) -> int:
     """Add a receiver of alerts.
 
     Use 'mail you@example.com', 'webhook URL' or 'ntfy TOPIC'. If ADDRESS is '-', it is read from standard input. Run
@@ -106,4 +106,4 @@ async def test(client: Client, receiver: str, as_json: bool) -> int:
         else:
             result = f"delivery failed: {each.error}" if each.error else "sent"
             out(f"{each.id}  {each.kind} {printable(each.shown)}: {printable(result)}")
-    return PART if any(each.error for each in results) else OK
+    return PARTIAL if any(each.error for each in results) else OK

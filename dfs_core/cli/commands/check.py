@@ -10,7 +10,7 @@ from dfs_core.cli.commands.du_diff import SIGNS
 from dfs_core.cli.options import KEY, PATH, exclude_options, json_option, links_option, node_options
 from dfs_core.cli.output import STALE, out_json
 from dfs_core.cli.progress import ProgressBar, Report
-from dfs_core.cli.run import PART, Where, exit_code_of_all, with_client
+from dfs_core.cli.run import PARTIAL, NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client import Client, FileUnusable, Found, root_of
 from dfs_core.client.excludes import Excluded
@@ -32,7 +32,7 @@ def check(
     links: str,
     excluded: Excluded,
     as_json: bool,
-    where: Where,
+    where: NodeSelector,
 ) -> int:
     """Read all files in the local FOLDER and compare them with the files stored below KEY/. Nothing is changed.
 
@@ -52,7 +52,7 @@ def check(
             say(STALE)
         different = counted(report.mismatch_count, "difference")
         say(f"{different}; {counted(report.same_count, 'file')} with the same content ({format_size(report.bytes)})")
-        return exit_code_of_all(report.errors) or (PART if report.mismatch_count else 0)
+        return exit_code_of_all(report.errors) or (PARTIAL if report.mismatch_count else 0)
 
     return with_client(where, compare)
 
@@ -70,7 +70,7 @@ class CheckReport(Report):
         self.bytes += found.facts.st_size
         self.bar.moved(found.facts.st_size)
 
-    def unlike(self, difference: Mismatch) -> None:
+    def differs(self, difference: Mismatch) -> None:
         self.mismatch_count += 1
         if self._as_json:
             out_json(difference)

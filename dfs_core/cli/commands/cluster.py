@@ -15,14 +15,14 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
-from dfs_core.advice import ADD, ARROW, KEEP_SHEET, advised
-from dfs_core.cli.commands.maintenance import repair_in_words
+from dfs_core.advice import ADD, ARROW, KEEP_SHEET, with_advice
+from dfs_core.cli.commands.maintenance import format_repair
 from dfs_core.cli.options import (
     ABSENCE,
     CAPACITY,
     DURATION,
     NODE,
-    Named,
+    NamedNode,
     WholeNumber,
     find_node,
     json_option,
@@ -33,9 +33,9 @@ from dfs_core.cli.options import (
     with_node,
     yes_option,
 )
-from dfs_core.cli.output import STALE, names_of, out_facts, out_json, out_table
-from dfs_core.cli.progress import decision_of
-from dfs_core.cli.run import Where, with_client
+from dfs_core.cli.output import STALE, names_of, out_fields, out_json, out_table
+from dfs_core.cli.progress import with_wait_notice
+from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, line_width, out, say
 from dfs_core.client.summary_text import changed_shares, effects_of
 from dfs_core.errors import InvalidInput
@@ -75,7 +75,7 @@ async def status(client: Client, as_json: bool) -> None:
 
 def _show_status(found: NodeStatus) -> None:
     nodes, chunks = counted(len(found.peers), "node"), counted(found.chunks, "chunk")
-    out_facts(
+    out_fields(
         [
             ("health", "; ".join((found.health, *found.reasons))),
             *_repair_fields(found),
@@ -138,7 +138,7 @@ def _log_fields(found: NodeStatus) -> list[tuple[str, str]]:
 
 def _repair_fields(found: NodeStatus) -> list[tuple[str, str]]:
     few = f"{counted(found.under_chunks, 'chunk')}, {format_size(found.under_bytes)}" if found.under_chunks else ""
-    fields = [("under-replicated", few), ("repair", repair_in_words(found.repair))]
+    fields = [("under-replicated", few), ("repair", format_repair(found.repair))]
     return [field for field in fields if field[1]]
 
 
@@ -150,7 +150,7 @@ def _repair_fields(found: NodeStatus) -> list[tuple[str, str]]:
 @json_option
 @node_options
 def peers(
-    action: str | None, node: str | None, for_s: float | None, only_operators: bool, as_json: bool, where: Where
+    action: str | None, node: str | None, for_s: float | None, only_operators: bool, as_json: bool, where: NodeSelector
 ) -> int:
     """List the cluster's nodes as one node sees them, or control that node's connection to NODE.
 
@@ -255,9 +255,9 @@ def _notes(peer: PeerStatus, names: Mapping[str, str]) -> list[str]:
     return list(filter(None, (banned, peer.error, via, f"not reachable from {cut_off}" if cut_off else "")))
 
 
-LOOK_S = 1.0  # interval between progress updates of `drain`
+POLL_S = 1.0  # interval between progress updates of `drain`
 STUCK_S = 20.0  # after this long without progress, `drain` points to `health`
-REPORTED_S = 2.5  # within this time, every reachable node has sent a fresh report of its chunks
+REPORT_DELAY_S = 2.5  # within this time, every reachable node has sent a fresh report of its chunks
 
 _LAYOUT_TITLES = ("NODE", "ROLE", "STATE", "ZONE", "CAPACITY", "HOLDS", "SHOULD HOLD", "CHUNKS")
 
@@ -272,7 +272,7 @@ UNUSABLE_FRACTION_MIN = 0.05
 @json_option
 @node_options
 @click.pass_context
-def layout(ctx: click.Context, as_json: bool, where: Where) -> None:
+def layout(ctx: click.Context, as_json: bool, where: NodeSelector) -> None:
     """Show how much each node stores, or change a node's zone or capacity."""
     if ctx.invoked_subcommand is None:
         ctx.exit(_show(as_json, where))
@@ -281,12 +281,12 @@ def layout(ctx: click.Context, as_json: bool, where: Where) -> None:
 @layout.command()
 @json_option
 @node_options
-def show(as_json: bool, where: Where) -> int:
+def show(as_json: bool, where: NodeSelector) -> int:
     """Show the zone, capacity and state of each node, and the usable capacity of the cluster."""
     return _show(as_json, where)
 
 
-def _show(as_json: bool, where: Where) -> int:
+def _show(as_json: bool, where: NodeSelector) -> int:
     async def run(client: Client) -> int:
         found = await client.layout()
         if found.stale:
@@ -296,7 +296,7 @@ def _show(as_json: bool, where: Where) -> int:
             return 0
         out_table(_LAYOUT_TITLES, [_node_row(node) for node in found.nodes], right=_NUMERIC_COLUMNS)
         out("")
-        out_facts(
+        out_fields(
             [
                 ("copies", f"{found.copies} by default; 'dfs-core copies' lists the exceptions"),
                 ("stored", f"{format_size(found.stored_bytes)} of {format_size(found.usable_bytes)} usable"),
@@ -363,7 +363,7 @@ def set_node(
     witness: bool | None,
     yes: bool,
     as_json: bool,
-    where: Where,
+    where: NodeSelector,
 ) -> int:
     """Change the layout settings of NODE (a name or an id prefix), after a preview of the data that will move.
 
@@ -376,7 +376,7 @@ def set_node(
         raise click.UsageError("nothing to change: give --zone, --capacity, --away or --witness")
 
     async def change(client: Client) -> int:
-        found = await decision_of(client, client.layout())
+        found = await with_wait_notice(client, client.layout())
         chosen = find_node(found.nodes, node, "dfs-core layout", await client.operators())
         edit = _member_change(chosen.node, zone, capacity, away_s=away, witness=witness)
         if await confirm_change(client, [edit], yes=yes, as_json=as_json) and not as_json:
@@ -398,7 +398,7 @@ async def drain(client: Client, node: str, undo: bool, no_wait: bool, yes: bool)
     The node keeps its copies until other nodes have them, so nothing is lost if it stops early. Draining continues if
     you interrupt this command: run it again to watch the progress, or with --undo to cancel draining.
     """
-    found = await decision_of(client, client.layout())
+    found = await with_wait_notice(client, client.layout())
     chosen = find_node(found.nodes, node, "dfs-core layout", await client.operators())
     target_state = "joined" if undo else "draining"
     if chosen.state != target_state and not await confirm_change(
@@ -429,11 +429,11 @@ async def _watch_drain(client: Client, node: str) -> None:
         left = found.held_chunks if found.held_chunks >= 0 else found.chunks
         now = time.monotonic()
         empty_since = min(empty_since, now) if left == 0 else math.inf
-        if now - empty_since >= REPORTED_S:
+        if now - empty_since >= REPORT_DELAY_S:
             return
         if left:
             status.show(progress.line(left, now) + (_why_not_removable(layout) or progress.stuck))
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(POLL_S)
         status.remove()
 
 
@@ -448,7 +448,7 @@ def _why_not_removable(found: LayoutFound) -> str:
         return ""
     left = counted(others, "other node")
     reason = f"; these cannot be moved: the target is {found.copies} copies, but only {left} can store chunks"
-    return advised(reason, ADD())
+    return with_advice(reason, ADD())
 
 
 class _Sample(NamedTuple):
@@ -490,7 +490,7 @@ async def confirm_change(client: Client, changes: Sequence[MemberChange], *, yes
 
     Raises InvalidInput if the cluster refuses the change.
     """
-    found = await decision_of(client, client.preview_layout(changes))
+    found = await with_wait_notice(client, client.preview_layout(changes))
     if as_json:
         out_json(found)
     else:
@@ -502,14 +502,14 @@ async def confirm_change(client: Client, changes: Sequence[MemberChange], *, yes
     if not yes and not confirmed("Change the layout?"):
         out("not confirmed: nothing was changed")
         return False
-    await decision_of(client, client.change_layout(changes, found.revision))
+    await with_wait_notice(client, client.change_layout(changes, found.revision))
     return True
 
 
 def show_preview(found: LayoutPreviewed, named: Callable[[str], str]) -> None:
     """Print the effects of a layout change. `named` maps a node id to the node's name."""
     fields = [(name, text) for name, text, _ in (*effects_of(found), *changed_shares(found, named))]
-    out_facts(fields)
+    out_fields(fields)
 
 
 START_S = 15.0  # how long `invite` waits for a starting node, as in 'dfs-core node & dfs-core invite'
@@ -546,7 +546,7 @@ START_S = 15.0  # how long `invite` waits for a starting node, as in 'dfs-core n
 @json_option
 @node_options
 def invite(
-    role: str, can: str | None, expires: float, count: int, no_address: bool, as_json: bool, where: Where
+    role: str, can: str | None, expires: float, count: int, no_address: bool, as_json: bool, where: NodeSelector
 ) -> int:
     """Print a single-use invitation that lets a new node join the cluster (--count prints several).
 
@@ -574,7 +574,7 @@ def invite(
             )
         return 0
 
-    return with_client(where, run, patience_s=START_S)
+    return with_client(where, run, wait_s=START_S)
 
 
 def _member_change(
@@ -592,12 +592,12 @@ def _member_change(
 
 async def _report_who_can_join(client: Client) -> None:
     """Report which machines can use the invitation, judging by whether the node's addresses are local or public."""
-    from dfs_core.model.member import only_here, only_near  # other commands start faster without it
+    from dfs_core.model.member import is_local_only, is_private_address  # other commands start faster without it
 
     status = await client.status()
     addresses = status.advertise or [status.listen]
-    if not all(only_here(address) for address in addresses):
-        public = [address for address in addresses if not only_near(address)]
+    if not all(is_local_only(address) for address in addresses):
+        public = [address for address in addresses if not is_private_address(address)]
         if public:
             say(f"make sure that routers and firewalls let other machines reach {', '.join(public)}")
             return
@@ -605,7 +605,7 @@ async def _report_who_can_join(client: Client) -> None:
         better = [
             f"{label_of(peer)} ({public[0]})"
             for peer in others
-            if (public := [*filterfalse(only_near, peer.addresses)])
+            if (public := [*filterfalse(is_private_address, peer.addresses)])
         ]
         elsewhere = (
             f"run 'dfs-core invite' on {better[0]}"
@@ -636,7 +636,7 @@ async def _report_who_can_join(client: Client) -> None:
 @click.option("--force", is_flag=True, help="Remove it even if files lose their last or second to last copy.")
 @yes_option
 @node_options
-def remove(node: str, force: bool, yes: bool, where: Where) -> int:
+def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:
     """Remove NODE (a name or an id prefix) from the cluster permanently.
 
     Shows which data will move and which is at risk, and then asks for confirmation. NODE may also be an operator. If
@@ -650,14 +650,14 @@ def remove(node: str, force: bool, yes: bool, where: Where) -> int:
 
     async def run(client: Client) -> int:
         peers = await client.peers()
-        everyone: list[Named] = [*peers, *await client.operators()]
+        everyone: list[NamedNode] = [*peers, *await client.operators()]
         matching = nodes_named(everyone, node)
         # Any other name is passed to the node, which looks for an operator and lists them all if none matches.
         chosen = only_one(matching, node) if any(peer in matching for peer in peers) else None
         member, label = (chosen.node, label_of(chosen)) if chosen else (node, node)
         aftermath = "all nodes now reject it"
         if chosen:
-            preview = await decision_of(client, client.preview_layout([_member_change(member, state="removed")]))
+            preview = await with_wait_notice(client, client.preview_layout([_member_change(member, state="removed")]))
             show_preview(preview, await names_of(client))
             aftermath = "its process exits automatically, and its data directory can be deleted"
             if preview.lost_chunks or preview.at_risk_chunks:
@@ -671,7 +671,7 @@ def remove(node: str, force: bool, yes: bool, where: Where) -> int:
         if not yes and not confirmed(f"Remove {label} from the cluster permanently?"):
             out("not confirmed: nothing was changed")
             return 0
-        await decision_of(client, client.remove_member(member, force))
+        await with_wait_notice(client, client.remove_member(member, force))
         out(f"removed {label}; {aftermath}")
         return 0
 

@@ -9,7 +9,7 @@ import msgspec
 
 from dfs_core.cli.options import KEY, WholeNumber, json_option, with_node, yes_option
 from dfs_core.cli.output import STALE, out_json, out_table
-from dfs_core.cli.progress import decision_of
+from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.terminal import confirmed, out, say
 from dfs_core.client.summary_text import change_of_copies
 from dfs_core.errors import InvalidInput
@@ -38,13 +38,13 @@ async def copies(client: Client, folder: str, number: int | None, default: bool,
     """
     if default and (number or not folder):
         raise InvalidInput("--default needs a folder and no number: 'dfs-core copies FOLDER --default'")
-    found = await decision_of(client, client.copies(folder))
+    found = await with_wait_notice(client, client.copies(folder))
     if folder and (number or default):
         effect = "" if yes else await change_of_copies(client, folder, number or 0)
         if effect and not confirmed(f"{effect} Change it?"):
             out("not confirmed: nothing was changed")
             return 1
-        await decision_of(client, client.set_copies(found.folders[0].path, number or 0))
+        await with_wait_notice(client, client.set_copies(found.folders[0].path, number or 0))
         found = msgspec.structs.replace(await client.copies(folder), counting=False)
     elif folder.isdecimal() and not found.folders[0].files:
         raise InvalidInput(f"name a folder before the number, or use 'dfs-core settings copies {folder}' for all files")

@@ -16,35 +16,35 @@ from dfs_core.advice import (
     ADD_OR_FEWER,
     ADD_TWO,
     ADD_WITNESS,
+    ALLOW_OFFLINE,
     CONNECT_DISK,
     FASTER_DISK,
+    FREE_SPACE,
     HOLD,
     INSTALL_APSW,
     INSTALL_SERVICE,
     KEEP_SHEET,
-    LET_GO,
     LET_VOTE,
-    MAKE_ROOM,
     MORE_COPIES,
-    NAME_ADDRESS,
-    NAME_FILES,
     OPEN_PORT,
     REPLACE,
     REPLACE_DISK,
     RUN_AS,
     SEE_FOLDERS,
+    SEE_HEALTH_ITEMS,
     SEE_SERVICE,
     SET_CLOCK,
     START,
     START_NODE,
     STORE_AGAIN,
     UPGRADE,
-    fact_of,
-    steps_of,
+    USE_DYNAMIC_DNS,
+    advice_in,
+    strip_advice,
 )
 from dfs_core.cli.options import json_option, node_options
 from dfs_core.cli.output import out_json
-from dfs_core.cli.run import OK, PART, Where, with_client
+from dfs_core.cli.run import OK, PARTIAL, NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable
 from dfs_core.errors import ConfigError, DfsError, NodeNotRunning
 from dfs_core.limits import RESERVE_BYTES_MIN
@@ -79,7 +79,7 @@ class Finding(msgspec.Struct, frozen=True):
 @click.command()
 @json_option
 @node_options
-def doctor(as_json: bool, where: Where) -> int:
+def doctor(as_json: bool, where: NodeSelector) -> int:
     """Check this machine's node and its connections to the other nodes, and suggest a fix for each problem.
 
     Checks the clock, disk, file system, ports, versions, reachability of each node, recovery sheet and service. If the
@@ -91,7 +91,7 @@ def doctor(as_json: bool, where: Where) -> int:
             out_json(finding)
         else:
             _show(finding)
-    return PART if any(finding.state == "wrong" for finding in findings) else OK
+    return PARTIAL if any(finding.state == "wrong" for finding in findings) else OK
 
 
 def _show(finding: Finding) -> None:
@@ -101,7 +101,7 @@ def _show(finding: Finding) -> None:
         out(f"{'':24}→ {printable(finding.advice)}")
 
 
-def _findings(where: Where) -> list[Finding]:
+def _findings(where: NodeSelector) -> list[Finding]:
     async def query(client: Client) -> tuple[NodeStatus, list[MemberExamined] | None]:
         status = await client.status()
         try:
@@ -114,7 +114,7 @@ def _findings(where: Where) -> list[Finding]:
     except NodeNotRunning as error:
         return [Finding("node", "wrong", "the node is not running", str(error)), *_check_stopped_node(where)]
     findings = [*_check_node(status), *_check_members(status, members)]
-    if where.elsewhere:
+    if where.is_remote:
         return findings
     return findings + _check_machine(Path(status.data_dir), status)
 
@@ -124,9 +124,9 @@ def _findings(where: Where) -> list[Finding]:
 
 def _check_node(status: NodeStatus) -> Iterator[Finding]:
     yield Finding("node", "ok", f"{status.name}, {status.role}, running for {format_duration(status.up_s)}")
-    causes, steps = map(fact_of, status.reasons), [*filter(None, map(steps_of, status.reasons))]
+    causes, steps = map(strip_advice, status.reasons), [*filter(None, map(advice_in, status.reasons))]
     if status.under_chunks and status.role == "full":
-        steps.append(NAME_FILES())
+        steps.append(SEE_HEALTH_ITEMS())
     yield Finding(
         "files",
         _wrong_if(status.health != "HEALTHY"),
@@ -177,8 +177,8 @@ def _check_members(status: NodeStatus, members: list[MemberExamined] | None) -> 
     offline = [member for member in members if member.error and not member.away_s]
     for member in offline:
         usual = START(it="it") + (f"; {REPLACE(it='it')}" if status.leader else "")
-        text = f"{member.name} cannot be reached: {fact_of(member.error)}"
-        yield Finding("links", "wrong", text, steps_of(member.error) or usual)
+        text = f"{member.name} cannot be reached: {strip_advice(member.error)}"
+        yield Finding("links", "wrong", text, advice_in(member.error) or usual)
     if not offline:
         intermittent = [member.name for member in members if member.error]
         expected = f"; intermittent nodes that are offline: {', '.join(intermittent)}" if intermittent else ""
@@ -199,7 +199,7 @@ def _check_often_offline(status: NodeStatus, members: list[MemberExamined]) -> I
             text = f"{member.name} is often offline, and each time other nodes rebuild its copies"
             leaves_two = len(voters) == 3 and all(peer.role == "full" for peer in voters)
             first = (_add_voter_advice(status),) if leaves_two else ()
-            yield Finding("presence", "note", text, "; ".join((*first, LET_GO(node=member.name))))
+            yield Finding("presence", "note", text, "; ".join((*first, ALLOW_OFFLINE(node=member.name))))
 
 
 def _add_voter_advice(status: NodeStatus) -> str:
@@ -247,7 +247,7 @@ def _check_ports(status: NodeStatus, responders: list[MemberExamined]) -> Iterat
     if through := [member for member in responders if member.forwarded]:
         names = ", ".join(member.name for member in through)
         text = f"{names} can only reach this node at {through[0].forwarded}, which your ISP may change at any time"
-        yield Finding("port", "note", text, NAME_ADDRESS())
+        yield Finding("port", "note", text, USE_DYNAMIC_DNS())
     elif responders and not one_way:
         yield Finding("port", "ok", f"other nodes reach this node at {addresses}")
 
@@ -273,13 +273,13 @@ def _check_clocks(status: NodeStatus, responders: list[MemberExamined]) -> Itera
 # -- this machine
 
 
-def _check_stopped_node(where: Where) -> list[Finding]:
+def _check_stopped_node(where: NodeSelector) -> list[Finding]:
     """Run the checks that work while the node is stopped: disk, service and listening port."""
     from dfs_core.server.config import NodeConfig
     from dfs_core.server.members.addresses import check_listening
     from dfs_core.store.data_dir import MARKER_NAME
 
-    if where.elsewhere:
+    if where.is_remote:
         return []
     sockets = meant_node(where.data_dir).sockets if where.control is None else (where.control,)
     data_dir = where.data_dir or (sockets[0].parent if sockets else None)
@@ -297,22 +297,22 @@ def _check_stopped_node(where: Where) -> list[Finding]:
 
 def _check_queue() -> Iterator[Finding]:
     """Yield a note for each queued command that has failed or that the cluster keeps refusing."""
-    from dfs_core.cli.commands.queue import hopeless
+    from dfs_core.cli.commands.queue import stuck_jobs
 
-    for job in hopeless():
+    for job in stuck_jobs():
         text = f"'{job.command}' has not stored all its files: {job.text}"
         yield Finding("queue", "note", text, STORE_AGAIN(job=job.id))
 
 
 def _check_synced_folders() -> Iterator[Finding]:
     """Yield a finding for each synced folder that is waiting for confirmation, is failing, or is not being synced."""
-    from dfs_core.client.sync_service.config import listed
-    from dfs_core.client.sync_service.state import state_now
+    from dfs_core.client.sync_service.config import load_folders
+    from dfs_core.client.sync_service.state import current_state
     from dfs_core.client.sync_service.status_text import summary
 
     with suppress(ConfigError):  # without a home directory, there are no synced folders
-        for folder in listed():
-            state = state_now(folder)
+        for folder in load_folders():
+            state = current_state(folder)
             if state.state in ("waits", "trouble", "stopped"):
                 yield Finding("folders", "wrong", f"{folder.path}: {summary(state)}", SEE_FOLDERS())
 
@@ -338,13 +338,13 @@ def _check_machine(data_dir: Path, status: NodeStatus | None) -> list[Finding]:
 
 def _check_file_system(data_dir: Path) -> Iterator[Finding]:
     from dfs_core.disk.mounts import mount_of
-    from dfs_core.local.disk_checks import trouble_of
+    from dfs_core.local.disk_checks import mount_problem
 
     mount = mount_of(data_dir)
     if mount is None:
         yield Finding("file system", "note", "the type of the file system is unknown")
         return
-    trouble, advice = trouble_of(mount)
+    trouble, advice = mount_problem(mount)
     text = f"{mount.kind} at {mount.path}"
     yield Finding("file system", _wrong_if(bool(trouble)), f"{text}: {trouble}" if trouble else text, advice)
 
@@ -353,17 +353,17 @@ def _check_free_space(data_dir: Path) -> Iterator[Finding]:
     total, _, free = shutil.disk_usage(data_dir)
     text = f"{format_size(free)} of {format_size(total)} free"
     if free < RESERVE_BYTES_MIN:
-        yield Finding("room", "wrong", f"{text}: the node accepts no more chunks", MAKE_ROOM())
+        yield Finding("room", "wrong", f"{text}: the node accepts no more chunks", FREE_SPACE())
     elif free < LOW_SPACE_FRACTION * total:
-        yield Finding("room", "note", text, MAKE_ROOM())
+        yield Finding("room", "note", text, FREE_SPACE())
     else:
         yield Finding("room", "ok", text)
 
 
 def _check_fsync(data_dir: Path) -> Iterator[Finding]:
-    from dfs_core.local.disk_checks import sync_seconds
+    from dfs_core.local.disk_checks import measure_fsync
 
-    took_s = sync_seconds(data_dir / "tmp")  # the node empties this directory when it starts
+    took_s = measure_fsync(data_dir / "tmp")  # the node empties this directory when it starts
     slow = took_s > SLOW_FSYNC_S
     advice = FASTER_DISK() if slow else ""
     yield Finding("syncing", "note" if slow else "ok", f"fsync of a small file takes {took_s * 1000:.1f} ms", advice)

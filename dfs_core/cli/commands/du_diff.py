@@ -9,13 +9,13 @@ from typing import NamedTuple
 
 import click
 
-from dfs_core.cli.advice import note_expiry, nothing_then, say_none
+from dfs_core.cli.advice import empty_at_time_error, report_no_keys, warn_if_expired
 from dfs_core.cli.options import KEY, MOMENT, WholeNumber, at_option, json_option, node_options, with_node
 from dfs_core.cli.output import STALE, out_json, out_table
-from dfs_core.cli.run import Where, with_client
+from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client import Client, FolderTotal, KeyChange, KeyEntry, KeyNotFound
-from dfs_core.model.ids import spellings
+from dfs_core.model.ids import normal_forms
 from dfs_core.util.format import format_size, format_wall
 
 
@@ -23,9 +23,9 @@ def _prefix(folder: str) -> str:
     return f"{folder.rstrip('/')}/" if folder.strip("/") else ""
 
 
-async def list_level(client: Client, folder: str, at: datetime | None, *, as_json: bool) -> int:
+async def list_folder(client: Client, folder: str, at: datetime | None, *, as_json: bool) -> int:
     """Print the files and subfolders directly in `folder`, sorted by name, and return the exit code."""
-    await note_expiry(client, at)
+    await warn_if_expired(client, at)
     summed = await client.folder_totals(folder, at=at)
     if summed.stale:
         say(STALE)
@@ -37,7 +37,7 @@ async def list_level(client: Client, folder: str, at: datetime | None, *, as_jso
         names = sorted([*files, *(name for name in page.folders if name in totals)], key=str.encode)
         found = [files.get(name) or totals[name] for name in names]
         if prefix and not (found or after or page.after):
-            await say_none(client, prefix, at)
+            await report_no_keys(client, prefix, at)
         elif as_json:
             out_json(*found)
         elif found:
@@ -64,7 +64,7 @@ async def du(client: Client, key: str, depth: int, at: datetime | None, as_json:
 
     A folder's size includes all its subfolders. It counts each file once, without older versions or extra copies.
     """
-    await note_expiry(client, at)
+    await warn_if_expired(client, at)
     found = await _sizes(client, _prefix(key), depth, at)
     found.sort(key=lambda one: (-one.bytes, one.folder))
     if as_json:
@@ -83,10 +83,10 @@ async def _sizes(client: Client, top: str, depth: int, at: datetime | None) -> l
     if summed.stale:
         say(STALE)
     if top and not summed.totals:
-        raise nothing_then(top) if at else KeyNotFound(top.rstrip("/"))
+        raise empty_at_time_error(top) if at else KeyNotFound(top.rstrip("/"))
     parts = summed.totals
     # The cluster may have stored the folder's name in the other Unicode normal form.
-    top = next((one for one in spellings(top) if parts and parts[0].folder.startswith(one)), top)
+    top = next((one for one in normal_forms(top) if parts and parts[0].folder.startswith(one)), top)
     found = [FolderTotal(top, sum(one.files for one in parts), sum(one.bytes for one in parts))]
     level = [one for one in parts if one.folder != top]
     while depth and level:
@@ -120,7 +120,7 @@ class Difference(NamedTuple):
 @click.option("--to", "until", metavar="TIME", type=MOMENT, help="End time. Default: now.")
 @json_option
 @node_options
-def diff(key: str, since: datetime, until: datetime | None, as_json: bool, where: Where) -> int:
+def diff(key: str, since: datetime, until: datetime | None, as_json: bool, where: NodeSelector) -> int:
     """List the files added (+), changed (M), removed (-) or renamed (R) in the folder KEY between two points in time.
 
     KEY can also be a file, and '' means everything. A file counts as changed if its content or permissions differ. The
@@ -130,7 +130,7 @@ def diff(key: str, since: datetime, until: datetime | None, as_json: bool, where
         raise click.UsageError("--from is later than --to")
 
     async def compare(client: Client) -> int:
-        await note_expiry(client, since)
+        await warn_if_expired(client, since)
         found = differences([change async for change in _changes(client, key.rstrip("/"), since, until)])
         for one in found:
             if as_json:
@@ -138,7 +138,7 @@ def diff(key: str, since: datetime, until: datetime | None, as_json: bool, where
             else:
                 out(f"{SIGNS[one.kind]} {_describe(one)}")
         if not found and key and not await _existed(client, key.rstrip("/"), {until, None}):
-            await say_none(client, key)
+            await report_no_keys(client, key)
         elif not as_json:
             counts = Counter(one.kind for one in found)
             say(", ".join(f"{counts[kind]:,} {kind}" for kind in SIGNS if counts[kind]) or "no differences")
@@ -164,7 +164,9 @@ async def _existed(client: Client, key: str, times: set[datetime | None]) -> boo
     for at in times:
         file = await client.page_names(key, limit=1, at=at)
         below = await client.page_names(f"{key}/", limit=1, at=at)
-        if not {*file.names}.isdisjoint(spellings(key)) or below.names or below.after:  # the first name may be hidden
+        if (
+            not {*file.names}.isdisjoint(normal_forms(key)) or below.names or below.after
+        ):  # the first name may be hidden
             return True
     return False
 

@@ -14,25 +14,25 @@ import msgspec
 
 from dfs_core.cli.options import KEY, PATH, SYNCED, exclude_options, json_option, links_option, node_options
 from dfs_core.cli.output import out_json, out_table
-from dfs_core.cli.run import EXIT_CODES, OK, PART, Where, run_async, with_client
+from dfs_core.cli.run import EXIT_CODES, OK, PARTIAL, NodeSelector, run_async, with_client
 from dfs_core.cli.terminal import confirmed, line_width, out, printable, say
 from dfs_core.client import Client
 from dfs_core.client.excludes import Excluded
 from dfs_core.client.sync_service.add import add as add_to_list
-from dfs_core.client.sync_service.add import examine, wanted_folder
+from dfs_core.client.sync_service.add import examine, new_synced_folder
 from dfs_core.client.sync_service.config import (
-    WAKE,
+    WAKE_SIGNAL,
     NodeTarget,
     SyncedFolder,
-    changing,
+    daemon_lock,
+    daemon_pid,
+    default_config_dir,
+    edit_folders,
     find,
-    listed,
-    place,
-    runner_pid,
-    running,
-    wishing,
+    load_folders,
+    with_request,
 )
-from dfs_core.client.sync_service.state import FolderState, answered, state_now
+from dfs_core.client.sync_service.state import FolderState, current_state, question_digests
 from dfs_core.client.sync_service.status_text import STOPPED, details, summary
 from dfs_core.errors import InvalidInput
 from dfs_core.paths import node_data_dir, operator_dir
@@ -74,7 +74,7 @@ def add(
     links: str,
     excluded: Excluded,
     as_json: bool,
-    where: Where,
+    where: NodeSelector,
 ) -> int:
     """Start syncing the local FOLDER with the folder KEY in the cluster.
 
@@ -85,7 +85,7 @@ def add(
     """
     if down and up:
         raise click.UsageError("--down and --up cannot be combined; without both, changes go in both directions")
-    requested = wanted_folder(
+    requested = new_synced_folder(
         path,
         key,
         direction="down" if down else "up" if up else "both",
@@ -99,8 +99,8 @@ def add(
 
     async def validate(client: Client) -> SyncedFolder:
         found = await examine(client, requested)
-        if found.doubt and not yes:
-            say(found.doubt)
+        if found.warning and not yes:
+            say(found.warning)
             if not await asyncio.to_thread(confirmed, "Add it anyway?"):
                 raise InvalidInput("nothing was changed")
         if found.note:
@@ -117,12 +117,12 @@ def add(
     return _keep_running()
 
 
-def _node_target(where: Where) -> NodeTarget:
+def _node_target(where: NodeSelector) -> NodeTarget:
     """Return the node that the options and DFS_ variables select, in a form that can be saved with the folder.
 
     The sync service does not inherit the shell's environment, so variables and relative paths are resolved here.
     """
-    if where.elsewhere:
+    if where.is_remote:
         address = where.connect or os.environ.get("DFS_CONNECT", "")
         return NodeTarget(connect=address, operator_dir=str((where.operator_dir or operator_dir()).absolute()))
     if where.control:
@@ -132,9 +132,9 @@ def _node_target(where: Where) -> NodeTarget:
 
 
 def _keep_running() -> int:
-    from dfs_core.local.folder_service import keep_running  # `folder list` does not need this import
+    from dfs_core.local.folder_service import ensure_running  # `folder list` does not need this import
 
-    if hint := keep_running():
+    if hint := ensure_running():
         say(hint)
     return OK
 
@@ -147,7 +147,7 @@ def list_(as_json: bool) -> int:
     The exit code is 16 if a folder is waiting for confirmation, 13 if the sync service is not running, and 1 if a file
     or folder cannot be synced at the moment.
     """
-    found = [(each, state_now(each)) for each in listed()]
+    found = [(each, current_state(each)) for each in load_folders()]
     if as_json:
         for each, _ in found:
             _out_json(each)
@@ -163,11 +163,11 @@ def list_(as_json: bool) -> int:
     if any(state.state == "stopped" for state in states):
         say(STOPPED)
         return _STOPPED
-    return PART if any(state.state == "trouble" or state.problems for state in states) else OK
+    return PARTIAL if any(state.state == "trouble" or state.problems for state in states) else OK
 
 
 def _out_json(one: SyncedFolder) -> None:
-    out_json(state_now(one), path=one.path, key=one.key, direction=one.direction, delete=one.delete)
+    out_json(current_state(one), path=one.path, key=one.key, direction=one.direction, delete=one.delete)
 
 
 def _last_run(state: FolderState) -> str:
@@ -179,7 +179,7 @@ def _change(names: tuple[str, ...], change: Callable[[SyncedFolder], SyncedFolde
 
     A folder for which `change` returns None is removed from the list. Raises InvalidInput if the list is empty.
     """
-    with changing() as folders:
+    with edit_folders() as folders:
         chosen = [folders[find(folders, name)] for name in names] if names else [*folders]
         if not chosen:
             raise InvalidInput("there are no synced folders; add one with 'dfs-core folder add FOLDER'")
@@ -211,7 +211,7 @@ def resume(names: tuple[str, ...], delete: bool, bring_back: bool) -> int:
         raise click.UsageError("--delete and --bring-back need exactly one FOLDER")
 
     def change(one: SyncedFolder) -> SyncedFolder:
-        questions = state_now(one).questions
+        questions = current_state(one).questions
         if (delete or bring_back) and not questions:
             raise InvalidInput(f"{one.path} has nothing to confirm; 'dfs-core folder list' shows its status")
         if delete and not any(question.wish for question in questions):
@@ -219,7 +219,7 @@ def resume(names: tuple[str, ...], delete: bool, bring_back: bool) -> int:
         if bring_back and one.direction == "down" and any(question.wish for question in questions):
             raise InvalidInput(f"{one.path} is download-only; restore the files with 'dfs-core restore -r {one.key}'")
         action = "remove" if delete else "keep" if bring_back else "run"
-        return wishing(one, action, answered(questions))
+        return with_request(one, action, question_digests(questions))
 
     for one in _change(names, change):
         out(f"{printable(tilde(one.path))} is being compared")
@@ -233,7 +233,7 @@ def remove(names: tuple[str, ...]) -> int:
     for one in _change(names, lambda one: None):
         remaining = f"its files remain locally and in {printable(one.key)}/"
         out(f"{printable(tilde(one.path))} is no longer synced; {remaining}")
-    if not listed():
+    if not load_folders():
         from dfs_core.local.folder_service import end
 
         end()  # the service has no folders left
@@ -248,19 +248,19 @@ def run() -> int:
     """
     from dfs_core.client.sync_service.daemon import SyncDaemon
 
-    state_dir = place()
+    state_dir = default_config_dir()
     # Other processes may send this signal as soon as they see the pid, before its handler is installed.
-    signal.signal(WAKE, signal.SIG_IGN)
-    with running(state_dir) as is_first:
+    signal.signal(WAKE_SIGNAL, signal.SIG_IGN)
+    with daemon_lock(state_dir) as is_first:
         if not is_first:
-            say(f"process {runner_pid(state_dir)} is already syncing the folders")
+            say(f"process {daemon_pid(state_dir)} is already syncing the folders")
             return OK
 
         async def run_daemon() -> None:
             daemon = SyncDaemon(state_dir, say)
             loop, task = asyncio.get_running_loop(), asyncio.current_task()
             assert task is not None
-            loop.add_signal_handler(WAKE, daemon.look)
+            loop.add_signal_handler(WAKE_SIGNAL, daemon.reload)
             loop.add_signal_handler(signal.SIGTERM, task.cancel)
             await daemon.run()
 

@@ -8,7 +8,7 @@ import click
 
 from dfs_core.cli.options import json_option, with_node, yes_option
 from dfs_core.cli.output import out_json, out_table
-from dfs_core.cli.progress import decision_of
+from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.terminal import confirm_with_yes, out
 from dfs_core.client.summary_text import FREEABLE, HARMLESS
 from dfs_core.util.format import counted, format_size, short_id
@@ -33,7 +33,7 @@ async def free(client: Client, kinds: tuple[str, ...], yes: bool, as_json: bool)
     copies, which loses no file and no version. All of this is also freed automatically when it expires (see 'dfs-core
     settings').
     """
-    found = await decision_of(client, client.free())
+    found = await with_wait_notice(client, client.free())
     chosen = HARMLESS if not kinds else tuple(FREEABLE) if "all" in kinds else kinds
     to_free = [each for each in found.kinds if each.kind in chosen and each.count]
     if as_json and not yes:

@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 import click
 
 from dfs_core.cli.options import KEY, node_options
-from dfs_core.cli.run import OK, PART, Where, with_client
+from dfs_core.cli.run import OK, PARTIAL, NodeSelector, with_client
 from dfs_core.cli.terminal import StatusLine, out, say
 from dfs_core.errors import DfsError, InvalidInput
 
@@ -38,7 +38,7 @@ def import_command(
     delete: bool,
     replace: bool,
     verify: bool,
-    where: Where,
+    where: NodeSelector,
 ) -> int:
     """Copy the objects of another S3 service into FOLDER (default: a folder named after the bucket).
 
@@ -52,8 +52,8 @@ def import_command(
     import aiohttp
 
     from dfs_core.s3_import.bucket import BucketImport
-    from dfs_core.s3_import.source import Credentials, ForeignBucket, ForeignService
-    from dfs_core.store.object_url import ObjectPlace, service_options
+    from dfs_core.s3_import.source import Credentials, SourceBucket, SourceService
+    from dfs_core.store.object_url import ObjectUrl, service_options
 
     if not source.startswith("s3://") or "?" in source:
         raise InvalidInput(
@@ -66,7 +66,7 @@ def import_command(
         raise InvalidInput("'s3://' imports each bucket into a folder of the same name: leave out FOLDER")
     endpoint = endpoint or os.environ.get("AWS_ENDPOINT_URL_S3", "") or os.environ.get("AWS_ENDPOINT_URL", "")
     query = urlencode({"endpoint": endpoint.rstrip("/")} if endpoint else {})
-    location = ObjectPlace.parse(f"{'s3://every' if all_buckets else source}?{query}")
+    location = ObjectUrl.parse(f"{'s3://every' if all_buckets else source}?{query}")
     keys = service_options(location, os.environ)
     names = ("access_key_id", "secret_access_key", "session_token")
     credentials = Credentials(*(keys.get(name, "") for name in names))
@@ -87,10 +87,10 @@ def import_command(
         code = OK
         await client.gather()
         async with aiohttp.ClientSession(trust_env=True) as http:
-            service = ForeignService(http, endpoint, credentials, region)
+            service = SourceService(http, endpoint, credentials, region)
             await service.find_region("" if all_buckets else location.bucket)
             for name in await service.buckets() if all_buckets else [location.bucket]:
-                source_bucket = ForeignBucket(service, name, f"{location.prefix}/" if location.prefix else "")
+                source_bucket = SourceBucket(service, name, f"{location.prefix}/" if location.prefix else "")
                 options = {"versions": versions, "delete": delete, "replace": replace}
                 importer = BucketImport(client, source_bucket, folder or name, report, progress, **options)
                 try:
@@ -99,12 +99,12 @@ def import_command(
                     if not all_buckets:
                         raise
                     report(f"{name}: {error}")  # continue with the other buckets
-                    code = PART
+                    code = PARTIAL
                     continue
                 finally:
                     line.remove()
                 out(result)
-                code = PART if done.failed or done.refused or done.different else code
+                code = PARTIAL if done.failed or done.refused or done.different else code
         return code
 
     return with_client(where, run)

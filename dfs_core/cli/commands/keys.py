@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
-from dfs_core.cli.advice import note_expiry, nothing_then, refuse_folders, say_none, with_advice
+from dfs_core.cli.advice import empty_at_time_error, refuse_folders, report_no_keys, warn_if_expired, with_advice
 from dfs_core.cli.options import KEY, MOMENT, WholeNumber, at_option, json_option, node_options
-from dfs_core.cli.output import STALE, names_of, out_facts, out_json, out_table
-from dfs_core.cli.progress import Report, decision_of
-from dfs_core.cli.run import Where, exit_code_of_all, with_client
+from dfs_core.cli.output import STALE, names_of, out_fields, out_json, out_table
+from dfs_core.cli.progress import Report, with_wait_notice
+from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client.filenames import is_folder_key
 from dfs_core.errors import KeyNotFound, NotFound
@@ -37,7 +37,9 @@ if TYPE_CHECKING:
 @at_option
 @json_option
 @node_options
-def ls(prefix: str, long: bool, null: bool, folders: bool, at: datetime | None, as_json: bool, where: Where) -> int:
+def ls(
+    prefix: str, long: bool, null: bool, folders: bool, at: datetime | None, as_json: bool, where: NodeSelector
+) -> int:
     """List the keys that begin with PREFIX (default: all keys), sorted by name.
 
     On a terminal, control characters in keys are shown as escapes. In a pipe, keys are written unchanged.
@@ -47,16 +49,16 @@ def ls(prefix: str, long: bool, null: bool, folders: bool, at: datetime | None, 
     if folders and (long or null):
         raise click.UsageError("--folders cannot be combined with -l or -0")
     if folders:
-        from dfs_core.cli.commands.du_diff import list_level
+        from dfs_core.cli.commands.du_diff import list_folder
 
-        return with_client(where, lambda client: list_level(client, prefix, at, as_json=as_json))
+        return with_client(where, lambda client: list_folder(client, prefix, at, as_json=as_json))
     if long or as_json:
         return with_client(where, lambda client: _list_long(client, prefix, at, as_json=as_json))
     return with_client(where, lambda client: _list_names(client, prefix, at, "\0" if null else "\n"))
 
 
 async def _list_names(client: Client, prefix: str, at: datetime | None, end: str) -> int:
-    await note_expiry(client, at)
+    await warn_if_expired(client, at)
     page = await client.page_names(prefix, at=at)
     await _print_hints(client, prefix, at, any_key=bool(page.names), stale=page.stale)
     while True:
@@ -71,12 +73,12 @@ async def _print_hints(client: Client, prefix: str, at: datetime | None, *, any_
     if stale:
         say(STALE)
     if prefix and not any_key:
-        await say_none(client, prefix, at)
+        await report_no_keys(client, prefix, at)
 
 
 async def _list_long(client: Client, prefix: str, at: datetime | None, *, as_json: bool) -> int:
     """Print the keys that begin with `prefix` as a table (`ls -l`) or as JSON, and return the exit code."""
-    await note_expiry(client, at)
+    await warn_if_expired(client, at)
     page = await client.page_keys(prefix, copies=True, hashes=as_json, at=at)
     await _print_hints(client, prefix, at, any_key=bool(page.entries), stale=page.stale)
     titles = ("COPIES", "SIZE", "STORED", "KEY")
@@ -97,7 +99,7 @@ async def _list_long(client: Client, prefix: str, at: datetime | None, *, as_jso
 @click.option("-0", "--null", "null", is_flag=True, help="End each key with a NUL instead of a newline.")
 @json_option
 @node_options
-def find(text: str, null: bool, as_json: bool, where: Where) -> int:
+def find(text: str, null: bool, as_json: bool, where: NodeSelector) -> int:
     """List the keys that contain TEXT, sorted by name. Case is ignored for the letters a to z.
 
     The exit code is 0 even if nothing is found.
@@ -144,7 +146,7 @@ def _copies(entry: KeyEntry) -> str:
 @click.option("--chunks", is_flag=True, help="List every chunk and the nodes that hold it.")
 @json_option
 @node_options
-def stat(key: str, version: int | None, chunks: bool, as_json: bool, where: Where) -> int:
+def stat(key: str, version: int | None, chunks: bool, as_json: bool, where: NodeSelector) -> int:
     """Show the details of a key: hash, copies, the nodes that hold it, older versions."""
     refuse_folders(key)
 
@@ -163,7 +165,7 @@ def stat(key: str, version: int | None, chunks: bool, as_json: bool, where: Wher
 
 def _show(detail: KeyDetail, named: Callable[[str], str]) -> None:
     entry = detail.entry
-    out_facts(
+    out_fields(
         [
             ("key", entry.key),
             ("size", f"{format_size(entry.size)} ({entry.size:,} bytes)"),
@@ -205,16 +207,16 @@ def _holder_rows(detail: KeyDetail, named: Callable[[str], str]) -> Iterable[tup
 @click.option("-r", "recursive", is_flag=True, help="Remove everything below each KEY/, or the file KEY.")
 @click.option("--purge", is_flag=True, help="Also delete the history permanently; works on removed keys too.")
 @node_options
-def rm(keys: tuple[str, ...], recursive: bool, purge: bool, where: Where) -> int:
+def rm(keys: tuple[str, ...], recursive: bool, purge: bool, where: NodeSelector) -> int:
     """Remove keys. 'dfs-core restore' can undo this while their history is kept (30 days by default)."""
     if not recursive:
         refuse_folders(*keys)
 
     async def remove(client: Client) -> int:
-        outcome = await decision_of(client, client.remove(keys, prefix=recursive, purge=purge))
+        outcome = await with_wait_notice(client, client.remove(keys, prefix=recursive, purge=purge))
         removed, gone = outcome.removed, outcome.missing
         if recursive and (files := [key for key in gone if key in keys]):  # except those typed with a trailing '/'
-            single = await decision_of(client, client.remove(files, purge=purge))
+            single = await with_wait_notice(client, client.remove(files, purge=purge))
             removed = [*removed, *single.removed]
             gone = [key for key in gone if key not in files or key in single.missing]
         done = "purged" if purge else "removed"
@@ -235,7 +237,7 @@ def rm(keys: tuple[str, ...], recursive: bool, purge: bool, where: Where) -> int
 @click.argument("key", type=KEY)
 @json_option
 @node_options
-def history(key: str, as_json: bool, where: Where) -> int:
+def history(key: str, as_json: bool, where: NodeSelector) -> int:
     """List the stored versions of KEY, newest first, even if KEY was removed.
 
     'dfs-core retrieve KEY --version N' downloads a version, and 'dfs-core restore KEY --version N' makes it current
@@ -296,7 +298,7 @@ def restore(
     delete: bool,
     dry_run: bool,
     as_json: bool,
-    where: Where,
+    where: NodeSelector,
 ) -> int:
     """Make an older version of KEY current again, or undo its removal.
 
@@ -324,7 +326,7 @@ def restore(
             )
         if recursive:
             return await _restore_removed(client, key.rstrip("/"), since, dry_run=dry_run, as_json=as_json)
-        outcome = await decision_of(client, client.restore(key, version or 0, at=at))
+        outcome = await with_wait_notice(client, client.restore(key, version or 0, at=at))
         if as_json:
             out_json(outcome)
         else:
@@ -362,7 +364,7 @@ async def _restore_removed(client: Client, prefix: str, since: datetime | None, 
     if since is None:
         await _suggest_since(to_restore())
     report = _RestoreReport(as_json)
-    await restore_all(to_restore(), report, lambda key: decision_of(client, client.restore(key)))
+    await restore_all(to_restore(), report, lambda key: with_wait_notice(client, client.restore(key)))
     if not report.keys and not report.errors:
         lately = "" if since is None else f" in the last {format_duration(time.time() - since.timestamp())}"
         raise NotFound(f"nothing was removed below {prefix}/{lately}, or its history has expired")
@@ -398,10 +400,10 @@ async def _restore_folder_at(
     """Restore the folder `prefix` to its content at the time `at`, and return the exit code."""
     from dfs_core.client import restore_all
 
-    await note_expiry(client, at)
+    await warn_if_expired(client, at)
     below = f"{prefix}/" if prefix else ""
     if not (await client.page_names(below, limit=1, at=at)).names:
-        raise nothing_then(below)
+        raise empty_at_time_error(below)
     newer: list[str] = []
 
     async def to_restore() -> AsyncIterator[KeyEntry]:
@@ -417,9 +419,9 @@ async def _restore_folder_at(
         say(f"{counted(_count_files(newer), 'newer key')} would {'be removed' if delete else 'stay'}")
         return 0
     report = _RestoreReport(as_json)
-    await restore_all(to_restore(), report, lambda key: decision_of(client, client.restore(key, at=at)))
+    await restore_all(to_restore(), report, lambda key: with_wait_notice(client, client.restore(key, at=at)))
     for start in range(0, len(newer) if delete else 0, LIST_PAGE_MAX):
-        await decision_of(client, client.remove(newer[start : start + LIST_PAGE_MAX]))
+        await with_wait_notice(client, client.remove(newer[start : start + LIST_PAGE_MAX]))
     if not as_json:
         out(f"restored {counted(_count_files(report.keys), 'key')} below {printable(below)}")
         if newer:

@@ -96,10 +96,10 @@ def add(
 
     Nothing is changed if the port is in use, the directory is not empty, or the name is taken.
     """
-    from dfs_core.cli.commands.node import typed_invitation
+    from dfs_core.cli.commands.node import read_invitation
 
     cluster = LocalCluster(root)
-    invitation = typed_invitation() if line == "-" else line or ""
+    invitation = read_invitation() if line == "-" else line or ""
     if line is not None and not invitation:
         raise InvalidInput("no invitation was given; print one with 'dfs-core invite' on a node of the cluster")
     request = NodeWish(name, folder, port or 0, capacity or 0, invitation)

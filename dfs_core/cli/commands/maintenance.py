@@ -13,15 +13,15 @@ from typing import TYPE_CHECKING
 
 import click
 
-from dfs_core.advice import MEND_LOST
+from dfs_core.advice import RESTORE_LOST
 from dfs_core.cli.options import KEY, PATH, WholeNumber, json_option, node_options, with_node, yes_option
-from dfs_core.cli.output import names_of, out_facts, out_json, out_table
-from dfs_core.cli.progress import decision_of
-from dfs_core.cli.run import OK, PART, Where, exit_code_of, with_client
+from dfs_core.cli.output import names_of, out_fields, out_json, out_table
+from dfs_core.cli.progress import with_wait_notice
+from dfs_core.cli.run import OK, PARTIAL, NodeSelector, exit_code_of, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, out, printable, say
-from dfs_core.client.summary_text import verified_words
+from dfs_core.client.summary_text import verification_summary
 from dfs_core.errors import ChunkCorrupt, DfsError, InvalidInput, KeyNotFound
-from dfs_core.model.ids import one_spelling
+from dfs_core.model.ids import to_nfc
 from dfs_core.util.format import counted, format_duration, format_size, short_id
 
 if TYPE_CHECKING:
@@ -62,8 +62,8 @@ async def health(client: Client, items: bool, as_json: bool) -> int:
         if as_json:
             out_json(found)
         else:
-            out_facts(health_fields(found))
-        return OK if found.state == HEALTHY else PART
+            out_fields(health_fields(found))
+        return OK if found.state == HEALTHY else PARTIAL
     under_replicated = [item async for item in client.short_files()]
     if as_json:
         out_json(*under_replicated)
@@ -71,7 +71,7 @@ async def health(client: Client, items: bool, as_json: bool) -> int:
         out_table(_HEALTH_TITLES, [_health_row(item) for item in under_replicated], right=_HEALTH_NUMERIC_COLUMNS)
     else:
         out("no file is under-replicated")
-    return OK if found.state == HEALTHY and not under_replicated else PART
+    return OK if found.state == HEALTHY and not under_replicated else PARTIAL
 
 
 def health_fields(found: HealthFound) -> list[tuple[str, str]]:
@@ -88,7 +88,7 @@ def health_fields(found: HealthFound) -> list[tuple[str, str]]:
         ("lost", counted(report.lost_chunks, "chunk") if report.lost_chunks else ""),
         ("misplaced", counted(report.surplus_copies, "copy") if report.surplus_copies else ""),
         ("unreferenced", _amount_if_any(report.unknown_chunks, report.unknown_bytes)),
-        ("repair", repair_in_words(report.repair)),
+        ("repair", format_repair(report.repair)),
     ]
     return [field for field in fields if field[1]]
 
@@ -97,7 +97,7 @@ def _amount_if_any(chunks: int, size_bytes: int) -> str:
     return f"{counted(chunks, 'chunk')}, {format_size(size_bytes)}" if chunks else ""
 
 
-def repair_in_words(repair: Repair) -> str:
+def format_repair(repair: Repair) -> str:
     """Format the progress, rate and remaining time of the running repair. Returns "" if nothing is being repaired."""
     if not repair.left:
         return ""
@@ -139,7 +139,7 @@ def lost(
     give_up: bool,
     yes: bool,
     as_json: bool,
-    where: Where,
+    where: NodeSelector,
 ) -> int:
     """List the file versions that cannot be read in full, because no node has a copy of some of their chunks.
 
@@ -172,8 +172,8 @@ def lost(
         if give_up and found:
             return await _abandon_versions(client, found, yes=yes)
         if found:
-            say(MEND_LOST())
-        return PART if found else OK
+            say(RESTORE_LOST())
+        return PARTIAL if found else OK
 
     return with_client(where, run)
 
@@ -185,7 +185,7 @@ async def _filter_by_keys(client: Client, found: Sequence[HealthItem], keys: Seq
     """
 
     def matches(item: HealthItem, name: str) -> bool:
-        return f"{one_spelling(item.key)}/".startswith(f"{one_spelling(name)}/")
+        return f"{to_nfc(item.key)}/".startswith(f"{to_nfc(name)}/")
 
     names = [key.rstrip("/") for key in keys]
     for name in names:
@@ -225,18 +225,18 @@ async def _restore_chunks(client: Client, key: str, source: Path, version: int, 
         out(f"{printable(key)}, version {found.version}: {counted(found.mended, 'chunk')} restored")
     if found.missing:
         say(f"{counted(found.missing, 'chunk')} still missing: those parts of {source} differ from the stored version")
-    return PART if found.missing else OK
+    return PARTIAL if found.missing else OK
 
 
 async def _abandon_versions(client: Client, found: Sequence[HealthItem], *, yes: bool) -> int:
     question = f"Permanently delete {counted(len(found), 'version')} and their remaining chunks?"
     if not yes and not confirmed(question):
         out("not confirmed: nothing was changed")
-        return PART
+        return PARTIAL
     kept = 0
     for key, items in itertools.groupby(found, lambda item: item.key):
         versions = [item.version for item in items]
-        gone = await decision_of(client, client.give_up_versions(key, versions))
+        gone = await with_wait_notice(client, client.give_up_versions(key, versions))
         for version in sorted(set(versions) - set(gone)):
             kept += 1
             say(
@@ -244,7 +244,7 @@ async def _abandon_versions(client: Client, found: Sequence[HealthItem], *, yes:
                 "('dfs-core restore KEY --version N') or remove the key ('dfs-core rm KEY'), then repeat this"
             )
     say(f"{counted(len(found) - kept, 'version')} deleted")
-    return PART if kept else OK
+    return PARTIAL if kept else OK
 
 
 ALL = "all"
@@ -263,7 +263,7 @@ _PACE = click.FloatRange(0.0)
 @click.argument("value", required=False)
 @json_option
 @node_options
-def workers(action: str | None, name: str | None, value: str | None, as_json: bool, where: Where) -> int:
+def workers(action: str | None, name: str | None, value: str | None, as_json: bool, where: NodeSelector) -> int:
     """Show the background workers of a node, or control the worker NAME ('all' selects every worker).
 
     'pause NAME' stops a worker after its current step, until 'resume NAME'. 'pace NAME VALUE' throttles it: after each
@@ -343,8 +343,8 @@ async def scrub(client: Client, now: bool, as_json: bool) -> int:
     elif now:
         out(_last_pass_text(status))
     else:
-        out_facts(_scrub_fields(status))
-    return PART if now and (status.last_damaged or status.missing or status.catalog) else OK
+        out_fields(_scrub_fields(status))
+    return PARTIAL if now and (status.last_damaged or status.missing or status.catalog) else OK
 
 
 def _last_pass_text(status: ScrubStatus) -> str:
@@ -381,7 +381,7 @@ async def repair(client: Client, as_json: bool) -> int:
         for node in started.silent:
             say(f"no response from {named(node)}; it will repair its copies when it is back online")
         out_table(WORKER_TITLES, [worker_row(status) for status in started.workers], right=WORKER_NUMERIC_COLUMNS)
-    return PART if started.silent else OK
+    return PARTIAL if started.silent else OK
 
 
 @click.command()
@@ -405,15 +405,15 @@ async def verify(client: Client, keys: tuple[str, ...], as_json: bool) -> int:
         if as_json:
             out_json(found)
         else:
-            out(f"{printable(key)}: {verified_words(found)[0]}")
+            out(f"{printable(key)}: {verification_summary(found)[0]}")
         codes.append(_verify_exit_code(found))
-    return codes[0] if len(set(codes)) == 1 else PART
+    return codes[0] if len(set(codes)) == 1 else PARTIAL
 
 
 def _verify_exit_code(found: KeyVerified) -> int:
     if found.lost:
         return exit_code_of(ChunkCorrupt("", ""))
-    return PART if found.damaged or found.missing or found.unreachable else OK
+    return PARTIAL if found.damaged or found.missing or found.unreachable else OK
 
 
 @click.command()
@@ -425,7 +425,7 @@ async def collect(client: Client, dry_run: bool, as_json: bool) -> None:
 
     The cluster also does this automatically. Sizes are for one copy.
     """
-    report = await decision_of(client, client.collect(dry_run=dry_run))
+    report = await with_wait_notice(client, client.collect(dry_run=dry_run))
     if as_json:
         out_json(report)
         return

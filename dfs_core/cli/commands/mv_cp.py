@@ -10,15 +10,15 @@ import click
 
 from dfs_core.cli.advice import refuse_folders
 from dfs_core.cli.options import KEY, WholeNumber, node_options
-from dfs_core.cli.progress import decision_of
-from dfs_core.cli.run import Where, exit_code_of_all, with_client
+from dfs_core.cli.progress import with_wait_notice
+from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client import Client, DfsError, FileStored, Problem
 from dfs_core.client.filenames import is_folder_key
-from dfs_core.client.folders.common import OF_ONE_FILE, each, in_flight, pages
-from dfs_core.client.folders.delete_guard import unconfirmed
+from dfs_core.client.folders.common import PER_FILE_ERRORS, as_async, pages, run_concurrently
+from dfs_core.client.folders.delete_guard import stale_listing_error
 from dfs_core.errors import InvalidInput
-from dfs_core.limits import DECISIONS_IN_FLIGHT
+from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 from dfs_core.model.ids import check_key
 from dfs_core.util.format import counted, shell_word
 
@@ -30,7 +30,7 @@ Transfer = Callable[[str, str], Coroutine[Any, Any, FileStored]]  # moves or cop
 @click.argument("new", type=KEY)
 @click.option("-r", "recursive", is_flag=True, help="Rename everything below OLD/ to NEW/.")
 @node_options
-def mv(old: str, new: str, recursive: bool, where: Where) -> int:
+def mv(old: str, new: str, recursive: bool, where: NodeSelector) -> int:
     """Rename the key OLD to NEW atomically: readers never see both keys or neither.
 
     If NEW ends with '/', OLD is moved into that folder under its own name. With -r, each file below OLD/ is renamed
@@ -45,7 +45,7 @@ def mv(old: str, new: str, recursive: bool, where: Where) -> int:
 @click.option("-r", "recursive", is_flag=True, help="Copy everything below OLD/ to NEW/.")
 @click.option("--version", "version", type=WholeNumber(1), help="Copy this older version of OLD.")
 @node_options
-def cp(old: str, new: str, recursive: bool, version: int | None, where: Where) -> int:
+def cp(old: str, new: str, recursive: bool, version: int | None, where: NodeSelector) -> int:
     """Copy the key OLD to NEW. Both keys share the same chunks, so no data is transferred.
 
     If NEW ends with '/', OLD is copied into that folder under its own name.
@@ -71,7 +71,7 @@ async def _transfer(client: Client, transfer: Transfer, done: str, old: str, new
         new += old.rpartition("/")[2]
     if recursive and (keys := await _keys_below(client, old)):
         return await _transfer_folder(client, keys, transfer, done, old, new)
-    outcome = await decision_of(client, transfer(old, new))
+    outcome = await with_wait_notice(client, transfer(old, new))
     out(f"{done} {printable(old)} to {printable(outcome.key)}")
     with contextlib.suppress(DfsError):  # the operation succeeded, even if the queries for these hints fail
         for replaced in (await client.page_history(outcome.key, outcome.version, 1)).entries:
@@ -87,7 +87,7 @@ async def _keys_below(client: Client, folder: str) -> list[str]:
     keys: list[str] = []
     async for page in pages(client, f"{folder}/"):
         if page.stale:
-            raise await unconfirmed(client)
+            raise await stale_listing_error(client)
         keys += [entry.key for entry in page.entries]
     return keys
 
@@ -109,14 +109,14 @@ async def _transfer_folder(
     async def one(key: str) -> None:
         nonlocal files, replaced
         try:
-            stored = await decision_of(client, transfer(key, f"{new}/{key.split('/', depth)[depth]}"))
+            stored = await with_wait_notice(client, transfer(key, f"{new}/{key.split('/', depth)[depth]}"))
             files += not is_folder_key(key)
             replaced += stored.key in existing and not is_folder_key(key)
-        except OF_ONE_FILE as error:
+        except PER_FILE_ERRORS as error:
             errors.append(error)
             say(Problem(key, error).text)
 
-    await in_flight(each(keys), one, DECISIONS_IN_FLIGHT)
+    await run_concurrently(as_async(keys), one, METADATA_OPS_IN_FLIGHT)
     out(f"{done} {counted(files, 'file')} from {printable(old)}/ to {printable(new)}/")
     if replaced:
         say(f"overwrote {counted(replaced, 'existing file')}; 'dfs-core history KEY' lists older versions")

@@ -149,7 +149,7 @@ def join(
     from dfs_core.crypto.invitation import Invitation
     from dfs_core.server.cluster_join import join as join_cluster
 
-    line = typed_invitation() if invitation == "-" else invitation
+    line = read_invitation() if invitation == "-" else invitation
     if not line.strip():
         raise InvalidInput(
             "standard input contains no invitation; print one with 'dfs-core invite' on a node of the cluster"
@@ -232,12 +232,12 @@ def downgrade_command(data_dir: Path | None) -> int:
     chunk to a file of its own again, which takes a few minutes per million chunks. Afterwards, install the older
     release and start the node.
     """
-    from dfs_core.model.layout import SERVES_OBJECTS
+    from dfs_core.model.layout import LEVEL_S3
     from dfs_core.store.downgrade import downgrade
 
     directory = _resolve_data_dir(data_dir)
     level = _feature_level_of(directory)
-    if level > SERVES_OBJECTS:
+    if level > LEVEL_S3:
         raise InvalidInput(
             f"dfs 0.2.0 and 0.1.0 cannot use {directory}: the cluster has used newer features. Nothing was changed."
             " 'Going back' in upgrading.md of the documentation says which releases can still be used"
@@ -262,7 +262,7 @@ def _feature_level_of(data_dir: Path) -> int:
         return catalog.level()
 
 
-def typed_invitation() -> str:
+def read_invitation() -> str:
     """Read an invitation from standard input, joining its lines if it was wrapped.
 
     Stops when the invitation is complete, at an empty line, or at the end of the input.
@@ -286,9 +286,9 @@ def _run(data_dir: Path | None, **overrides: object) -> int:
     from dfs_core.cli.commands.queue import resume
     from dfs_core.server.config import NodeConfig
     from dfs_core.server.process import run_node
-    from dfs_core.util.startup import all_imported
+    from dfs_core.util.startup import end_imports
 
-    all_imported()
+    end_imports()
     try:
         resume()  # send the uploads that were queued before this machine was shut down
     except ConfigError:  # without a home directory, there is no queue
@@ -311,12 +311,12 @@ def _checked_capacity(data_dir: Path, capacity: int | None, chunks: str | None) 
 
     On a terminal, the user must confirm the default. Raises InvalidInput if they decline.
     """
-    from dfs_core.server.cluster_init import disk_of_new
+    from dfs_core.server.cluster_init import disk_usage_for
     from dfs_core.server.config import NodeConfig
 
     if capacity is None or NodeConfig.load(data_dir, {"chunks": chunks}).chunks:
         return capacity
-    disk_size = disk_of_new(data_dir).total
+    disk_size = disk_usage_for(data_dir).total
     if capacity <= disk_size:
         return capacity
     say(f"{format_size(capacity)} is more than the size of the disk of {data_dir} ({format_size(disk_size)})")

@@ -30,9 +30,9 @@ import msgspec
 
 from dfs_core.cli.options import json_option
 from dfs_core.cli.output import out_json, out_table
-from dfs_core.cli.run import INTERRUPTED, OK, QUEUED, QUEUED_FOR, WAITS, Where
+from dfs_core.cli.run import INTERRUPTED, OK, QUEUED, QUEUED_FOR, RETRYABLE_CODES, NodeSelector
 from dfs_core.cli.terminal import out, printable, say
-from dfs_core.disk.fsync import sync_path
+from dfs_core.disk.fsync import fsync_path
 from dfs_core.errors import DfsError, NotFound
 from dfs_core.paths import home, meant_node, operator_dir
 from dfs_core.util.format import format_wall, shell_line
@@ -45,7 +45,7 @@ _FLAG = "--queue"
 
 
 class Source(msgspec.Struct):
-    """A file or directory that a queued command uploads. `disks` is the result of `disks_of` when it was queued."""
+    """A file or directory that a queued command uploads. `disks` is the result of `mount_uuids` when it was queued."""
 
     path: str
     key: str
@@ -84,7 +84,7 @@ class Job(msgspec.Struct):
         return self.at_ms + int(pause_s * 1000) if self.refused else 0
 
     @property
-    def trouble(self) -> str:
+    def problem(self) -> str:
         """The error of a failed or refused job, with a hint on how to remove it. Empty for all other jobs."""
         if self.state == "stored" or (self.state == "waits" and not self.refused):
             return ""
@@ -126,9 +126,9 @@ def _save(job: Job) -> None:
     temporary = path.with_suffix(".new")
     temporary.touch(mode=0o600)
     temporary.write_text(json.dumps(msgspec.to_builtins(job)))
-    sync_path(temporary)
+    fsync_path(temporary)
     temporary.replace(path)
-    sync_path(path.parent)
+    fsync_path(path.parent)
 
 
 def _now_ms() -> int:
@@ -153,8 +153,8 @@ def enqueue(words: Sequence[str], given: Mapping[str, Any]) -> int:
         if each.state == "failed" and _identity(each) == _identity(job):  # the user has presumably fixed the cause
             (_queue_dir() / f"{each.id}.json").unlink(missing_ok=True)
     say(f"{'queued already' if same else 'queued'}, not stored yet; 'dfs-core queue' shows the status")
-    for other in hopeless():
-        say(f"'{other.command}' has not stored all its files either: {printable(other.trouble)}")
+    for other in stuck_jobs():
+        say(f"'{other.command}' has not stored all its files either: {printable(other.problem)}")
     resume()
     return QUEUED
 
@@ -163,14 +163,14 @@ def _identity(job: Job) -> tuple[object, ...]:
     return job.words, job.folder, job.environment, job.sources
 
 
-def _cluster_of(where: Where) -> str:
+def _cluster_of(where: NodeSelector) -> str:
     """Return the id of the cluster that `where` selects, or "" if it cannot be read from a local directory."""
     from dfs_core.store.data_dir import marker_of  # listing the queue does not need this import
 
     if where.control:
         return ""
     with suppress(DfsError):
-        folder = (where.operator_dir or operator_dir()) if where.elsewhere else meant_node(where.data_dir).folder
+        folder = (where.operator_dir or operator_dir()) if where.is_remote else meant_node(where.data_dir).folder
         return str(marker_of(folder).cluster) if folder else ""
     return ""
 
@@ -181,7 +181,7 @@ def _sources(given: Mapping[str, Any]) -> list[Source]:
     Paths that cannot be stored are skipped here; the command reports them when it runs.
     """
     from dfs_core.client.tree import root_of
-    from dfs_core.disk.mounts import disks_of
+    from dfs_core.disk.mounts import mount_uuids
 
     if "folder" in given:
         found = [(given["folder"], given["key"].rstrip("/"))]
@@ -195,7 +195,7 @@ def _sources(given: Mapping[str, Any]) -> list[Source]:
                 )
                 found.append((path, root.key))
     absolute = [(Path.cwd() / path, key) for path, key in found]
-    return [Source(str(path), key, disks_of(path)) for path, key in absolute if _exists(path)]
+    return [Source(str(path), key, mount_uuids(path)) for path, key in absolute if _exists(path)]
 
 
 def _exists(path: Path | str) -> bool:
@@ -263,14 +263,14 @@ def queue(context: click.Context, as_json: bool) -> int:
     out_table(("ID", "QUEUED", "STATE", "COMMAND"), rows)
     for job in jobs:
         if job.text and job.state != "stored":
-            say(f"{job.id}: {printable(job.trouble or job.text)}")
+            say(f"{job.id}: {printable(job.problem or job.text)}")
     resume()
     return OK
 
 
-def hopeless() -> list[Job]:
+def stuck_jobs() -> list[Job]:
     """Return the jobs that need the user's attention: those that have failed or that the cluster has refused."""
-    return [job for job in _jobs() if job.trouble]
+    return [job for job in _jobs() if job.problem]
 
 
 def _state(job: Job) -> str:
@@ -317,7 +317,7 @@ def _run(id_: str) -> bool:
     if now is None:
         return True
     stopped = code < 0 or code == INTERRUPTED  # by a signal or by Ctrl-C
-    if missing or stopped or code in WAITS or now.queued_ms != job.queued_ms:
+    if missing or stopped or code in RETRYABLE_CODES or now.queued_ms != job.queued_ms:
         state = "waits"
     else:
         state = "failed" if code else "stored"
@@ -334,14 +334,14 @@ def _missing_disk(job: Job) -> str:
 
     A deleted file is no reason to wait: the command stores the other files and reports the missing one.
     """
-    from dfs_core.disk.mounts import disks_of
+    from dfs_core.disk.mounts import mount_uuids
 
     if not _exists(job.folder):
         return f"the working directory {job.folder} is missing"
     for source in job.sources:
         for path in (source.path, *source.disks):
             _exists(path)
-        now = disks_of(Path(source.path))
+        now = mount_uuids(Path(source.path))
         for mount, disk in source.disks.items():
             if mount not in now or (disk and now[mount] and disk != now[mount]):
                 return f"{source.path}: waiting for the disk that was mounted at {mount} when this was queued"

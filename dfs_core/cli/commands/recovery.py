@@ -26,12 +26,12 @@ from dfs_core.cli.options import (
     with_node,
 )
 from dfs_core.cli.output import STALE, names_of, out_json
-from dfs_core.cli.progress import Slowly, decision_of
+from dfs_core.cli.progress import PeriodicProgress, with_wait_notice
 from dfs_core.cli.recovery_sheet import read_sheet
-from dfs_core.cli.run import EXIT_CODES, Where, with_client
+from dfs_core.cli.run import EXIT_CODES, NodeSelector, with_client
 from dfs_core.cli.terminal import confirm_with_yes, out, printable, read_answer, say
 from dfs_core.errors import FileUnusable, InvalidInput, NotAllowed, NotFound
-from dfs_core.local.recovery_sheet import BYTES_MAX, QUIET_ZONE, code_of, matrix_of, sheet_of
+from dfs_core.local.recovery_sheet import BYTES_MAX, QUIET_ZONE, qr_code, qr_matrix, read_recovery_sheet
 from dfs_core.paths import node_data_dir
 from dfs_core.util.format import counted, format_duration, format_size, short_id
 
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from dfs_core.client import Client
     from dfs_core.crypto.recovery import RecoverySheet
     from dfs_core.server.recovery.force_quorum import Plan
-    from dfs_core.server.recovery.restore import ClusterLives, Restored, Snapshot
+    from dfs_core.server.recovery.restore import ClusterAlive, RestoreResult, SnapshotSummary
 
 
 @click.command("force-quorum")
@@ -58,7 +58,7 @@ def force_majority(
     collection and expiry are paused until 'dfs-core recovery lift'. If a majority is still running or may return, start
     those nodes instead.
     """
-    from dfs_core.server.recovery.force_quorum import force_majority as force
+    from dfs_core.server.recovery.force_quorum import force_quorum as force
 
     def agree(plan: Plan) -> bool:
         return confirm_with_yes(_describe_plan(plan), yes=yes)
@@ -84,7 +84,7 @@ async def lift(client: Client) -> None:
     First check that all files are present ('dfs-core ls', 'status'). Unreferenced chunks may belong to files that only
     the lost nodes knew about, and they are deleted after this command.
     """
-    await decision_of(client, client.lift_hold())
+    await with_wait_notice(client, client.lift_hold())
     out("garbage collection and expiry are enabled again")
 
 
@@ -129,7 +129,7 @@ recovery.add_command(files)
 @recovery.command()
 @click.option("--confirm", "confirmed", is_flag=True, help="Confirm that the sheet is in a safe place.")
 @local_options
-def show(confirmed: bool, where: Where) -> int:
+def show(confirmed: bool, where: NodeSelector) -> int:
     """Print the cluster's recovery sheet. Anyone who has it can read every stored file.
 
     On a terminal, this also prints a QR code and asks whether the sheet is in a safe place. Until you confirm that,
@@ -139,7 +139,7 @@ def show(confirmed: bool, where: Where) -> int:
     out(sheet.text())
     terminal = sys.stdout.isatty()
     if terminal:
-        _show_qr_code(sheet.picture_text())
+        _show_qr_code(sheet.qr_text())
     if confirmed or (terminal and sys.stdin.isatty() and read_answer(_SHEET_PROMPT) in ("yes", "y")):
         _confirm(where)
     return 0
@@ -147,7 +147,7 @@ def show(confirmed: bool, where: Where) -> int:
 
 @recovery.command()
 @local_options
-def confirm(where: Where) -> int:
+def confirm(where: NodeSelector) -> int:
     """Confirm that the recovery sheet is in a safe place. This ends the reminder in 'dfs-core status' on all nodes."""
     _confirm(where)
     return 0
@@ -156,7 +156,7 @@ def confirm(where: Where) -> int:
 @recovery.command()
 @click.argument("file", type=PATH)
 @local_options
-def export(file: Path, where: Where) -> int:
+def export(file: Path, where: NodeSelector) -> int:
     """Write the recovery sheet to FILE. Only the file's owner can read it.
 
     If FILE ends in .svg or .png, it gets the QR code, and otherwise the text. An existing FILE is never overwritten.
@@ -164,10 +164,7 @@ def export(file: Path, where: Where) -> int:
     """
 
     sheet = _sheet_of(where)
-    if is_picture(file):
-        content = picture_of(sheet.picture_text(), file.suffix[1:].lower())
-    else:
-        content = f"{sheet.text()}\n".encode()
+    content = qr_image(sheet.qr_text(), file.suffix[1:].lower()) if is_image(file) else f"{sheet.text()}\n".encode()
     _write_new(file, content)
     say(f"the recovery sheet is in {file}; move it to a safe place, then run 'dfs-core recovery confirm'")
     return 0
@@ -176,7 +173,7 @@ def export(file: Path, where: Where) -> int:
 @recovery.command()
 @click.argument("words", metavar="[SHEET]...", nargs=-1)
 @node_options
-def check(words: tuple[str, ...], where: Where) -> int:
+def check(words: tuple[str, ...], where: NodeSelector) -> int:
     """Check that a recovery sheet is up to date. Lists the secret epochs that it can decrypt.
 
     SHEET is a file or the recovery code itself. If it is omitted or '-', it is read from standard input (end with
@@ -214,7 +211,7 @@ async def rotate(client: Client, as_json: bool) -> None:
     sheet. Older files stay readable. Existing recovery sheets cannot decrypt new files, so print a new one. An offline
     vault still accepts an older sheet until it reconnects and learns of the rotation.
     """
-    rotated = await decision_of(client, client.rotate_secret())
+    rotated = await with_wait_notice(client, client.rotate_secret())
     if as_json:
         out_json(rotated)
         return
@@ -289,18 +286,18 @@ def restore(
 
     If the data directory already contains a node whose secrets are lost or damaged, only the secrets are restored.
     """
-    from dfs_core.server.recovery.restore import is_node_folder, restore_secrets
+    from dfs_core.server.recovery.restore import is_data_dir, restore_secrets
     from dfs_core.server.recovery.restore import restore as restore_cluster
 
     directory = (data_dir or node_data_dir()).absolute()
     sheet = read_sheet(words)
-    if is_node_folder(directory):
+    if is_data_dir(directory):
         restored = restore_secrets(sheet, directory)
         unchanged = f"nothing was restored: {directory} already contains a node with intact secrets"
         out(f"{'the secrets are restored' if restored else unchanged}; {how_to_start(data_dir)}")
         return 0
 
-    def agree(found: Snapshot) -> bool:
+    def agree(found: SnapshotSummary) -> bool:
         return confirm_with_yes(_describe_snapshot(found), yes=yes)
 
     result = restore_cluster(
@@ -313,15 +310,15 @@ def restore(
         capacity=capacity,
         at_ms=int(at.timestamp() * 1000) + 999 if at else None,
         ignores_full_nodes=ignore_full_nodes,
-        progress=Slowly("earlier snapshot", "examined"),
+        progress=PeriodicProgress("earlier snapshot", "examined"),
     )
     return _report_restore(result, data_dir, as_json)
 
 
-def _report_restore(result: Restored | ClusterLives, data_dir: Path | None, as_json: bool) -> int:
-    from dfs_core.server.recovery.restore import ClusterLives
+def _report_restore(result: RestoreResult | ClusterAlive, data_dir: Path | None, as_json: bool) -> int:
+    from dfs_core.server.recovery.restore import ClusterAlive
 
-    if isinstance(result, ClusterLives):
+    if isinstance(result, ClusterAlive):
         say(f"the full node {short_id(result.node)} is running, so no restore is needed; this machine can join it:")
         out(f"dfs-core join {result.line}" if not as_json else json.dumps({"join": result.line, "node": result.node}))
         say("if the voters have no majority any more, first run 'dfs-core recovery force-quorum' there")
@@ -360,7 +357,7 @@ def _report_restore(result: Restored | ClusterLives, data_dir: Path | None, as_j
 @json_option
 @node_options
 def drill(
-    words: tuple[str, ...], addresses: tuple[str, ...], everything: bool, files: int, as_json: bool, where: Where
+    words: tuple[str, ...], addresses: tuple[str, ...], everything: bool, files: int, as_json: bool, where: NodeSelector
 ) -> int:
     """Test a restore without changing the cluster.
 
@@ -376,7 +373,11 @@ def drill(
     sheet = read_sheet(words)
     known = addresses or _vault_addresses(sheet, where)
     found = run_drill(
-        sheet, known, sample=None if everything else files, chances=SystemRandom(), progress=Slowly("file", "compared")
+        sheet,
+        known,
+        sample=None if everything else files,
+        rng=SystemRandom(),
+        progress=PeriodicProgress("file", "compared"),
     )
     snapshot = found.snapshot
     if as_json:
@@ -409,7 +410,7 @@ async def _check_cluster(sheet: RecoverySheet, client: Client) -> None:
         raise InvalidInput(f"this sheet belongs to cluster {sheet.cluster}, but the node to cluster {cluster}")
 
 
-def _vault_addresses(sheet: RecoverySheet, where: Where) -> list[str]:
+def _vault_addresses(sheet: RecoverySheet, where: NodeSelector) -> list[str]:
     """Return the addresses of the vaults that the running node knows.
 
     Raises NotFound if there are none, and InvalidInput if the sheet belongs to a different cluster.
@@ -427,7 +428,7 @@ def _vault_addresses(sheet: RecoverySheet, where: Where) -> list[str]:
     )
 
 
-def _snapshot_time_text(found: Snapshot) -> str:
+def _snapshot_time_text(found: SnapshotSummary) -> str:
     """Return a phrase such as "it was on DATE" for the snapshot's time, to follow "restored as" in a message."""
     if found.taken_ms:
         return f"it was on {_format_utc(found.taken_ms)}"
@@ -440,11 +441,11 @@ def _format_utc(wall_ms: int) -> str:
     return f"{datetime.datetime.fromtimestamp(wall_ms / 1000, datetime.UTC):%Y-%m-%d at %H:%M:%S} UTC"
 
 
-def _unusable_snapshots(found: Snapshot) -> list[str]:
+def _unusable_snapshots(found: SnapshotSummary) -> list[str]:
     return [f"not usable: {why}" for why in found.passed_over]
 
 
-def _lost_files(found: Snapshot) -> list[str]:
+def _lost_files(found: SnapshotSummary) -> list[str]:
     """Return an output line for each file version that cannot be restored."""
     return [
         f"lost: {printable(each.key)}" + ("" if each.current else f", its older version {each.number}")
@@ -452,7 +453,7 @@ def _lost_files(found: Snapshot) -> list[str]:
     ]
 
 
-def _describe_snapshot(found: Snapshot) -> list[str]:
+def _describe_snapshot(found: SnapshotSummary) -> list[str]:
     """Return lines that describe the chosen snapshot and what a restore would lose, for the confirmation prompt."""
     lines = _unusable_snapshots(found)
     stored = "it contains no files"
@@ -484,9 +485,9 @@ def _describe_snapshot(found: Snapshot) -> list[str]:
     return lines
 
 
-def _confirm(where: Where) -> None:
+def _confirm(where: NodeSelector) -> None:
     async def run(client: Client) -> None:
-        await decision_of(client, client.confirm_recovery())
+        await with_wait_notice(client, client.confirm_recovery())
 
     with_client(where, run)
     out("confirmed: the recovery sheet is in a safe place")
@@ -498,7 +499,7 @@ def _show_qr_code(code: str) -> None:
         say("the sheet has too many secret epochs for a QR code: use the text")
         return
     out("")
-    for line in lines_of(code):
+    for line in qr_lines(code):
         out(line)
 
 
@@ -523,14 +524,14 @@ def _epochs(numbers: Sequence[int]) -> str:
     return f"secret epoch{'s' if len(numbers) > 1 else ''} {', '.join(map(str, numbers))}"
 
 
-def _sheet_of(where: Where) -> RecoverySheet:
+def _sheet_of(where: NodeSelector) -> RecoverySheet:
     """Build the recovery sheet from the data directory of the selected full node.
 
     Raises NotAllowed if the node is on another machine.
     """
-    if where.elsewhere:  # the node's data directory is on the other machine
+    if where.is_remote:  # the node's data directory is on the other machine
         raise NotAllowed("the recovery sheet is built from a full node's data directory, so run this on that machine")
-    return with_client(where, sheet_of)
+    return with_client(where, read_recovery_sheet)
 
 
 _PNG_END = b"\0\0\0\0IEND"
@@ -540,12 +541,12 @@ _BLACK_ON_WHITE, _RESET_COLOURS = "\x1b[30;107m", "\x1b[0m"
 _HALVES = {(False, False): " ", (True, False): "▀", (False, True): "▄", (True, True): "█"}
 
 
-def lines_of(text: str) -> list[str]:
+def qr_lines(text: str) -> list[str]:
     """Render `text` as a QR code for a terminal, with two rows of the code in each returned line.
 
     The colours are set explicitly, because scanners need a dark code on a light background.
     """
-    rows = matrix_of(text)
+    rows = qr_matrix(text)
     if len(rows) % 2:
         rows.append([False] * len(rows[0]))
     return [
@@ -554,7 +555,7 @@ def lines_of(text: str) -> list[str]:
     ]
 
 
-def picture_of(text: str, kind: str) -> bytes:
+def qr_image(text: str, kind: str) -> bytes:
     """Render `text` as a QR code image. `kind` is "svg" or "png".
 
     The text is also embedded in the image's metadata, so that it can be read without a scanner.
@@ -563,9 +564,9 @@ def picture_of(text: str, kind: str) -> bytes:
 
     buffer = io.BytesIO()
     if kind == "svg":
-        code_of(text).save(buffer, kind=kind, scale=8, border=QUIET_ZONE, desc=text)
+        qr_code(text).save(buffer, kind=kind, scale=8, border=QUIET_ZONE, desc=text)
         return buffer.getvalue()
-    code_of(text).save(buffer, kind=kind, scale=8, border=QUIET_ZONE)
+    qr_code(text).save(buffer, kind=kind, scale=8, border=QUIET_ZONE)
     return buffer.getvalue().replace(_PNG_END, _png_comment(text) + _PNG_END)
 
 
@@ -575,6 +576,6 @@ def _png_comment(text: str) -> bytes:
     return (len(body) - 4).to_bytes(4, "big") + body + zlib.crc32(body).to_bytes(4, "big")
 
 
-def is_picture(path: Path) -> bool:
+def is_image(path: Path) -> bool:
     """Return whether the file's extension is .svg or .png."""
     return path.suffix.lower() in (".svg", ".png")

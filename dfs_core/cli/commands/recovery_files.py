@@ -19,20 +19,20 @@ import click
 
 from dfs_core.cli.options import KEY, PATH, at_option, json_option
 from dfs_core.cli.output import out_table
-from dfs_core.cli.progress import ProgressBar, Slowly
+from dfs_core.cli.progress import PeriodicProgress, ProgressBar
 from dfs_core.cli.recovery_sheet import read_sheet
 from dfs_core.cli.run import exit_code_of_all, run_async
 from dfs_core.cli.terminal import StatusLine, out, printable, say
 from dfs_core.errors import ChunkNotFound, DfsError, FileThere, InvalidInput, KeyNotFound
-from dfs_core.paths import given_path
+from dfs_core.paths import expand_path
 from dfs_core.util.format import counted, format_size, shell_line, shell_word
 
 if TYPE_CHECKING:
     from dfs_core.cli.commands.retrieve import RetrieveReport
     from dfs_core.client import Client
     from dfs_core.crypto.recovery import RecoverySheet
-    from dfs_core.server.recovery.vault_snapshots import Compared, Places, State, VaultSnapshots
-    from dfs_core.server.recovery.vault_sources import Place
+    from dfs_core.server.recovery.vault_snapshots import SnapshotComparison, VaultSnapshot, VaultSnapshots, VaultSources
+    from dfs_core.server.recovery.vault_sources import VaultSource
 
 LOOK_HERE = "<- look here"
 
@@ -84,14 +84,14 @@ class NextCommand:
         self._sheet = words[0] if len(words) == 1 and Path(words[0]).is_file() else "SHEET"
         self._places, self._keys = places, keys
 
-    def __call__(self, at: State, *, to: str) -> str:
+    def __call__(self, at: VaultSnapshot, *, to: str) -> str:
         words = ["dfs-core", "recovery", "files", self._sheet]
         words += [word for place in self._places for word in ("--from", place)]
         words += [word for key in self._keys for word in ("--only", key)]
         return shell_line([*words, "--at", arrival_time(at), "--to", to])
 
 
-def arrival_time(snapshot: State) -> str:
+def arrival_time(snapshot: VaultSnapshot) -> str:
     """Format the time at which a snapshot reached the vault, in local time and in the format that --at accepts."""
     return f"{datetime.fromtimestamp(snapshot.since_ms // 1000):%Y-%m-%d %H:%M:%S}"
 
@@ -105,15 +105,15 @@ async def _run(
     next_command: NextCommand,
     as_json: bool,
 ) -> int:
-    from dfs_core.server.recovery.vault_snapshots import Places, VaultSnapshots
+    from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources
 
     with tempfile.TemporaryDirectory(prefix="dfs-past-") as name:
         temp_dir = Path(name)
         async with _open_vaults(sheet, names) as places:
-            chunks = Places(places)
+            chunks = VaultSources(places)
             snapshots = VaultSnapshots(sheet, chunks, temp_dir)
             say(f"searching for snapshots in {'these vaults' if len(names) > 1 else names[0]}")
-            await snapshots.find_states(Slowly("snapshot", "examined"))
+            await snapshots.find_snapshots(PeriodicProgress("snapshot", "examined"))
             if snapshots.later:
                 say(
                     f"{counted(snapshots.later, 'later snapshot')} cannot be decrypted with this sheet: use the sheet"
@@ -131,22 +131,22 @@ async def _run(
 
 
 @asynccontextmanager
-async def _open_vaults(sheet: RecoverySheet, names: Sequence[str]) -> AsyncIterator[list[Place]]:
+async def _open_vaults(sheet: RecoverySheet, names: Sequence[str]) -> AsyncIterator[list[VaultSource]]:
     """Open the vaults in `names` (data directories, bucket URLs or HOST:PORT addresses), and yield them.
 
     Raises InvalidInput if a name is none of these.
     """
     from dfs_core.model.member import split_host_port
     from dfs_core.server.recovery.surviving_nodes import Survivors
-    from dfs_core.server.recovery.vault_sources import StoredChunks
+    from dfs_core.server.recovery.vault_sources import DirectVaultSource
 
-    places: list[Place] = []
+    places: list[VaultSource] = []
     addresses = []
     for name in names:
-        path = given_path(name)
+        path = expand_path(name)
         if "://" in name or path.is_dir():
             place = name if "://" in name else path
-            places.append(await asyncio.to_thread(StoredChunks.open, place, sheet.cluster))
+            places.append(await asyncio.to_thread(DirectVaultSource.open, place, sheet.cluster))
             continue
         try:
             split_host_port(name)
@@ -159,7 +159,7 @@ async def _open_vaults(sheet: RecoverySheet, names: Sequence[str]) -> AsyncItera
     async with AsyncExitStack() as stack:
         if addresses:
             vaults = await stack.enter_async_context(Survivors(sheet))
-            await vaults.ask_vaults(addresses)
+            await vaults.connect_vaults_only(addresses)
             places.append(vaults)
         yield places
 
@@ -172,12 +172,12 @@ async def _list_snapshots(snapshots: VaultSnapshots, next_command: NextCommand, 
         for each in found:
             changes = each.since._asdict() if each.since else {}
             state = {"number": each.state.number, "since_ms": each.state.since_ms}
-            out(json.dumps({**state, **each.totals._asdict(), **changes, "cliff": each.is_cliff}))
+            out(json.dumps({**state, **each.totals._asdict(), **changes, "cliff": each.is_mass_change}))
         return 0
     if not found:
         raise ChunkNotFound("of every catalog", "no snapshot is complete here: add the other vaults with --from")
     out_table(("ARRIVED", "FILES", "SIZE", "SINCE THE LINE ABOVE"), map(_row, found), right=frozenset((1, 2)))
-    cliffs = [index for index, each in enumerate(found) if each.is_cliff]
+    cliffs = [index for index, each in enumerate(found) if each.is_mass_change]
     best = found[cliffs[-1] - 1 if cliffs else -1].state
     if cliffs:
         say(
@@ -189,20 +189,20 @@ async def _list_snapshots(snapshots: VaultSnapshots, next_command: NextCommand, 
     return 0
 
 
-def _row(each: Compared) -> tuple[str, str, str, str]:
+def _row(each: SnapshotComparison) -> tuple[str, str, str, str]:
     changes = []
     if each.since is not None:
         words = (("new", each.since.added), ("changed", each.since.changed), ("removed", each.since.removed))
         changes = [f"{count:,} {word}" for word, count in words if count] or ["no change"]
-    text = ", ".join(changes) + (f"  {LOOK_HERE}" if each.is_cliff else "")
+    text = ", ".join(changes) + (f"  {LOOK_HERE}" if each.is_mass_change else "")
     return arrival_time(each.state), f"{each.totals.files:,}", format_size(each.totals.bytes), text
 
 
 async def _read_snapshot(
     sheet: RecoverySheet,
     snapshots: VaultSnapshots,
-    snapshot: State,
-    chunks: Places,
+    snapshot: VaultSnapshot,
+    chunks: VaultSources,
     temp_dir: Path,
     target: Path | None,
     keys: Sequence[str],
@@ -210,16 +210,19 @@ async def _read_snapshot(
     *,
     as_json: bool,
 ) -> int:
-    from dfs_core.cli.commands.du_diff import list_level
+    from dfs_core.cli.commands.du_diff import list_folder
     from dfs_core.cli.commands.retrieve import RetrieveReport
     from dfs_core.client import Client
-    from dfs_core.server.recovery.snapshot_server import served
+    from dfs_core.server.recovery.snapshot_server import serve_snapshot
 
     socket = temp_dir / "past.sock"
-    async with served(sheet, await snapshots.catalog(snapshot), chunks, socket), Client.connect(socket) as client:
+    async with (
+        serve_snapshot(sheet, await snapshots.catalog(snapshot), chunks, socket),
+        Client.connect(socket) as client,
+    ):
         if target is None:
             for key in keys or [""]:
-                await list_level(client, key, None, as_json=as_json)
+                await list_folder(client, key, None, as_json=as_json)
             if not as_json:
                 say("next: write the files to a new directory; add --only KEY to select a file or folder:")
                 out(next_command(snapshot, to="back"))
@@ -239,7 +242,7 @@ async def _download(client: Client, key: str, target: Path, report: RetrieveRepo
     key = key.strip("/")
     path = path_below(target, "", key) if key else target
     with ProgressBar("reading") as report.bar:
-        if report.bar.watched:
+        if report.bar.visible:
             report.bar.set_total(sum(one.bytes for one in (await client.folder_totals(key)).totals))
         try:
             await retrieve_folder(client, key, path, report, if_exists=IfExists.FAIL, keep_same=True)
@@ -257,8 +260,8 @@ async def _download(client: Client, key: str, target: Path, report: RetrieveRepo
 
 def _print_next_steps(report: RetrieveReport, target: Path) -> int:
     """Print what the user should do after the download, and return the exit code."""
-    if report.there:
-        say(f"{counted(report.there, 'file')} already written by an earlier run")
+    if report.existing:
+        say(f"{counted(report.existing, 'file')} already written by an earlier run")
     if any(isinstance(error, FileThere) for error in report.errors):
         say("existing files with different content were not overwritten: give a new directory with --to to get them")
     if any(not isinstance(error, FileThere) for error in report.errors):

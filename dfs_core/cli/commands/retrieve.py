@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING
 
 import click
 
-from dfs_core.cli.advice import note_expiry, nothing_then, refuse_folders
+from dfs_core.cli.advice import empty_at_time_error, refuse_folders, warn_if_expired
 from dfs_core.cli.options import KEY, PLACE, RANGE, ByteRange, WholeNumber, at_option, node_options
 from dfs_core.cli.output import STALE
 from dfs_core.cli.progress import ProgressBar, Report
-from dfs_core.cli.run import Where, exit_code_of, exit_code_of_all, with_client
+from dfs_core.cli.run import NodeSelector, exit_code_of, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client import Client, IfExists, Place
-from dfs_core.client.connection import lasting
+from dfs_core.client.connection import with_reconnect
 from dfs_core.client.filenames import file_name
 from dfs_core.errors import FileThere, KeyNotFound, Refused
 from dfs_core.util.format import counted, escaped, format_size
@@ -62,7 +62,7 @@ def retrieve(
     at: datetime | None,
     part: ByteRange | None,
     if_exists: str | None,
-    where: Where,
+    where: NodeSelector,
 ) -> int:
     """Retrieve a stored file or, with -r, a folder. A file can also be named by the BLAKE3 hash of its content.
 
@@ -103,7 +103,7 @@ def retrieve(
 @at_option
 @click.option("--range", "part", type=RANGE, help="Byte range: A-B (inclusive), A- or -N (the last N bytes).")
 @node_options
-def cat(name: str, version: int | None, at: datetime | None, part: ByteRange | None, where: Where) -> int:
+def cat(name: str, version: int | None, at: datetime | None, part: ByteRange | None, where: NodeSelector) -> int:
     """Write a stored file to standard output.
 
     An error can occur after some of the content has been written, so check the exit code.
@@ -130,9 +130,9 @@ def _destination(name: str, output: str | None, if_exists: str | None) -> Place:
     if output is not None and not (output.endswith("/") or path.is_dir()):
         return Place(path, policy or IfExists.REPLACE)
     path = path / last if output is not None else path
-    from dfs_core.client.local_writer import PossibleNames  # `cat` starts faster without it
+    from dfs_core.client.local_writer import SupportedNames  # `cat` starts faster without it
 
-    return Place(PossibleNames().of(path) if path.parent.is_dir() else path, policy or IfExists.FAIL)
+    return Place(SupportedNames().of(path) if path.parent.is_dir() else path, policy or IfExists.FAIL)
 
 
 async def _bounds(client: Client, name: str, version: int, part: ByteRange | None) -> tuple[int, int]:
@@ -157,7 +157,7 @@ async def _retrieve_file(
 
         async def retrieve() -> Retrieved:
             start, end = await _bounds(client, name, version, part)
-            if bar.watched:
+            if bar.visible:
                 async with client.retrieve_stream(name, version=version, start=start, end=start) as file:
                     bar.set_total((file.entry.size if end < 0 else min(end, file.entry.size)) - start)
             return await client.retrieve_path(
@@ -166,12 +166,12 @@ async def _retrieve_file(
                 version=version,
                 start=start,
                 end=end,
-                progress=bar.at,
+                progress=bar.set_position,
                 if_exists=target.if_exists,
             )
 
         try:
-            done = await lasting(retrieve)
+            done = await with_reconnect(retrieve)
         except FileThere as error:
             say(f"{error}; {IF_EXISTS_HINT}")
             return exit_code_of(error)
@@ -197,8 +197,8 @@ async def _to_stdout(client: Client, name: str, version: int, at: datetime | Non
     sys.stdout.flush()
     write = functools.partial(os.write, sys.stdout.fileno())
     start, end = await _bounds(client, name, version, part)
-    with ProgressBar(f"retrieving {escaped(name)}", beside_data=True) as bar:
-        done = await client.retrieve_into(name, write, version=version, start=start, end=end, progress=bar.at)
+    with ProgressBar(f"retrieving {escaped(name)}", data_on_stdout=True) as bar:
+        done = await client.retrieve_into(name, write, version=version, start=start, end=end, progress=bar.set_position)
     if done.stale:
         say(STALE)
     return 0
@@ -212,14 +212,14 @@ async def _retrieve_folder(
 
     use_one_heap()
 
-    await note_expiry(client, at)
+    await warn_if_expired(client, at)
     prefix = name.rstrip("/")
     target = Path(output if output is not None else file_name(prefix.rpartition("/")[2]))
     report = RetrieveReport()
     policy = IfExists(if_exists or IfExists.FAIL)
     try:
         with ProgressBar(f"retrieving {escaped(prefix) or 'everything'}") as report.bar:
-            if report.bar.watched:
+            if report.bar.visible:
                 with contextlib.suppress(Refused):  # older nodes do not support this request
                     totals = (await client.folder_totals(prefix, at=at)).totals
                     report.bar.set_total(sum(one.bytes for one in totals))
@@ -231,9 +231,9 @@ async def _retrieve_folder(
             return await _retrieve_file(client, name, _destination(name, output, if_exists), 0, at, None)
         except KeyNotFound:
             if at:
-                raise nothing_then(f"{prefix}/" if prefix else "") from None
+                raise empty_at_time_error(f"{prefix}/" if prefix else "") from None
             raise
-    skipped = f"; {report.there:,} existed already" if report.there else ""
+    skipped = f"; {report.existing:,} existed already" if report.existing else ""
     if report.differing:
         skipped += f", {report.differing:,} of them with a different mtime or permissions"
     out(f"retrieved {counted(report.files, 'file')} to {printable(str(target))} ({format_size(report.bytes)}){skipped}")
@@ -257,14 +257,14 @@ class RetrieveReport(Report):
     def __init__(self) -> None:
         super().__init__("retrieving")
         self.renamed: list[Retrieved] = []
-        self.files = self.bytes = self.there = self.differing = 0
+        self.files = self.bytes = self.existing = self.differing = 0
 
     def retrieved(self, outcome: Retrieved) -> None:
         if outcome.renamed:
             self.renamed.append(outcome)
         if outcome.skipped:
             self.bar.moved(outcome.entry.size)
-            self.there += 1
+            self.existing += 1
             self.differing += outcome.differs
             return
         self.files += 1

@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING
 import click
 
 from dfs_core.cli.options import PATH, node_options
-from dfs_core.cli.run import Where, with_client
+from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import out
 from dfs_core.errors import InvalidInput
-from dfs_core.util.log_format import LogLines
-from dfs_core.util.malloc import returning_memory, use_one_heap
+from dfs_core.util.log_format import LogFormatter
+from dfs_core.util.malloc import trim_memory_when_idle, use_one_heap
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
@@ -51,7 +51,7 @@ def serve() -> None:
 @click.option("--until-input-ends", is_flag=True, hidden=True, help="Exit when standard input is closed.")
 @node_options
 def s3(
-    where: Where,
+    where: NodeSelector,
     listen: str,
     certificate: Path | None,
     key: Path | None,
@@ -68,7 +68,7 @@ def s3(
     """
     from dfs_core.gateway.run import check_listen, read_address, serve
 
-    if where.elsewhere:
+    if where.is_remote:
         raise InvalidInput("the S3 gateway needs a full node on this machine; leave out --connect and --operator-dir")
     host, port = read_address(listen)
     check_listen(host, certificate)
@@ -79,7 +79,7 @@ def s3(
     if events_for and not events:
         raise InvalidInput("--events-for needs --events")
     logs = logging.StreamHandler(sys.stderr)
-    logs.setFormatter(LogLines(_LOG_FORMAT))
+    logs.setFormatter(LogFormatter(_LOG_FORMAT))
     logging.basicConfig(level=logging.INFO, handlers=[logs])
 
     def print_ready(url: str) -> None:
@@ -89,7 +89,7 @@ def s3(
     async def run(client: Client) -> None:
         if until_input_ends:
             asyncio.get_running_loop().add_reader(sys.stdin.fileno(), signal.raise_signal, signal.SIGTERM)
-        with returning_memory():
+        with trim_memory_when_idle():
             await serve(
                 client,
                 host,
@@ -103,5 +103,5 @@ def s3(
             )
 
     use_one_heap()
-    with_client(where, run, patience_s=_NODE_WAIT_S, fast=True)
+    with_client(where, run, wait_s=_NODE_WAIT_S, long_running=True)
     return 0

@@ -14,12 +14,12 @@ import click
 
 from dfs_core.cli.commands.node import data_dir_option, node
 from dfs_core.cli.options import PATH, Command, json_option
-from dfs_core.cli.output import out_facts, out_json
+from dfs_core.cli.output import out_fields, out_json
 from dfs_core.cli.run import MEANINGS
 from dfs_core.cli.terminal import out, say
 from dfs_core.errors import DfsError, InvalidInput
 from dfs_core.local.service import SIGNALLED, ServicePlan, ServiceState, service
-from dfs_core.local.state import answers
+from dfs_core.local.state import is_listening
 from dfs_core.paths import local_cluster_of, node_data_dir, own_node
 from dfs_core.transport.control_socket import find_control_socket
 from dfs_core.util.format import counted, shell_word
@@ -119,7 +119,7 @@ def _plan(data_dir: Path, options: tuple[str, ...], user: str, environment: Path
     """
     from dfs_core.server.config import NodeConfig
     from dfs_core.store.data_dir import MARKER_NAME
-    from dfs_core.store.object_url import ObjectPlace
+    from dfs_core.store.object_url import ObjectUrl
 
     if not (data_dir / MARKER_NAME).exists():
         raise InvalidInput(
@@ -130,7 +130,7 @@ def _plan(data_dir: Path, options: tuple[str, ...], user: str, environment: Path
         raise InvalidInput("this node belongs to a local cluster, which 'dfs-core local up' starts")
     node.make_context("dfs-core node", list(options))  # a misspelt option is reported now, not in the log
     config = NodeConfig.load(data_dir)
-    chunk_dir = ObjectPlace.parse(config.chunks).folder if config.chunks else None
+    chunk_dir = ObjectUrl.parse(config.chunks).directory if config.chunks else None
     set_here = sorted(name for name in os.environ if name.removeprefix("DFS_").lower() in NodeConfig.__slots__)
     if ignored := [name for name in set_here if name.startswith("DFS_") and name != "DFS_DATA_DIR"]:
         say(f"the service does not inherit {', '.join(ignored)}: put these settings in {data_dir / 'node.toml'}")
@@ -140,7 +140,7 @@ def _plan(data_dir: Path, options: tuple[str, ...], user: str, environment: Path
 def _is_running(data_dir: Path) -> bool:
     """Return whether the node in `data_dir` responds on its control socket."""
     with suppress(DfsError):
-        return answers(find_control_socket(data_dir))
+        return is_listening(find_control_socket(data_dir))
     return False
 
 
@@ -180,7 +180,7 @@ def status(system: bool, unit: str, unit_dir: Path | None, as_json: bool) -> int
         scope = "the system" if system else "this user (add --system for system services)"
         say(f"there is no service {unit} for {scope}; 'dfs-core service install' creates one")
     else:
-        out_facts(
+        out_fields(
             [
                 ("service", f"{state.state}{f', process {state.pid}' if state.pid else _exit_text(state)}"),
                 (
@@ -200,10 +200,10 @@ def remove(system: bool, unit: str, unit_dir: Path | None) -> int:
     """Stop the node and remove its service. The service of 'dfs-core folder' is also removed. No data is deleted."""
     managed = service(unit, system=system, folder=unit_dir)
     if unit == "dfs" and not (system or unit_dir):
-        from dfs_core.client.sync_service.config import listed
+        from dfs_core.client.sync_service.config import load_folders
         from dfs_core.local.folder_service import end
 
-        if listed():
+        if load_folders():
             end()
             out("folders are no longer synced; 'dfs-core folder resume' starts syncing again")
     if managed.remove():

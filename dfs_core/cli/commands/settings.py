@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from dfs_core.advice import ADD_OR_FEWER, advised
+from dfs_core.advice import ADD_OR_FEWER, with_advice
 from dfs_core.cli.options import json_option, with_node, yes_option
 from dfs_core.cli.output import STALE, out_json, out_table
-from dfs_core.cli.progress import decision_of
+from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.terminal import confirmed, out, say
 from dfs_core.client.summary_text import few_nodes
 from dfs_core.errors import InvalidInput
@@ -50,7 +50,7 @@ async def settings(client: Client, name: str | None, value: str | None, yes: boo
         if question and not yes and not confirmed(question):
             out("not confirmed: nothing was changed")
             return
-        await decision_of(client, client.change_setting(name, new_value))
+        await with_wait_notice(client, client.change_setting(name, new_value))
     found = await client.settings()
     if found.stale:
         say(STALE)
@@ -97,7 +97,7 @@ async def _question(client: Client, name: str, new_value: int) -> str:
 
 async def _print_effect_of_copies(client: Client, copies: int) -> bool:
     """Print how changing the number of copies affects data movement and capacity. Return True if copies are removed."""
-    found = await decision_of(client, client.preview_layout([], copies))
+    found = await with_wait_notice(client, client.preview_layout([], copies))
     if found.copies_before != found.copies_after:
         say(
             f"{counted(found.copies_after, 'copy')} instead of {found.copies_before}: {found.moved_chunks:,} new "
@@ -106,7 +106,7 @@ async def _print_effect_of_copies(client: Client, copies: int) -> bool:
         )
     if found.copies_after < copies:
         few = f"{few_nodes(found.copies_after)}, so files get {found.copies_after} of {copies} copies"
-        say(advised(few, ADD_OR_FEWER(copies=found.copies_after)))
+        say(with_advice(few, ADD_OR_FEWER(copies=found.copies_after)))
     return found.copies_after < found.copies_before
 
 

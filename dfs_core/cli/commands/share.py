@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 import click
 
 from dfs_core.cli.options import DURATION, KEY, node_options
-from dfs_core.cli.progress import decision_of
-from dfs_core.cli.run import Where, with_client
+from dfs_core.cli.progress import with_wait_notice
+from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import out, say
 
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     "--endpoint", metavar="URL", default="", help="Public URL of the S3 gateway. Default: the running gateway."
 )
 @node_options
-def share(key: str, for_s: float, endpoint: str, where: Where) -> int:
+def share(key: str, for_s: float, endpoint: str, where: NodeSelector) -> int:
     """Print a presigned URL with which anyone can download the file KEY.
 
     The URL points to an S3 gateway of the cluster ('dfs-core serve s3') and is valid for at most 7 days. 'dfs-core
@@ -31,7 +31,7 @@ def share(key: str, for_s: float, endpoint: str, where: Where) -> int:
     from dfs_core.gateway.share_links import advice, link_to
 
     async def run(client: Client) -> int:
-        url = await decision_of(client, link_to(client, key, for_s, endpoint))
+        url = await with_wait_notice(client, link_to(client, key, for_s, endpoint))
         out(url)
         if hint := advice(url):
             say(hint)

@@ -23,7 +23,7 @@ from dfs_core.cli.options import (
 )
 from dfs_core.cli.output import out_json
 from dfs_core.cli.progress import ProgressBar, Report
-from dfs_core.cli.run import Where, exit_code_of_all, with_client
+from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client import (
     Client,
@@ -81,7 +81,7 @@ def store(
     excluded: Excluded,
     queue: bool,
     as_json: bool,
-    where: Where,
+    where: NodeSelector,
 ) -> int:
     """Store files, or standard input with PATH '-' and --key.
 
@@ -119,7 +119,9 @@ def store(
 
 async def _store_stdin(client: Client, options: StoreOptions) -> int:
     with ProgressBar(f"storing {escaped(options.key)}") as bar:
-        outcome = await client.store_stream(_read_stdin(), options.key, min_copies=options.min_copies, progress=bar.at)
+        outcome = await client.store_stream(
+            _read_stdin(), options.key, min_copies=options.min_copies, progress=bar.set_position
+        )
     _print_stored(outcome, STDIN, options)
     return 0
 
@@ -170,7 +172,7 @@ async def _store_paths(client: Client, paths: Sequence[str], options: StoreOptio
     check_distinct(roots)
     use_one_heap()
     with ProgressBar("storing") as report.bar:
-        counting = asyncio.create_task(_set_total(roots, report.bar, options.excluded)) if report.bar.watched else None
+        counting = asyncio.create_task(_set_total(roots, report.bar, options.excluded)) if report.bar.visible else None
         try:
             await store_roots(
                 client,

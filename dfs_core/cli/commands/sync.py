@@ -25,18 +25,18 @@ from dfs_core.cli.options import (
 )
 from dfs_core.cli.output import STALE, out_json
 from dfs_core.cli.progress import ProgressBar, Report
-from dfs_core.cli.run import Where, exit_code_of, exit_code_of_all, with_client
+from dfs_core.cli.run import NodeSelector, exit_code_of, exit_code_of_all, with_client
 from dfs_core.cli.terminal import confirmed, out, printable, say
 from dfs_core.client import Client, Problem, WatchedFolder
 from dfs_core.client.excludes import Excluded
 from dfs_core.client.filenames import is_folder_key
 from dfs_core.client.folders.command_policy import Direction, sync_policy
-from dfs_core.client.folders.plan import Compared, SyncOptions
+from dfs_core.client.folders.plan import ComparisonSummary, SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
-from dfs_core.client.folders.sync_run import Synced
-from dfs_core.client.folders.watch import keep_synchronised
+from dfs_core.client.folders.sync_run import SyncOutcome
+from dfs_core.client.folders.watch import sync_continuously
 from dfs_core.client.service_registration import FolderAnnouncement
-from dfs_core.client.summary_text import SYNCHRONISED
+from dfs_core.client.summary_text import SYNC_ACTION_WORDS
 from dfs_core.errors import Unconfirmed
 from dfs_core.util.format import counted, escaped, format_size
 
@@ -74,7 +74,7 @@ def sync(
     excluded: Excluded,
     queue: bool,
     as_json: bool,
-    where: Where,
+    where: NodeSelector,
 ) -> int:
     """Copy new and changed files from the local FOLDER to the folder KEY in the cluster.
 
@@ -114,12 +114,12 @@ def sync(
         return await _once(synchroniser, report)
 
     try:
-        return with_client(where, run, fast=watch)
+        return with_client(where, run, long_running=watch)
     except Unconfirmed as error:
         if not _confirm_to_continue(error):
             report.print_summary()
             return exit_code_of(error)
-        return with_client(where, partial(run, options=options._replace(confirmed=error.count)), fast=watch)
+        return with_client(where, partial(run, options=options._replace(confirmed=error.count)), long_running=watch)
 
 
 async def _once(sync: Synchroniser, report: SyncReport) -> int:
@@ -127,7 +127,7 @@ async def _once(sync: Synchroniser, report: SyncReport) -> int:
         with ProgressBar(f"syncing {escaped(report.key)}") as report.bar:
             await sync.run()
     finally:
-        report.done = sync.compared
+        report.done = sync.comparison
     report.print_summary()
     return exit_code_of_all(report.errors)
 
@@ -144,12 +144,12 @@ async def _watch(sync: Synchroniser, path: str, report: SyncReport) -> NoReturn:
 
     The folder is registered with the node, so that the dashboard can show its last change and its current problem.
     """
-    folder = WatchedFolder(path, sync.root.key, sync.options.policy.leads.value, _now_ms())
+    folder = WatchedFolder(path, sync.root.key, sync.options.policy.direction.value, _now_ms())
     registration = FolderAnnouncement(sync.client, folder)
-    report.folder, report.publish = sync.root.path, registration.tell
+    report.folder, report.publish = sync.root.path, registration.update
     registering = asyncio.create_task(registration.run())
     try:
-        await keep_synchronised(sync, report.compared)
+        await sync_continuously(sync, report.compared)
     finally:
         registering.cancel()
         await asyncio.gather(registering, return_exceptions=True)
@@ -168,7 +168,7 @@ class SyncReport(Report):
     def __init__(self, key: str, options: SyncOptions, *, as_json: bool, watch: bool) -> None:
         self.key = key
         super().__init__("syncing")
-        self.done: Compared | None = None  # result of the last comparison; None if none has finished
+        self.done: ComparisonSummary | None = None  # result of the last comparison; None if none has finished
         self._dry_run, self._as_json = options.dry_run, as_json
         self._print_each = (watch or options.dry_run) and not as_json
         self._watch = watch
@@ -178,7 +178,7 @@ class SyncReport(Report):
         self.folder = ""  # the folder's path; set only with --watch
         self.publish: Callable[..., None] = lambda **_: None  # receives changed fields of `WatchedFolder`
 
-    def synced(self, done: Synced, sent: int) -> None:
+    def synced(self, done: SyncOutcome, sent: int) -> None:
         if is_folder_key(done.key):  # an empty folder or a folder's permissions; only files are listed and counted
             return
         self.publish(changed=done.key, changed_ms=_now_ms())
@@ -194,8 +194,8 @@ class SyncReport(Report):
         if self._watch:  # when redirected to a log, output would otherwise sit in the buffer
             sys.stdout.flush()
 
-    def _line(self, done: Synced) -> str:
-        words = SYNCHRONISED[done.act][self._dry_run]
+    def _line(self, done: SyncOutcome) -> str:
+        words = SYNC_ACTION_WORDS[done.act][self._dry_run]
         name = done.path if done.act in ("retrieve", "delete", "touch", "conflict") else done.key
         if done.act == "rename":
             name = f"{done.other} to {done.key if done.other.startswith(f'{self.key}/') else done.path}"
@@ -236,7 +236,7 @@ class SyncReport(Report):
             say(f"{counted(self._counts.total(), 'change')} would be made; nothing was changed")
             return
         parts = []
-        for action, words in SYNCHRONISED.items():
+        for action, words in SYNC_ACTION_WORDS.items():
             if count := self._counts[action]:
                 size = f", {format_size(self._bytes[action])}" if action in ("store", "retrieve") else ""
                 sent = f", {format_size(self._sent)} sent" if action == "store" else ""

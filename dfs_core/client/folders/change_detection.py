@@ -13,15 +13,15 @@ from enum import Enum, auto
 from typing import NamedTuple, Self
 
 from dfs_core.client.filenames import is_folder_key
-from dfs_core.client.folders.command_policy import Reads
-from dfs_core.client.tree import TIME_MAX_NS, Found, has_date, mtime_of
+from dfs_core.client.folders.command_policy import ReadPolicy
+from dfs_core.client.tree import TIME_MAX_NS, Found, has_mtime, mtime_of
 from dfs_core.encoding.control_messages import KeyEntry
 
 SETTLE_S = 60  # a ctime is trusted only if it was this old when the file was read (see `state_db`)
 UNKNOWN_NS = -1  # recorded in place of an untrusted ctime, so that the file is read again
 
 
-class Same(Enum):
+class ContentMatch(Enum):
     """The degree of certainty that a local file has the same content as a stored version."""
 
     SURE = auto()
@@ -57,7 +57,7 @@ class KnownFile(NamedTuple):
         settled = abs(now_ns - self.ctime_ns) >= settle_s * 10**9
         return self if settled else self._replace(ctime_ns=UNKNOWN_NS)
 
-    def is_still(self, found: Found, entry: KeyEntry) -> bool:
+    def matches_both_sides(self, found: Found, entry: KeyEntry) -> bool:
         """Return whether both the local file and the stored version still match this record.
 
         This is the fast path, which nearly all files take.
@@ -71,37 +71,39 @@ class KnownFile(NamedTuple):
             and self.mode == file_stat.st_mode
         )
 
-    def has_content(self, now: KnownFile) -> bool:
+    def probably_unchanged(self, now: KnownFile) -> bool:
         """Return whether `now` has the same size, mtime and file type, so that the content is probably unchanged."""
         kinds = stat.S_IFMT(self.mode), stat.S_IFMT(now.mode)
         return (self.size, self.mtime_ns, kinds[0]) == (now.size, now.mtime_ns, kinds[1])
 
-    def has_facts(self, now: KnownFile) -> bool:
+    def has_same_attributes(self, now: KnownFile) -> bool:
         """Return whether `now` has the same size, mtime, file type and permissions. The ctime is not compared."""
-        return self.has_content(now) and stat.S_IMODE(self.mode) == stat.S_IMODE(now.mode)
+        return self.probably_unchanged(now) and stat.S_IMODE(self.mode) == stat.S_IMODE(now.mode)
 
-    def is_surely(self, now: KnownFile) -> bool:
+    def certainly_unchanged(self, now: KnownFile) -> bool:
         """Return whether `now` has the same size, mtime, file type and ctime, which proves the content unchanged."""
-        return self.has_content(now) and self.ctime_ns == now.ctime_ns
+        return self.probably_unchanged(now) and self.ctime_ns == now.ctime_ns
 
 
-def compare(found: Found, entry: KeyEntry, known: KnownFile | None = None, reads: Reads = Reads.DOUBTFUL) -> Same:
+def compare(
+    found: Found, entry: KeyEntry, known: KnownFile | None = None, reads: ReadPolicy = ReadPolicy.POSSIBLY_CHANGED
+) -> ContentMatch:
     """Judge from attributes alone whether a local file has the content of the stored version `entry`.
 
     `known` is the record from the last time that the file was read. A directory has no content, so it always matches.
     """
     if is_folder_key(entry.key):
-        return Same.SURE
+        return ContentMatch.SURE
     is_symlink = stat.S_ISLNK(found.facts.st_mode)
     if entry.size != found.facts.st_size or stat.S_ISLNK(entry.mode) != is_symlink:
-        return Same.NO
-    if reads is Reads.ALL:
-        return Same.LIKELY
+        return ContentMatch.NO
+    if reads is ReadPolicy.ALL:
+        return ContentMatch.LIKELY
     if known is not None and known.version == entry.version:
         now = KnownFile.of(entry.key, 0, found.facts)
-        if known.has_content(now):
-            return Same.SURE if known.is_surely(now) else Same.LIKELY
-    return Same.LIKELY if has_date(found, entry) else Same.NO
+        if known.probably_unchanged(now):
+            return ContentMatch.SURE if known.certainly_unchanged(now) else ContentMatch.LIKELY
+    return ContentMatch.LIKELY if has_mtime(found, entry) else ContentMatch.NO
 
 
 def has_attributes(found: Found, entry: KeyEntry, known: KnownFile | None = None) -> bool:
@@ -109,22 +111,22 @@ def has_attributes(found: Found, entry: KeyEntry, known: KnownFile | None = None
     if (
         known is not None
         and known.version == entry.version
-        and known.has_facts(KnownFile.of(entry.key, 0, found.facts))
+        and known.has_same_attributes(KnownFile.of(entry.key, 0, found.facts))
     ):
         return True
     mode = found.facts.st_mode
     if is_folder_key(entry.key):
         return not entry.mode or stat.S_IMODE(entry.mode) == stat.S_IMODE(mode)
     has_mode = not entry.mode or stat.S_ISLNK(mode) or (entry.mode ^ mode) & 0o777 == 0  # mode 0 means unknown
-    return has_mode and has_date(found, entry)
+    return has_mode and has_mtime(found, entry)
 
 
-def looks_same(found: Found, entry: KeyEntry) -> bool:
+def attributes_match(found: Found, entry: KeyEntry) -> bool:
     """Return whether a local file has the size, type, mtime and permissions of the stored version `entry`.
 
     The file must still be read to know whether the content is the same.
     """
-    return compare(found, entry) is not Same.NO and has_attributes(found, entry)
+    return compare(found, entry) is not ContentMatch.NO and has_attributes(found, entry)
 
 
 def newer_side(found: Found, entry: KeyEntry) -> str:
@@ -132,6 +134,6 @@ def newer_side(found: Found, entry: KeyEntry) -> str:
 
     Returns "" if the two are equal within the resolution of the file system.
     """
-    if has_date(found, entry):
+    if has_mtime(found, entry):
         return ""
     return "folder" if mtime_of(found.facts) > entry.mtime_ns else "store"

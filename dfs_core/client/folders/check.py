@@ -9,12 +9,12 @@ import msgspec
 
 from dfs_core.client.client import Client
 from dfs_core.client.filenames import is_folder_key
-from dfs_core.client.folders.change_detection import Same, compare, newer_side
-from dfs_core.client.folders.command_policy import CHECK, Links
-from dfs_core.client.folders.common import OF_ONE_FILE, has_content_of, in_flight
+from dfs_core.client.folders.change_detection import ContentMatch, compare, newer_side
+from dfs_core.client.folders.command_policy import CHECK, SymlinkPolicy
+from dfs_core.client.folders.common import PER_FILE_ERRORS, has_stored_content, run_concurrently
 from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.folders.scan import Pair
-from dfs_core.client.folders.tree_diff import TreeDiff, rejoin
+from dfs_core.client.folders.tree_diff import TreeDiff, merge_remapped
 from dfs_core.client.tree import Found, Problem, Root, Walked
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ class CheckWatcher(Protocol):
     """Callbacks that receive the results of `check_folder`. They run in the event loop and must not block."""
 
     def same(self, found: Found) -> None: ...
-    def unlike(self, difference: Mismatch) -> None: ...
+    def differs(self, difference: Mismatch) -> None: ...
     def failed(self, problem: Problem) -> None: ...
 
 
@@ -44,7 +44,7 @@ async def check_folder(
     watcher: CheckWatcher,
     how: Walked = Walked(),  # noqa: B008 - immutable
     *,
-    seen: StatCache | None = None,
+    stat_cache: StatCache | None = None,
 ) -> bool:
     """Read the files below `root` and compare their hashes with those of the stored versions.
 
@@ -53,15 +53,17 @@ async def check_folder(
     in the cluster. Returns whether the cluster's key listing may be stale.
     """
     root = root._replace(key=(await find_folder(client, root.key))[0])
-    links = Links.KEEP if how.keep_links else CHECK.links
+    links = SymlinkPolicy.KEEP if how.keep_links else CHECK.links
 
     def classify(pair: Pair) -> tuple[Pair, bool] | None:
         """Return the pair and whether its two sides certainly match. Returns None for a directory."""
         key, found, entry = pair
         if is_folder_key(key):
             return None
-        known = seen.known(key, found.path, found.facts) if seen is not None and found is not None else None
-        return pair, found is not None and entry is not None and compare(found, entry, known) is Same.SURE
+        known = (
+            stat_cache.lookup(key, found.path, found.facts) if stat_cache is not None and found is not None else None
+        )
+        return pair, found is not None and entry is not None and compare(found, entry, known) is ContentMatch.SURE
 
     scan = TreeDiff(client, root, classify, how, links, hashes=True)
 
@@ -75,26 +77,26 @@ async def check_folder(
                     watcher.same(pair.found)
                 else:
                     yield pair
-        for pair in (await rejoin(one_sided, root, [problem.key for problem in scan.problems]))[0]:
+        for pair in (await merge_remapped(one_sided, root, [problem.key for problem in scan.problems]))[0]:
             yield pair
 
     async def check(pair: Pair) -> None:
         key, found, entry = pair
         if found is None:
-            watcher.unlike(Mismatch("removed", key, ""))
+            watcher.differs(Mismatch("removed", key, ""))
         elif entry is None:
-            watcher.unlike(Mismatch("added", key, found.path))
+            watcher.differs(Mismatch("added", key, found.path))
         else:
             same = compare(found, entry, reads=CHECK.reads)
             try:
-                if same is not Same.NO and await has_content_of(client, found, entry, seen):
+                if same is not ContentMatch.NO and await has_stored_content(client, found, entry, stat_cache):
                     watcher.same(found._replace(key=key))
                 else:
-                    watcher.unlike(Mismatch("changed", key, found.path, newer_side(found, entry)))
-            except OF_ONE_FILE as error:
+                    watcher.differs(Mismatch("changed", key, found.path, newer_side(found, entry)))
+            except PER_FILE_ERRORS as error:
                 watcher.failed(Problem(found.path, error))
 
-    await in_flight(pairs(), check)
+    await run_concurrently(pairs(), check)
     for problem in scan.problems:
         watcher.failed(problem)
     return scan.stale

@@ -14,14 +14,14 @@ class Direction(StrEnum):
     BOTH = "both"
 
 
-class Reads(Enum):
+class ReadPolicy(Enum):
     """The rule for which local files are read and hashed, among those that have the size of their stored version."""
 
-    DOUBTFUL = auto()
+    POSSIBLY_CHANGED = auto()
     ALL = auto()
 
 
-class Links(Enum):
+class SymlinkPolicy(Enum):
     """The ways in which a command can treat a local symlink."""
 
     FOLLOW = auto()  # as the file that it points to
@@ -29,11 +29,11 @@ class Links(Enum):
     KEEP = auto()  # as a symlink
 
 
-class Gone(Enum):
+class VanishedPolicy(Enum):
     """The reaction to a local file that disappears after the comparison and before its upload."""
 
     IGNORE = auto()
-    TELL = auto()  # report an error, since the file may have been renamed
+    REPORT = auto()  # report an error, since the file may have been renamed
 
 
 class FolderPolicy(NamedTuple):
@@ -44,21 +44,27 @@ class FolderPolicy(NamedTuple):
     the one that was compared.
     """
 
-    leads: Direction = Direction.UP
+    direction: Direction = Direction.UP
     removes: bool = False
-    agreed_only: bool = False
-    reads: Reads = Reads.DOUBTFUL
-    links: Links = Links.FOLLOW
-    expects: bool = False
-    gone: Gone = Gone.IGNORE
+    shared_only: bool = False
+    reads: ReadPolicy = ReadPolicy.POSSIBLY_CHANGED
+    links: SymlinkPolicy = SymlinkPolicy.FOLLOW
+    conditional_writes: bool = False
+    vanished: VanishedPolicy = VanishedPolicy.IGNORE
 
 
 STORE = FolderPolicy()
-CHECK = FolderPolicy(reads=Reads.ALL, links=Links.AS_STORED, gone=Gone.TELL)
+CHECK = FolderPolicy(reads=ReadPolicy.ALL, links=SymlinkPolicy.AS_STORED, vanished=VanishedPolicy.REPORT)
 SYNC = {
-    Direction.UP: FolderPolicy(links=Links.AS_STORED, gone=Gone.TELL),
-    Direction.DOWN: FolderPolicy(Direction.DOWN, links=Links.AS_STORED, gone=Gone.TELL),
-    Direction.BOTH: FolderPolicy(Direction.BOTH, agreed_only=True, links=Links.AS_STORED, expects=True, gone=Gone.TELL),
+    Direction.UP: FolderPolicy(links=SymlinkPolicy.AS_STORED, vanished=VanishedPolicy.REPORT),
+    Direction.DOWN: FolderPolicy(Direction.DOWN, links=SymlinkPolicy.AS_STORED, vanished=VanishedPolicy.REPORT),
+    Direction.BOTH: FolderPolicy(
+        Direction.BOTH,
+        shared_only=True,
+        links=SymlinkPolicy.AS_STORED,
+        conditional_writes=True,
+        vanished=VanishedPolicy.REPORT,
+    ),
 }
 
 
@@ -67,5 +73,5 @@ def sync_policy(
 ) -> FolderPolicy:
     """Return the policy for `dfs-core sync` with these command line options."""
     policy = SYNC[direction]._replace(removes=delete)
-    policy = policy._replace(reads=Reads.ALL) if checksum else policy
-    return policy._replace(links=Links.KEEP) if keep_links else policy
+    policy = policy._replace(reads=ReadPolicy.ALL) if checksum else policy
+    return policy._replace(links=SymlinkPolicy.KEEP) if keep_links else policy

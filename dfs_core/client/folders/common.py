@@ -11,27 +11,27 @@ from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from dfs_core.client.client import Client
-from dfs_core.client.connection import lasting
+from dfs_core.client.connection import with_reconnect
 from dfs_core.client.tree import Found
-from dfs_core.client.upload import hash_source, open_found, open_found_now
+from dfs_core.client.upload import hash_source, open_found, open_found_blocking
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
 from dfs_core.errors import FileChanged, FileUnusable, IntegrityError, InvalidInput, NotFound, Refused
-from dfs_core.limits import COMMIT_TIMEOUT_S, FILES_IN_FLIGHT, GROUP_BYTES_MAX, MIB
+from dfs_core.limits import BATCH_BYTES_MAX, COMMIT_TIMEOUT_S, FILES_IN_FLIGHT, MIB
 
 if TYPE_CHECKING:
     from dfs_core.client.folders.state_db import StatCache
 
 Item = TypeVar("Item")
-LOST_LINKS_MAX = 3  # retries for one file after the connection to the node was lost
-TAKES_GROUPS = (0, 2)  # the first release whose nodes transfer small files in batches
-GROUP_FILES = 256
+CONNECTION_RETRIES_MAX = 3  # retries for one file after the connection to the node was lost
+BATCHING_RELEASE = (0, 2)  # the first release whose nodes transfer small files in batches
+BATCH_FILES = 256
 LARGE_BYTES = MIB
 LARGE_IN_FLIGHT = 6  # limit for files above LARGE_BYTES: the node buffers several MiB of each
-GROUPS_IN_FLIGHT = 2  # one being processed by the node and one in transit; more would only use memory
-FIRST_FILES = 32  # the first batch is small so that it is sent early; each later one is twice as large
-LEADER_BACK_S = COMMIT_TIMEOUT_S  # as long as an upload waits for a leader
+BATCHES_IN_FLIGHT = 2  # one being processed by the node and one in transit; more would only use memory
+FIRST_BATCH_FILES = 32  # the first batch is small so that it is sent early; each later one is twice as large
+LEADER_WAIT_S = COMMIT_TIMEOUT_S  # as long as an upload waits for a leader
 _STALE_RETRY_S = 0.2
-OF_ONE_FILE = (FileUnusable, IntegrityError, InvalidInput, NotFound, Refused)
+PER_FILE_ERRORS = (FileUnusable, IntegrityError, InvalidInput, NotFound, Refused)
 
 
 class PageRetry:
@@ -48,7 +48,7 @@ class PageRetry:
         """Fetch one page of keys, retrying while it is stale. `fetch` is `Client.page_keys` with its arguments
         bound.
         """
-        deadline = time.monotonic() + LEADER_BACK_S
+        deadline = time.monotonic() + LEADER_WAIT_S
         page = await fetch(patient=self._waits)
         while page.stale and time.monotonic() < deadline and self._waits:
             await asyncio.sleep(_STALE_RETRY_S)
@@ -66,14 +66,14 @@ async def pages(client: Client, prefix: str, *, removed: bool = False, hashes: b
     after = ""
     while True:
         fetch = partial(client.page_keys, prefix, after, removed=removed, folders=True, hashes=hashes)
-        page = await lasting(partial(page_retry.page, fetch))
+        page = await with_reconnect(partial(page_retry.page, fetch))
         yield page
         if not page.after:
             return
         after = page.after
 
 
-async def content_in_store(client: Client, entry: KeyEntry) -> str:
+async def stored_hash(client: Client, entry: KeyEntry) -> str:
     """Return the content hash of a stored version. If the listing did not include it, fetch it from the node."""
     if entry.hash:
         return entry.hash
@@ -82,10 +82,10 @@ async def content_in_store(client: Client, entry: KeyEntry) -> str:
         async with client.retrieve_stream(entry.key, version=entry.version, start=0, end=0) as stored:
             return stored.entry.hash
 
-    return await lasting(fetch)
+    return await with_reconnect(fetch)
 
 
-async def content_of(found: Found) -> str:
+async def local_hash(found: Found) -> str:
     """Return the BLAKE3 hash of a local file, or of the target path of a symlink that is stored as a symlink.
 
     Raises FileUnusable if the file cannot be read, and FileChanged if it changes while it is read.
@@ -97,23 +97,25 @@ async def content_of(found: Found) -> str:
         await source.close()
 
 
-async def has_content_of(client: Client, found: Found, entry: KeyEntry, stat_cache: StatCache | None = None) -> bool:
+async def has_stored_content(
+    client: Client, found: Found, entry: KeyEntry, stat_cache: StatCache | None = None
+) -> bool:
     """Read a local file and return whether it has the same hash as the stored version.
 
     A match is recorded in `stat_cache`, so that the file need not be read next time.
     """
-    expected = await content_in_store(client, entry)
+    expected = await stored_hash(client, entry)
     source = await open_found(found)
     try:
         same = await hash_source(source) == expected
     finally:
         await source.close()
     if same and stat_cache is not None and not source.touched:
-        stat_cache.remember(entry.key, entry.version, source.facts, source.began_ns)
+        stat_cache.remember(entry.key, entry.version, source.file_stat, source.began_ns)
     return same
 
 
-def contents_of_small(files: Sequence[Found]) -> list[str]:
+def hash_small_files(files: Sequence[Found]) -> list[str]:
     """Return the content hash of each small file. Does blocking I/O.
 
     The hash is "" for a file that could not be read in one piece; the caller must hash that file separately.
@@ -122,7 +124,7 @@ def contents_of_small(files: Sequence[Found]) -> list[str]:
     for found in files:
         content = ""
         with contextlib.suppress(FileUnusable, FileChanged):
-            source = open_found_now(found)
+            source = open_found_blocking(found)
             content = source.content_hash() if source.descriptor < 0 else ""
             source.release()
         contents.append(content)
@@ -134,12 +136,12 @@ def release_of(version: str) -> tuple[int, ...]:
     return tuple(int(number) for number in re.findall(r"\d+", version)[:2])
 
 
-async def grouped(
+async def batched(
     items: AsyncIterator[Item],
     is_small: Callable[[Item], bool],
     size: Callable[[Item], int] = lambda _: 0,
     *,
-    first: int = GROUP_FILES,
+    first: int = BATCH_FILES,
 ) -> AsyncIterator[list[Item]]:
     """Yield small items in batches that are limited in count and total size, and every other item in its own list.
 
@@ -153,15 +155,15 @@ async def grouped(
             yield [item]
             continue
         filled += size(item)
-        if batch and (filled > GROUP_BYTES_MAX or len(batch) == batch_max):
+        if batch and (filled > BATCH_BYTES_MAX or len(batch) == batch_max):
             yield batch
-            batch, filled, batch_max = [], size(item), min(2 * batch_max, GROUP_FILES)
+            batch, filled, batch_max = [], size(item), min(2 * batch_max, BATCH_FILES)
         batch.append(item)
     if batch:
         yield batch
 
 
-class Moved:
+class ProgressDelta:
     """A progress callback for one transfer that converts running byte totals into increments.
 
     The increments of concurrent transfers can then be added up.
@@ -174,22 +176,22 @@ class Moved:
         self._moved(so_far - self._so_far)
         self._so_far = so_far
 
-    def take_back(self) -> None:
+    def reset(self) -> None:
         """Undo the progress reported so far, because the transfer restarts from the beginning."""
         self(0)
 
 
-async def each(items: Iterable[Item]) -> AsyncIterator[Item]:
+async def as_async(items: Iterable[Item]) -> AsyncIterator[Item]:
     """Yield the items of an ordinary iterable asynchronously."""
     for item in items:
         yield item
 
 
-async def in_flight(
-    items: AsyncIterator[Item], work: Callable[[Item], Awaitable[None]], at_once: int = FILES_IN_FLIGHT
+async def run_concurrently(
+    items: AsyncIterator[Item], work: Callable[[Item], Awaitable[None]], concurrency: int = FILES_IN_FLIGHT
 ) -> None:
     """Run `work` on each item, at most `concurrency` at a time. The first error cancels the rest and is raised."""
-    slots = asyncio.Semaphore(at_once)
+    slots = asyncio.Semaphore(concurrency)
 
     async def run(item: Item) -> None:
         try:

@@ -11,24 +11,24 @@ from collections.abc import Collection
 from blake3 import blake3
 
 
-def asked_about(keys: Collection[str]) -> str:
+def keys_digest(keys: Collection[str]) -> str:
     """Return a hash that identifies this exact set of keys, to tie a confirmation to the files that were shown."""
     return blake3("\0".join(sorted(keys)).encode()).hexdigest(16)
 
 
-class Answer:
+class DeleteConfirmation:
     """The sets of files whose deletion the user has confirmed, each identified by its `keys_digest`."""
 
     def __init__(self, digests: Collection[str] = ()) -> None:
         self._digests = frozenset(digests)
         self._confirmed_keys = set[str]()  # the confirmed keys, filled in when `covers` sees a matching digest
 
-    def holds(self, keys: Collection[str]) -> bool:
+    def covers(self, keys: Collection[str]) -> bool:
         """Return whether the user has confirmed the deletion of all these keys.
 
         Once a confirmed set has been seen, any part of it is covered too, since some files may already have been
         deleted.
         """
-        if asked_about(keys) in self._digests:
+        if keys_digest(keys) in self._digests:
             self._confirmed_keys.update(keys)
         return bool(keys) and self._confirmed_keys.issuperset(keys)

@@ -23,13 +23,13 @@ from typing import NamedTuple
 
 from dfs_core.client.client import Client
 from dfs_core.client.filenames import folders_above, is_below, key_part
-from dfs_core.client.folders.delete_confirmation import asked_about
-from dfs_core.client.folders.plan import Act, Step, SyncOptions
+from dfs_core.client.folders.delete_confirmation import keys_digest
+from dfs_core.client.folders.plan import Step, SyncAction, SyncOptions
 from dfs_core.client.folders.restore import removed_below
 from dfs_core.client.folders.scan import Pair
 from dfs_core.client.folders.state_db import SyncBase
-from dfs_core.client.folders.tree_overlap import GONE_MIN, Overlap
-from dfs_core.client.tree import Root, has_date, has_files
+from dfs_core.client.folders.tree_overlap import MASS_DELETION_MIN, Overlap
+from dfs_core.client.tree import Root, has_files, has_mtime
 from dfs_core.disk.mounts import mounts_of
 from dfs_core.errors import DfsError, NoMajority, Unconfirmed
 
@@ -37,14 +37,16 @@ _NAMES_SHOWN = 3
 _COARSE_NS = 2 * 10**9  # the coarsest mtime resolution of any file system (FAT)
 
 
-def removed(steps: Sequence[Step], action: Act) -> list[Step]:
+def net_removals(steps: Sequence[Step], action: SyncAction) -> list[Step]:
     """Return the steps with `action` (REMOVE or DELETE) that make a file disappear without a replacement.
 
     Left out are files that seem to be renamed, files replaced by a directory, and files whose directory is replaced by
     a file.
     """
-    adds = Act.STORE if action is Act.REMOVE else Act.RETRIEVE
-    new = {step.pair.key: step.pair for step in steps if step.act is adds and None in step.pair and not step.is_folder}
+    adds = SyncAction.STORE if action is SyncAction.REMOVE else SyncAction.RETRIEVE
+    new = {
+        step.pair.key: step.pair for step in steps if step.action is adds and None in step.pair and not step.is_folder
+    }
     folders = {above for key in new for above in folders_above(key)}
     candidates: defaultdict[tuple[int, int], list[Pair]] = defaultdict(list)
     for pair in new.values():
@@ -53,7 +55,7 @@ def removed(steps: Sequence[Step], action: Act) -> list[Step]:
     for step in steps:
         key = step.pair.key
         if (
-            step.act is not action
+            step.action is not action
             or step.is_folder
             or key in folders
             or any(above in new for above in folders_above(key))
@@ -79,12 +81,12 @@ def _rename_signature(pair: Pair) -> tuple[int, int]:
 
 def _may_be_renamed(one: Pair, other: Pair) -> bool:
     found, entry = one.found or other.found, one.entry or other.entry
-    return found is not None and entry is not None and has_date(found, entry)
+    return found is not None and entry is not None and has_mtime(found, entry)
 
 
 def _is_missing(step: Step) -> bool:
     """Return whether the step is for a file that was on disk at the last run and is missing now."""
-    return step.pair.found is None and step.agreed is not None and not step.is_folder
+    return step.pair.found is None and step.base is not None and not step.is_folder
 
 
 def _was_excluded(step: Step) -> bool:
@@ -92,10 +94,10 @@ def _was_excluded(step: Step) -> bool:
 
     The user may have deleted such a file on one side only to save space.
     """
-    return step.act in (Act.REMOVE, Act.DELETE) and step.agreed is not None and step.agreed.was_excluded
+    return step.action in (SyncAction.REMOVE, SyncAction.DELETE) and step.base is not None and step.base.was_excluded
 
 
-async def first_removal(client: Client, key: str, gone: Sequence[Step]) -> str:
+async def first_removal_time(client: Client, key: str, gone: Sequence[Step]) -> str:
     """Return the time at which the first file of `gone` was removed from the cluster, formatted for `restore --since`.
 
     `key` is the synced key prefix. Without `--since`, `restore -r` would also bring back files that were deliberately
@@ -110,7 +112,7 @@ async def first_removal(client: Client, key: str, gone: Sequence[Step]) -> str:
     return datetime.fromtimestamp(first_ms // 1000).isoformat() if first_ms else ""
 
 
-class Checked(NamedTuple):
+class GuardResult(NamedTuple):
     """The delete guard's decision on which steps of a sync may be carried out.
 
     `skipped` has an error for each part of the folder that is left unchanged. `error` is set if the user must confirm
@@ -119,22 +121,22 @@ class Checked(NamedTuple):
     """
 
     steps: list[Step]
-    held: list[Unconfirmed]
-    doubt: Unconfirmed | None
+    skipped: list[Unconfirmed]
+    error: Unconfirmed | None
     mounts: set[Path]
-    gone: Sequence[Step] = ()
+    unconfirmed_steps: Sequence[Step] = ()
 
 
-class Guard:
+class DeleteGuard:
     """Checks the planned steps of a sync for mass deletions and missing disks before any step is carried out."""
 
     def __init__(self, root: Root, sync_base: SyncBase, options: SyncOptions) -> None:
         self._folder, self._key, self._sync_base = Path(os.path.realpath(root.path)), root.key, sync_base
         self._confirmed, self._max_delete = options.confirmed, options.confirmed or options.max_delete
-        self._confirmation = options.answer
-        self.left_alone = set[str]()  # key prefixes of the disks on which nothing is changed
+        self._confirmation = options.confirmation
+        self.skipped_prefixes = set[str]()  # key prefixes of the disks on which nothing is changed
 
-    def check(self, steps: list[Step], overlap: Overlap | None) -> Checked:
+    def check(self, steps: list[Step], overlap: Overlap | None) -> GuardResult:
         """Decide which steps may be carried out and which need the user's confirmation. Does blocking I/O.
 
         `overlap` is None if only part of the folder was compared.
@@ -143,23 +145,25 @@ class Guard:
         known = self._sync_base.mounts() or now
         skipped: list[Unconfirmed] = []
         emptied = {
-            path for path in known & now if overlap is not None and not overlap.has_files_below(self._key_of(path))
+            path
+            for path in known & now
+            if overlap is not None and not overlap.has_common_files_below(self._key_of(path))
         }
         for before, after in self._changed_mounts(known, now, emptied):
             mount = max(before | after, key=lambda path: len(path.parts))
             rest = [step for step in steps if not self._is_in(step, mount)]
             if overlap is None:
                 steps = rest  # skip this disk until the next full comparison
-                self.left_alone.add(self._key_of(mount))
+                self.skipped_prefixes.add(self._key_of(mount))
                 continue
             gone = [step for step in steps if self._is_in(step, mount) and _is_missing(step)]
             if self._confirmed or not gone:
                 known = known - before | after  # the mount has changed, but its files are present or the user confirmed
                 continue
-            gone = [step for step in gone if step.act is not Act.KEEP]
+            gone = [step for step in gone if step.action is not SyncAction.KEEP]
             if not gone:
                 continue
-            if self._confirmation.holds(_keys(gone)):
+            if self._confirmation.covers(_keys(gone)):
                 known = known - before | after
                 continue
             state = "was mounted after" if mount in after else "is not mounted, but was at"
@@ -168,26 +172,28 @@ class Guard:
             text = f"{state} the last run, and lacks {_format_count(gone)}. Nothing was changed there"
             error = self._build_error(mount, text, gone, "--yes")
             if self._folder.is_relative_to(mount):
-                return Checked(steps, skipped, error, known)
+                return GuardResult(steps, skipped, error, known)
             skipped.append(error)
             steps = rest
-            self.left_alone.add(self._key_of(mount))
+            self.skipped_prefixes.add(self._key_of(mount))
         excluded = [step for step in steps if _was_excluded(step)]
-        if excluded and not self._confirmed and not self._confirmation.holds(_keys(excluded)):
+        if excluded and not self._confirmed and not self._confirmation.covers(_keys(excluded)):
             reason = f"{self._format_files(excluded)} were excluded at the last run, so they stay on the other side"
             text, effect = (
                 f"{reason}. To remove them, run sync once with --yes",
                 f"remove {_format_count(excluded)} on the other side, too",
             )
-            about = asked_about(_keys(excluded))
+            about = keys_digest(_keys(excluded))
             skipped.append(Unconfirmed(str(self._folder), text, len(excluded), effect, reason, about))
             steps = [step for step in steps if not _was_excluded(step)]
         gone = [
-            step for action in (Act.REMOVE, Act.DELETE) for step in self._needing_confirmation(steps, action, overlap)
+            step
+            for action in (SyncAction.REMOVE, SyncAction.DELETE)
+            for step in self._needing_confirmation(steps, action, overlap)
         ]
-        if self._confirmation.holds(_keys(gone)):
+        if self._confirmation.covers(_keys(gone)):
             gone = []
-        return Checked(steps, skipped, self.too_many(gone) if gone else None, known, gone)
+        return GuardResult(steps, skipped, self.mass_deletion_error(gone) if gone else None, known, gone)
 
     def _changed_mounts(
         self, known: set[Path], now: set[Path], lost: set[Path]
@@ -212,32 +218,32 @@ class Guard:
     def _is_in(self, step: Step, mount: Path) -> bool:
         return is_below(step.pair.key, self._key_of(mount))
 
-    def _needing_confirmation(self, steps: Sequence[Step], action: Act, overlap: Overlap | None) -> list[Step]:
+    def _needing_confirmation(self, steps: Sequence[Step], action: SyncAction, overlap: Overlap | None) -> list[Step]:
         """Return the steps with `action` (REMOVE or DELETE) that need the user's confirmation."""
-        gone = removed(steps, action)
+        gone = net_removals(steps, action)
         if self._max_delete is not None:
             return gone if len(gone) > self._max_delete else []
-        if len(gone) < GONE_MIN:
-            if action is Act.DELETE and all(step.agreed is None for step in gone):
+        if len(gone) < MASS_DELETION_MIN:
+            if action is SyncAction.DELETE and all(step.base is None for step in gone):
                 return []  # these files were probably never stored, so they will be kept anyway
-            adds = Act.STORE if action is Act.REMOVE else Act.RETRIEVE
-            new = sum(step.act is adds and None in step.pair and not step.is_folder for step in steps)
-            if len(gone) <= new and not any(step.is_strange for step in gone):
+            adds = SyncAction.STORE if action is SyncAction.REMOVE else SyncAction.RETRIEVE
+            new = sum(step.action is adds and None in step.pair and not step.is_folder for step in steps)
+            if len(gone) <= new and not any(step.never_shared for step in gone):
                 return []
         if overlap is None:
-            are_few = 0 < self._sync_base.files() <= len(gone)
+            are_few = 0 < self._sync_base.file_count() <= len(gone)
         else:
-            are_few = overlap.are_few([step.pair.key for step in gone], on_disk=action is Act.REMOVE)
-        return gone if are_few else [step for step in gone if step.agreed is not None and step.agreed.was_doubted]
+            are_few = overlap.hardly_any_left([step.pair.key for step in gone], on_disk=action is SyncAction.REMOVE)
+        return gone if are_few else [step for step in gone if step.base is not None and step.base.was_unconfirmed]
 
-    def too_many(self, gone: Sequence[Step], removed_at: str = "") -> Unconfirmed:
+    def mass_deletion_error(self, gone: Sequence[Step], removed_at: str = "") -> Unconfirmed:
         """Build the error that explains why the removals in `gone` need confirmation.
 
         `removed_at` is the result of `first_removal_time`, for the suggested `restore` command.
         """
         if self._max_delete is not None:
             reason = f"more than {self._max_delete:,} files would be removed in one run, so none was removed"
-        elif gone[0].act is Act.DELETE:
+        elif gone[0].action is SyncAction.DELETE:
             reason = f"has {_format_count(gone)} that are gone from {self._key}/ in the cluster. They were not deleted"
         else:
             state = f"lacks {_format_count(gone)}" if has_files(self._folder) else "is empty"
@@ -250,21 +256,21 @@ class Guard:
     ) -> Unconfirmed:
         """Build an Unconfirmed error that explains what confirming would do, and how to get the files back instead."""
         does, instead, effect = [], [], []
-        if lost := [step for step in gone if step.act is Act.REMOVE]:
+        if lost := [step for step in gone if step.action is SyncAction.REMOVE]:
             does.append(f"removes {self._format_files(lost)} from {self._key}/ in the cluster, too")
             command = f"dfs-core sync {shlex.quote(str(self._folder))} {shlex.quote(self._key)} --down --yes"
             instead.append(f". To bring them back onto the disk instead, run '{command}'")
             effect.append(f"remove {_format_count(lost)} from {self._key}/ in the cluster, too")
-        if lost := [step for step in gone if step.act is Act.DELETE]:
+        if lost := [step for step in gone if step.action is SyncAction.DELETE]:
             does.append(f"deletes {self._format_files(lost)} here, too")
             command = f"dfs-core restore -r {shlex.quote(self._key)}{f' --since {removed_at}' if removed_at else ''}"
             instead.append(f". To bring them back to the cluster instead, run '{command}'")
             effect.append(f"delete {_format_count(lost)} in {path}, too")
-        if lost := [step for step in gone if step.act is Act.RETRIEVE]:
+        if lost := [step for step in gone if step.action is SyncAction.RETRIEVE]:
             does.append(f"retrieves {self._format_files(lost)} again")
             effect.append(f"retrieve {_format_count(lost)} to {path}")
         text = f"{reason}. With {option}, sync {' and '.join(does)}{''.join(instead)}"
-        return Unconfirmed(str(path), text, len(gone), " and ".join(effect), reason, asked_about(_keys(gone)))
+        return Unconfirmed(str(path), text, len(gone), " and ".join(effect), reason, keys_digest(_keys(gone)))
 
     def _format_files(self, steps: Sequence[Step]) -> str:
         """Format the number of files and the first few names, as in "5 files (a.jpg, b/c.jpg, d.jpg, …)"."""
@@ -281,7 +287,7 @@ def _format_count(steps: Sequence[Step]) -> str:
     return f"{len(steps):,} file{'s' * (len(steps) != 1)}"
 
 
-async def unconfirmed(client: Client) -> NoMajority:
+async def stale_listing_error(client: Client) -> NoMajority:
     """Return the NoMajority error to raise when a change needs an up-to-date key listing and no leader confirmed it."""
     status = await client.status()
     up = {peer.node for peer in status.peers if peer.liveness in ("self", "up")}

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from inotify_simple import INotify, flags
 
 from dfs_core.client.tree import identity_of
-from dfs_core.disk.mounts import changes_unseen, mounts_of
+from dfs_core.disk.mounts import misses_inotify_events, mounts_of
 
 _CONTENT = flags.MODIFY | flags.CLOSE_WRITE | flags.ATTRIB
 _NAMES = flags.CREATE | flags.DELETE | flags.MOVED_FROM | flags.MOVED_TO
@@ -28,7 +28,7 @@ _LIMITS = {
 }
 
 
-class Noticed(NamedTuple):
+class ChangedPaths(NamedTuple):
     """The paths that changed in a watched directory tree.
 
     `lost` means that the kernel dropped events. `ended` means that the watches are no longer valid and the caller must
@@ -39,8 +39,8 @@ class Noticed(NamedTuple):
     lost: bool = False
     ended: bool = False
 
-    def __or__(self, other: Noticed) -> Noticed:
-        return Noticed(self.paths | other.paths, self.lost or other.lost, self.ended or other.ended)
+    def __or__(self, other: ChangedPaths) -> ChangedPaths:
+        return ChangedPaths(self.paths | other.paths, self.lost or other.lost, self.ended or other.ended)
 
 
 class FolderEvents:
@@ -77,9 +77,9 @@ class FolderEvents:
             self._inotify = None
 
     @property
-    def blind(self) -> dict[Path, str]:
+    def unwatched(self) -> dict[Path, str]:
         """The directories in which changes may go unnoticed, each with the reason."""
-        shares = [mount.path for mount in self._mounts if changes_unseen(mount.kind)]
+        shares = [mount.path for mount in self._mounts if misses_inotify_events(mount.kind)]
         return self._watch_errors | {
             path
             if path.is_relative_to(self._folder)
@@ -97,26 +97,26 @@ class FolderEvents:
                 if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.EACCES):  # the comparison reports EACCES
                     self._watch_errors[path] = _reason(error)
 
-    def read(self, *, everywhere: bool) -> Noticed:
+    def read(self, *, everywhere: bool) -> ChangedPaths:
         """Return the changes since the last call, and start watching any new directories.
 
         With `everywhere`, also return the paths that may have changed without an event: unwatched directories and files
         that are still open for writing.
         """
-        changes = self._poll() if everywhere else Noticed()
+        changes = self._poll() if everywhere else ChangedPaths()
         for wd, mask, _, name in self._inotify.read(timeout=0) if self._inotify is not None else ():
             if mask & flags.Q_OVERFLOW:
-                changes |= Noticed(lost=True)
+                changes |= ChangedPaths(lost=True)
             elif wd in self._paths:  # otherwise the directory was moved out of the tree
                 changes |= self._handle_event(wd, mask, name)
         return changes
 
-    def _handle_event(self, wd: int, mask: int, name: str) -> Noticed:
+    def _handle_event(self, wd: int, mask: int, name: str) -> ChangedPaths:
         path = self._paths[wd] / name
         if mask & flags.IGNORED:
             del self._paths[wd]
         elif not name:
-            return Noticed(frozenset((path,)), ended=path == self._folder and bool(mask & _END))
+            return ChangedPaths(frozenset((path,)), ended=path == self._folder and bool(mask & _END))
         elif mask & flags.ISDIR:
             if mask & flags.MOVED_FROM:
                 self._unwatch(path)
@@ -124,9 +124,9 @@ class FolderEvents:
                 self.watch(path)
         elif mask & flags.MODIFY:
             self._written.add(path)
-            return Noticed()
+            return ChangedPaths()
         self._written.discard(path)
-        return Noticed(frozenset((path,)))
+        return ChangedPaths(frozenset((path,)))
 
     def _unwatch(self, folder: Path) -> None:
         """Remove the watches of a directory that was moved away, and of its subdirectories."""
@@ -136,7 +136,7 @@ class FolderEvents:
                 if self._inotify is not None:
                     self._inotify.rm_watch(wd)
 
-    def _poll(self) -> Noticed:
+    def _poll(self) -> ChangedPaths:
         """Return the files that are still open for writing and the unwatched directories, and retry watching the
         latter.
 
@@ -145,13 +145,13 @@ class FolderEvents:
         """
         is_same = identity_of(self._folder) == self._identity  # renaming a parent directory causes no event
         if self._inotify is None or not is_same or mounts_of(self._folder) != self._mounts:
-            return Noticed(ended=True)
-        unwatched, written = self.blind, self._written
+            return ChangedPaths(ended=True)
+        unwatched, written = self.unwatched, self._written
         self._watch_errors, self._written = {}, set()
         for folder in unwatched:  # the limit may have been raised since
             if not any(above in unwatched for above in folder.parents):
                 self.watch(folder)
-        return Noticed(frozenset(written) | unwatched.keys())
+        return ChangedPaths(frozenset(written) | unwatched.keys())
 
 
 def _reason(error: OSError) -> str:

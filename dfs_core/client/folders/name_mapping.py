@@ -5,7 +5,7 @@ Names differ for two reasons:
 - Unicode normalization. On a Mac, names are composed (NFC); a directory that was copied from an old Mac to Linux has
   decomposed names (NFD). Both look the same, so a file that the cluster has in one form must not be stored again in the
   other.
-- A file whose name the file system rejected was downloaded under a substitute name (`local_writer.other_name`).
+- A file whose name the file system rejected was downloaded under a substitute name (`local_writer.substitute_name`).
 
 Except on a Mac, a directory can also hold two files whose names differ only in their normal form. Each then keeps its
 own name.
@@ -23,16 +23,16 @@ from functools import partial
 from pathlib import Path
 
 from dfs_core.client.client import Client
-from dfs_core.client.connection import lasting
+from dfs_core.client.connection import with_reconnect
 from dfs_core.client.filenames import file_name, folders_above, is_below, key_part
-from dfs_core.client.local_writer import PossibleNames, other_name
+from dfs_core.client.local_writer import SupportedNames, substitute_name
 from dfs_core.client.tree import Root
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import Refused
-from dfs_core.model.ids import spellings
+from dfs_core.model.ids import normal_forms
 
 # The names directly under a key prefix. The value is None for a subfolder, or if the entry is not known for certain.
-Level = Mapping[str, KeyEntry | None]
+FolderListing = Mapping[str, KeyEntry | None]
 _SUBSTITUTE_NAME = re.compile(r"~[0-9a-f]{8}(?:\.[^/]*)?(?:/|$)")
 
 
@@ -42,7 +42,7 @@ def _may_differ(name: str) -> bool:
     That is the case if it looks like a substitute for a rejected name, or has more than one Unicode normal form.
     """
     is_substitute = "~" in name and _SUBSTITUTE_NAME.search(name) is not None
-    return is_substitute or (not name.isascii() and len(spellings(name)) > 1)
+    return is_substitute or (not name.isascii() and len(normal_forms(name)) > 1)
 
 
 class NameMapper:
@@ -51,10 +51,10 @@ class NameMapper:
     Lookups are fastest in key order, because only the listings along the current path are cached.
     """
 
-    def __init__(self, root: Root, names_in: Callable[[str], Awaitable[Level]]) -> None:
+    def __init__(self, root: Root, names_in: Callable[[str], Awaitable[FolderListing]]) -> None:
         """`root.key` must be spelled as in the cluster. `names_in` lists the names directly under a key prefix."""
         self._root, self._names_in = root, names_in
-        self._listings: dict[str, Level] = {}
+        self._listings: dict[str, FolderListing] = {}
         self._substitutes: dict[str, dict[str, str]] = {}  # per key prefix: substitute name -> stored name
         self._folder = root.key, [root.key], root.key  # the last argument and result of `_matching_prefixes`
 
@@ -87,7 +87,7 @@ class NameMapper:
             return True
         named, path = (self._path(one) for one in (stored, key))
         return not await asyncio.to_thread(
-            lambda: is_another(path, named) or is_another(path, path.parent / named.name)
+            lambda: is_other_file(path, named) or is_other_file(path, path.parent / named.name)
         )
 
     def _path(self, key: str) -> Path:
@@ -119,27 +119,27 @@ class NameMapper:
         """
         if folder not in self._listings:
             self._listings[folder] = await self._names_in(folder)
-        listing, forms = self._listings[folder], spellings(part)
+        listing, forms = self._listings[folder], normal_forms(part)
         found = [one for one in forms if one in listing]
         if _SUBSTITUTE_NAME.search(part):
             if folder not in self._substitutes:
-                self._substitutes[folder] = {key_part(other_name(file_name(one))): one for one in listing}
+                self._substitutes[folder] = {key_part(substitute_name(file_name(one))): one for one in listing}
             refused = self._substitutes[folder]
             found += [refused[one] for one in forms if one in refused and refused[one] not in found]
         return found
 
 
-class DiskForms:
+class LocalNameFinder:
     """Finds the local files and directories whose names differ from a key only in their Unicode normal form.
 
     A download then goes to the existing file instead of creating a second one that looks the same, unless the cluster
     has both forms of the name.
     """
 
-    def __init__(self, folder: Path, prefix: str, names_in: Callable[[str], Awaitable[Level]]) -> None:
+    def __init__(self, folder: Path, prefix: str, names_in: Callable[[str], Awaitable[FolderListing]]) -> None:
         """`folder` is the local directory into which the keys below `prefix` are downloaded."""
         self._folder, self._prefix, self._names_in = folder, prefix, names_in
-        self._listing: tuple[str, Level] = "", {}
+        self._listing: tuple[str, FolderListing] = "", {}
         self._last = prefix, folder  # the last key prefix that was resolved, and its local directory
 
     async def find(self, key: str, alike: dict[Path, Path]) -> None:
@@ -160,7 +160,7 @@ class DiskForms:
         path = folder / file_name(part)
         if path in alike:
             return alike[path]
-        forms = () if part.isascii() else spellings(part)[1:]
+        forms = () if part.isascii() else normal_forms(part)[1:]
         if forms and (found := await asyncio.to_thread(_existing_variant, path, forms)):
             if self._listing[0] != above:
                 self._listing = above, await self._names_in(above)
@@ -180,13 +180,13 @@ def _existing_variant(path: Path, forms: Iterable[str]) -> Path | None:
     return next((one for one in map(path.with_name, map(file_name, forms)) if os.path.lexists(one)), None)
 
 
-async def listed(client: Client, folder: str) -> Level:
+async def fetch_listing(client: Client, folder: str) -> FolderListing:
     """Fetch the names directly under the key prefix `folder` from the node."""
     found: dict[str, KeyEntry | None] = {}
     prefix, after = f"{folder}/" if folder else "", ""
     while True:
         try:
-            page = await lasting(partial(client.list_level, prefix, after=after, folders=True, hashes=True))
+            page = await with_reconnect(partial(client.list_level, prefix, after=after, folders=True, hashes=True))
         except Refused as error:
             if error.reason != "version":
                 raise
@@ -198,7 +198,7 @@ async def listed(client: Client, folder: str) -> Level:
             return found
 
 
-def levels_of(keys: Iterable[tuple[str, KeyEntry | None]]) -> Mapping[str, Level]:
+def listings_from_keys(keys: Iterable[tuple[str, KeyEntry | None]]) -> Mapping[str, FolderListing]:
     """Build the listing of each key prefix from keys that are already known, without a request to the node."""
     found: defaultdict[str, dict[str, KeyEntry | None]] = defaultdict(dict)
     for key, entry in keys:
@@ -212,7 +212,7 @@ def levels_of(keys: Iterable[tuple[str, KeyEntry | None]]) -> Mapping[str, Level
     return found
 
 
-async def in_store(client: Client, root: Root, others: Sequence[Root] = ()) -> tuple[Root, bool]:
+async def resolve_root(client: Client, root: Root, others: Sequence[Root] = ()) -> tuple[Root, bool]:
     """Return `root` with its key spelled as in the cluster, and whether that key prefix exists.
 
     The spelling is left unchanged if the cluster's spelling belongs to a sibling directory, or to one of `others`, the
@@ -230,7 +230,7 @@ async def in_store(client: Client, root: Root, others: Sequence[Root] = ()) -> t
 def _has_sibling(folder: str, part: str) -> bool:
     """Return whether a different directory next to `folder` has the name for the key part `part`. Does blocking I/O."""
     path = Path(os.path.normpath(Path(folder).absolute()))
-    return is_another(path, path.parent / file_name(part))
+    return is_other_file(path, path.parent / file_name(part))
 
 
 async def find_folder(client: Client, key: str) -> tuple[str, bool]:
@@ -240,12 +240,12 @@ async def find_folder(client: Client, key: str) -> tuple[str, bool]:
     still get the cluster's spelling.
     """
     if first := await _first_below(client, key):
-        return next((one for one in spellings(key) if is_below(first, one)), key), True
+        return next((one for one in normal_forms(key) if is_below(first, one)), key), True
     above, slash, part = key.rpartition("/")
     if not slash or key.isascii():
         return key, False
     above, exists = await find_folder(client, above)
-    for one in spellings(part) if exists else ():
+    for one in normal_forms(part) if exists else ():
         if is_below(await _first_below(client, f"{above}/{one}"), f"{above}/{one}"):
             return f"{above}/{one}", True
     return f"{above}/{part}", False
@@ -253,11 +253,11 @@ async def find_folder(client: Client, key: str) -> tuple[str, bool]:
 
 async def _first_below(client: Client, key: str) -> str:
     """Return the first key below the prefix `key`, or "" if there is none. The node also tries other Unicode forms."""
-    entries = (await lasting(partial(client.page_keys, f"{key}/", limit=1, folders=True))).entries
+    entries = (await with_reconnect(partial(client.page_keys, f"{key}/", limit=1, folders=True))).entries
     return entries[0].key if entries else ""
 
 
-def is_another(path: Path, named: Path) -> bool:
+def is_other_file(path: Path, named: Path) -> bool:
     """Return whether `named` exists and is a different file (or directory) than `path`. Does blocking I/O."""
     try:
         there = named.lstat()
@@ -269,4 +269,4 @@ def is_another(path: Path, named: Path) -> bool:
         return True
     if os.path.samestat(there, here) or stat.S_ISDIR(there.st_mode) != stat.S_ISDIR(here.st_mode):
         return False  # the disk treats both forms as one name, or `path` was renamed because a directory has this name
-    return PossibleNames().is_own(named)  # a case-insensitive disk also finds names that differ in case
+    return SupportedNames().is_exact_name(named)  # a case-insensitive disk also finds names that differ in case

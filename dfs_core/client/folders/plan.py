@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import NamedTuple, cast
 
 from dfs_core.client.client import Client
-from dfs_core.client.connection import lasting
+from dfs_core.client.connection import with_reconnect
 from dfs_core.client.excludes import Excluded, Rules
 from dfs_core.client.filenames import (
     CONFLICT_MARK,
@@ -26,33 +26,40 @@ from dfs_core.client.filenames import (
     folders_above,
     is_below,
     is_folder_key,
-    one_spelling,
+    to_nfc,
 )
-from dfs_core.client.folders.change_detection import Same, compare, has_attributes
-from dfs_core.client.folders.command_policy import SYNC, Direction, FolderPolicy, Links, Reads
+from dfs_core.client.folders.change_detection import ContentMatch, compare, has_attributes
+from dfs_core.client.folders.command_policy import SYNC, Direction, FolderPolicy, ReadPolicy, SymlinkPolicy
 from dfs_core.client.folders.common import (
-    OF_ONE_FILE,
+    PER_FILE_ERRORS,
     PageRetry,
-    content_in_store,
-    content_of,
-    contents_of_small,
-    each,
-    grouped,
-    in_flight,
+    as_async,
+    batched,
+    hash_small_files,
+    local_hash,
+    run_concurrently,
+    stored_hash,
 )
-from dfs_core.client.folders.delete_confirmation import Answer
+from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
 from dfs_core.client.folders.scan import Pair, unreadable_below
-from dfs_core.client.folders.state_db import DOUBTED_NS, EXCLUDED_NS, STRANGE_NS, StatCache, SyncBase, SyncBaseEntry
-from dfs_core.client.folders.tree_diff import Outside, TreeDiff, is_in, rejoin
+from dfs_core.client.folders.state_db import (
+    EXCLUDED_NS,
+    NEVER_SHARED_NS,
+    UNCONFIRMED_NS,
+    StatCache,
+    SyncBase,
+    SyncBaseEntry,
+)
+from dfs_core.client.folders.tree_diff import IgnoredKeys, TreeDiff, is_at_or_below, merge_remapped
 from dfs_core.client.folders.tree_overlap import Overlap
-from dfs_core.client.tree import Facts, Problem, Root, Walked, needs_entry
+from dfs_core.client.tree import PackedStat, Problem, Root, Walked, needs_entry
 from dfs_core.disk.mounts import devices_without_ctime
 from dfs_core.limits import INLINE_BYTES_MAX, LIST_PAGE_MAX
 
 _HASH_LISTING_MIN = 100
 
 
-class Act(StrEnum):
+class SyncAction(StrEnum):
     """The action that a sync takes for one file."""
 
     NONE = "none"
@@ -65,15 +72,15 @@ class Act(StrEnum):
     CONFLICT = "conflict"  # both sides have changed
 
 
-_SAME = (Act.NONE, Act.AGREE)
+_SAME = (SyncAction.NONE, SyncAction.AGREE)
 
 
 class Step(NamedTuple):
     """The planned action for one file. `base` is the file's entry in the sync base (its state at the last sync)."""
 
     pair: Pair
-    act: Act
-    agreed: SyncBaseEntry | None = None
+    action: SyncAction
+    base: SyncBaseEntry | None = None
 
     @property
     def is_folder(self) -> bool:
@@ -87,25 +94,27 @@ class Step(NamedTuple):
             return 0
         return found.facts.st_size if found is not None else entry.size if entry is not None else 0
 
-    def doubted(self) -> SyncBaseEntry:
+    def unconfirmed_entry(self) -> SyncBaseEntry:
         """Return the sync base entry that marks this file as missing on one side, with its deletion not yet
         confirmed.
         """
         key, found, entry = self.pair
-        if self.agreed is not None:
-            return self.agreed if self.agreed.was_doubted else self.agreed._replace(ctime_ns=DOUBTED_NS)
+        if self.base is not None:
+            return self.base if self.base.was_unconfirmed else self.base._replace(ctime_ns=UNCONFIRMED_NS)
         if entry is not None:
-            return SyncBaseEntry(entry.version, entry.size, entry.mtime_ns, STRANGE_NS, entry.mode)
+            return SyncBaseEntry(entry.version, entry.size, entry.mtime_ns, NEVER_SHARED_NS, entry.mode)
         assert found is not None
-        return SyncBaseEntry.of(key, 0, found.facts)._replace(ctime_ns=STRANGE_NS)
+        return SyncBaseEntry.of(key, 0, found.facts)._replace(ctime_ns=NEVER_SHARED_NS)
 
     @property
-    def is_strange(self) -> bool:
+    def never_shared(self) -> bool:
         """Whether there is no record that both sides ever had this file."""
-        return self.agreed is None or self.agreed.ctime_ns == STRANGE_NS
+        return self.base is None or self.base.ctime_ns == NEVER_SHARED_NS
 
 
-def decide(pair: Pair, policy: FolderPolicy, base: SyncBaseEntry | None = None, same: Same = Same.SURE) -> Act:
+def decide(
+    pair: Pair, policy: FolderPolicy, base: SyncBaseEntry | None = None, same: ContentMatch = ContentMatch.SURE
+) -> SyncAction:
     """Choose the sync action for one file.
 
     `base` is the file's state at the last sync, if known. `same` says whether both sides have the same content.
@@ -113,34 +122,40 @@ def decide(pair: Pair, policy: FolderPolicy, base: SyncBaseEntry | None = None, 
     key, found, entry = pair
     if found is None or entry is None:
         return _decide_one_sided(pair, policy, base)
-    is_two_way = policy.leads is Direction.BOTH
+    is_two_way = policy.direction is Direction.BOTH
     now = SyncBaseEntry.of(key, 0, found.facts)
     is_current = base is not None and base.version == entry.version
-    if same is not Same.NO and has_attributes(found, entry, base):
-        is_recorded = base is not None and is_current and base.has_facts(now) and base.is_surely(now)
-        return Act.NONE if is_recorded and base is not None and (base.shared or not policy.agreed_only) else Act.AGREE
+    if same is not ContentMatch.NO and has_attributes(found, entry, base):
+        is_recorded = (
+            base is not None and is_current and base.has_same_attributes(now) and base.certainly_unchanged(now)
+        )
+        return (
+            SyncAction.NONE
+            if is_recorded and base is not None and (base.shared or not policy.shared_only)
+            else SyncAction.AGREE
+        )
     if not is_two_way:
-        return Act.STORE if policy.leads is Direction.UP else Act.RETRIEVE
-    if is_current or (base is not None and base.is_newer(entry)):
-        return Act.STORE
-    had_content = base is not None and base.has_content(now)
-    return Act.RETRIEVE if had_content or is_folder_key(key) else Act.CONFLICT
+        return SyncAction.STORE if policy.direction is Direction.UP else SyncAction.RETRIEVE
+    if is_current or (base is not None and base.is_newer_than(entry)):
+        return SyncAction.STORE
+    had_content = base is not None and base.probably_unchanged(now)
+    return SyncAction.RETRIEVE if had_content or is_folder_key(key) else SyncAction.CONFLICT
 
 
-def _decide_one_sided(pair: Pair, policy: FolderPolicy, base: SyncBaseEntry | None) -> Act:
+def _decide_one_sided(pair: Pair, policy: FolderPolicy, base: SyncBaseEntry | None) -> SyncAction:
     """Choose the sync action for a file that exists on only one side."""
     key, found, entry = pair
     had_both = base is not None and base.shared and (entry is None or base.version == entry.version)
-    removes = policy.removes and (had_both or not policy.agreed_only)
-    if policy.leads is Direction.UP:
-        return Act.STORE if found is not None else Act.REMOVE if removes else Act.KEEP
-    if policy.leads is Direction.DOWN:
-        return Act.RETRIEVE if entry is not None else Act.DELETE if removes else Act.KEEP
+    removes = policy.removes and (had_both or not policy.shared_only)
+    if policy.direction is Direction.UP:
+        return SyncAction.STORE if found is not None else SyncAction.REMOVE if removes else SyncAction.KEEP
+    if policy.direction is Direction.DOWN:
+        return SyncAction.RETRIEVE if entry is not None else SyncAction.DELETE if removes else SyncAction.KEEP
     if entry is not None:
-        return Act.REMOVE if removes else Act.RETRIEVE
+        return SyncAction.REMOVE if removes else SyncAction.RETRIEVE
     assert found is not None
-    unchanged = base is not None and base.has_content(SyncBaseEntry.of(key, 0, found.facts))
-    return Act.DELETE if removes and unchanged else Act.STORE
+    unchanged = base is not None and base.probably_unchanged(SyncBaseEntry.of(key, 0, found.facts))
+    return SyncAction.DELETE if removes and unchanged else SyncAction.STORE
 
 
 class SyncOptions(NamedTuple):
@@ -156,16 +171,16 @@ class SyncOptions(NamedTuple):
     dry_run: bool = False
     confirmed: int = 0
     max_delete: int | None = None
-    answer: Answer = Answer()
+    confirmation: DeleteConfirmation = DeleteConfirmation()
 
 
-class Compared(NamedTuple):
+class ComparisonSummary(NamedTuple):
     """A summary of the comparison between a local directory and its keys."""
 
     same: int  # the number of files that matched on both sides
     stale: bool  # no leader confirmed the key listing
     left_out: list[str]  # paths that were skipped because they hold dfs's own data
-    respelled: frozenset[str] = frozenset()  # key prefixes with a name that differs between disk and cluster
+    remapped: frozenset[str] = frozenset()  # key prefixes with a name that differs between disk and cluster
     excluded: int = 0  # the number of local files and directories that patterns exclude
     conflicts: tuple[str, ...] = ()  # paths of conflict copies (`safe_replace.conflict_name`)
 
@@ -185,21 +200,21 @@ class Planner:
         """`failed` is called for each file that cannot be compared."""
         self._client, self._root, self._policy = client, root, options.policy
         self._sync_base, self._stat_cache = sync_base, stat_cache
-        self._how = Walked(options.policy.links is Links.KEEP, folders=True, excluded=options.excluded)
+        self._how = Walked(options.policy.links is SymlinkPolicy.KEEP, folders=True, excluded=options.excluded)
         self._failed = failed
-        self.compared = Compared(0, False, [])
+        self.comparison = ComparisonSummary(0, False, [])
         self.stored_folders: set[str] = set()  # keys of the folder entries in the cluster
-        self.survivors = Overlap()
-        self.forgotten: list[str] = []  # keys in the sync base that are gone on both sides
+        self.overlap = Overlap()
+        self.obsolete_keys: list[str] = []  # keys in the sync base that are gone on both sides
         # Files that an earlier run uploaded successfully without receiving the response.
-        self.settled: dict[str, SyncBaseEntry] = {}
+        self.recovered_uploads: dict[str, SyncBaseEntry] = {}
         # Updated sync base entries of excluded files, which may be deleted or created unnoticed.
         self.excluded: dict[str, SyncBaseEntry] = {}
-        self.lost: frozenset[str] = frozenset()  # keys whose content no node can read now
+        self.unreadable_keys: frozenset[str] = frozenset()  # keys whose content no node can read now
         self._local_keys: dict[str, str] = {}  # stored key -> key derived from the local name, where they differ
         self._changed: frozenset[str] | None = None
         self._page_retry = PageRetry()
-        self.parts: list[str] = []  # the keys that were compared, each with everything below it
+        self.compared_keys: list[str] = []  # the keys that were compared, each with everything below it
 
     async def steps(self, only: Collection[str] = (), changed: Collection[str] | None = None) -> list[Step]:
         """Compare both sides and return a step for each file that needs one.
@@ -209,21 +224,23 @@ class Planner:
         unchanged. If it is None, all files on such file systems are read.
         """
         self._changed = None if changed is None else frozenset(map(_normalize_key, changed))
-        self.parts = _parts(only, self._root.key)
-        if self._policy.leads is not Direction.DOWN and self.parts == [self._root.key]:
-            self.lost = await unreadable_below(self._client, f"{self._root.key}/")
+        self.compared_keys = _parts(only, self._root.key)
+        if self._policy.direction is not Direction.DOWN and self.compared_keys == [self._root.key]:
+            self.unreadable_keys = await unreadable_below(self._client, f"{self._root.key}/")
         found: list[Step] = []
-        ignored = Outside(self._root, self._how)  # shared by all parts, since it caches the directories above each key
-        for key in self.parts:
+        ignored = IgnoredKeys(
+            self._root, self._how
+        )  # shared by all parts, since it caches the directories above each key
+        for key in self.compared_keys:
             found += await self._steps_below(key, ignored)
         return found
 
-    async def _steps_below(self, key: str, ignored: Outside) -> list[Step]:
-        sent = await asyncio.to_thread(self._sync_base.sent, key)
+    async def _steps_below(self, key: str, ignored: IgnoredKeys) -> list[Step]:
+        sent = await asyncio.to_thread(self._sync_base.pending_uploads, key)
         rows = self._sync_base.below(key)
         known: dict[str, SyncBaseEntry] = {}
         same, conflicts = 0, list[str]()
-        shared_only, reads_all = self._policy.agreed_only, self._policy.reads is Reads.ALL
+        shared_only, reads_all = self._policy.shared_only, self._policy.reads is ReadPolicy.ALL
         without_ctime = await asyncio.to_thread(devices_without_ctime, Path(self._root.path))
 
         def trusted_entry(pair: Pair, row: SyncBaseEntry | None) -> SyncBaseEntry | None:
@@ -233,16 +250,16 @@ class Planner:
             is a ctime that the file system does not really store.
             """
             if pair.key in sent:
-                before, row = row, sent[pair.key].if_stored(row, pair.entry)
+                before, row = row, sent[pair.key].resolve_upload(row, pair.entry)
                 if row is not None and row is not before:
-                    self.settled[pair.key] = row
-            if row is not None and row.is_of_another(pair.entry):
-                row = row.unknown()
+                    self.recovered_uploads[pair.key] = row
+            if row is not None and row.is_version_reused(pair.entry):
+                row = row.without_version()
             if row is None or pair.found is None or pair.found.facts.st_dev not in without_ctime:
                 return row
             named = self._changed is None or (bool(self._changed) and _normalize_key(pair.found.key) in self._changed)
             # A file that may be deleted or replaced is always read first.
-            is_still = pair.entry is not None and row.is_still(pair.found, pair.entry)
+            is_still = pair.entry is not None and row.matches_both_sides(pair.found, pair.entry)
             return row.without_ctime() if named or not is_still else row
 
         def differing(pair: Pair) -> Pair | None:
@@ -251,17 +268,19 @@ class Planner:
             is_folder = is_folder_key(name)
             if is_folder and entry is not None:
                 self.stored_folders.add(name)
-            self.survivors.add(pair)
+            self.overlap.add(pair)
             if found is not None and CONFLICT_MARK in name:
                 conflicts.append(found.path)
             row = trusted_entry(pair, rows.at(name))
-            if found is not None and entry is not None and name not in self.lost:
-                is_recorded = row is not None and (row.shared or not shared_only) and row.is_still(found, entry)
+            if found is not None and entry is not None and name not in self.unreadable_keys:
+                is_recorded = (
+                    row is not None and (row.shared or not shared_only) and row.matches_both_sides(found, entry)
+                )
                 if is_recorded and not reads_all:
                     same += 1
                     return None
                 is_same = self._compare(pair, row)
-                if is_same is not Same.LIKELY and decide(pair, self._policy, row, is_same) is Act.NONE:
+                if is_same is not ContentMatch.LIKELY and decide(pair, self._policy, row, is_same) is SyncAction.NONE:
                     same += not is_folder
                     return None
             elif is_folder and found is not None and entry is None and row is None and not needs_entry(found):
@@ -273,40 +292,44 @@ class Planner:
         pairs = [pair async for batch in self._pairs(key, ignored, differing) for pair in batch]
         gone: dict[str, SyncBaseEntry] = {}
         for name, row in (await asyncio.to_thread(rows.finish)).items():
-            if not ignored.has(name):
+            if not ignored.ignores(name):
                 gone[name] = row
             elif not row.was_excluded and ignored.excludes(name):
                 self.excluded[name] = row._replace(shared=False, ctime_ns=EXCLUDED_NS)
-        others = chain(gone, self.survivors.stored_folders())
-        pairs, unknown = await rejoin(pairs, self._root, ignored.unknown, others)
-        self.forgotten += [name for name in gone.keys() - {pair.key for pair in pairs} if not is_in(name, unknown)]
+        others = chain(gone, self.overlap.stored_folders())
+        pairs, unknown = await merge_remapped(pairs, self._root, ignored.unreadable, others)
+        self.obsolete_keys += [
+            name for name in gone.keys() - {pair.key for pair in pairs} if not is_at_or_below(name, unknown)
+        ]
         known |= gone
-        steps = [Step(pair, Act.NONE, trusted_entry(pair, known.get(pair.key))) for pair in pairs]
+        steps = [Step(pair, SyncAction.NONE, trusted_entry(pair, known.get(pair.key))) for pair in pairs]
         self._record_remapped_names(steps)
         steps = await self._assign_actions(steps)
-        same += sum(step.act in _SAME and not step.is_folder for step in steps)
-        self.compared = self.compared._replace(
-            same=self.compared.same + same, conflicts=(*self.compared.conflicts, *conflicts)
+        same += sum(step.action in _SAME and not step.is_folder for step in steps)
+        self.comparison = self.comparison._replace(
+            same=self.comparison.same + same, conflicts=(*self.comparison.conflicts, *conflicts)
         )
-        return [step for step in steps if step.act is not Act.NONE]
+        return [step for step in steps if step.action is not SyncAction.NONE]
 
-    def _compare(self, pair: Pair, row: SyncBaseEntry | None) -> Same:
+    def _compare(self, pair: Pair, row: SyncBaseEntry | None) -> ContentMatch:
         _, found, entry = pair
-        return Same.NO if found is None or entry is None else compare(found, entry, row, self._policy.reads)
+        return ContentMatch.NO if found is None or entry is None else compare(found, entry, row, self._policy.reads)
 
     async def _assign_actions(self, steps: Sequence[Step]) -> list[Step]:
         """Fill in the action of each step, reading files where necessary. Drop the steps of unreadable files."""
-        likely = [self._compare(step.pair, step.agreed) for step in steps]
+        likely = [self._compare(step.pair, step.base) for step in steps]
         read = await self._compare_contents(
-            [step for step, same in zip(steps, likely, strict=True) if same is Same.LIKELY]
+            [step for step, same in zip(steps, likely, strict=True) if same is ContentMatch.LIKELY]
         )
         decided = []
         for step, same in zip(steps, likely, strict=True):
-            sure = read.get(step.pair.key) if same is Same.LIKELY else same
+            sure = read.get(step.pair.key) if same is ContentMatch.LIKELY else same
             if sure is not None:
-                action = decide(step.pair, self._policy, step.agreed, sure)
+                action = decide(step.pair, self._policy, step.base, sure)
                 decided.append(
-                    step._replace(act=Act.STORE if action in _SAME and step.pair.key in self.lost else action)
+                    step._replace(
+                        action=SyncAction.STORE if action in _SAME and step.pair.key in self.unreadable_keys else action
+                    )
                 )
         return decided
 
@@ -316,7 +339,7 @@ class Planner:
         for pair, _, _ in steps:
             if pair.found is not None and pair.found.key != pair.key:
                 if pair.entry is not None:
-                    self.survivors.add(pair)  # it exists on both sides after all
+                    self.overlap.add(pair)  # it exists on both sides after all
                 stored, on_disk = pair.key, pair.found.key
                 while stored != on_disk:
                     self._local_keys[stored] = on_disk
@@ -325,7 +348,7 @@ class Planner:
         for pair, _, _ in steps if self._local_keys else ():
             if pair.found is not None and self.key_on_disk(pair.key) != pair.found.key:  # the disk has both forms
                 self._local_keys[pair.key] = pair.found.key
-        self.compared = self.compared._replace(respelled=self.compared.respelled | folders)
+        self.comparison = self.comparison._replace(remapped=self.comparison.remapped | folders)
 
     def key_on_disk(self, key: str) -> str:
         """Return the stored key `key` with its parts spelled as the names on disk, where the two differ."""
@@ -335,7 +358,7 @@ class Planner:
         return key
 
     async def _pairs(
-        self, key: str, ignored: Outside, classify: Callable[[Pair], Pair | None]
+        self, key: str, ignored: IgnoredKeys, classify: Callable[[Pair], Pair | None]
     ) -> AsyncIterator[list[Pair]]:
         root, rules = self._root, None
         if key != root.key:
@@ -344,40 +367,42 @@ class Planner:
                 return
             root, rules = inside
         links = self._policy.links
-        scan = TreeDiff(self._client, root, classify, self._how, links, rules=rules, confirming=self._page_retry)
+        scan = TreeDiff(self._client, root, classify, self._how, links, rules=rules, page_retry=self._page_retry)
         async for batch in scan:
             yield batch
-        ignored.unknown.update(problem.key for problem in scan.problems)
+        ignored.unreadable.update(problem.key for problem in scan.problems)
         for problem in scan.problems:
             self._failed(problem)
-        self.compared = self.compared._replace(
-            stale=self.compared.stale or scan.stale,
-            left_out=self.compared.left_out + scan.left_out,
-            excluded=self.compared.excluded + scan.excluded,
+        self.comparison = self.comparison._replace(
+            stale=self.comparison.stale or scan.stale,
+            left_out=self.comparison.left_out + scan.left_out,
+            excluded=self.comparison.excluded + scan.excluded,
         )
 
-    async def _compare_contents(self, steps: Sequence[Step]) -> dict[str, Same]:
+    async def _compare_contents(self, steps: Sequence[Step]) -> dict[str, ContentMatch]:
         """Hash the local files of these steps and return, by key, whether each matches its stored version.
 
         Files that cannot be read are reported as failed and left out of the result.
         """
-        same = {} if self._policy.reads is Reads.ALL else await asyncio.to_thread(self._known_from_stat_cache, steps)
+        same = (
+            {} if self._policy.reads is ReadPolicy.ALL else await asyncio.to_thread(self._known_from_stat_cache, steps)
+        )
         hashes = await self._hashes([step.pair.key for step in steps if step.pair.key not in same])
 
         async def read(group: Sequence[Step]) -> None:
             files = [step.pair.found for step in group if step.pair.found is not None]
-            contents = await asyncio.to_thread(contents_of_small, files) if len(files) > 1 else [""]
+            contents = await asyncio.to_thread(hash_small_files, files) if len(files) > 1 else [""]
             for step, found, content in zip(group, files, contents, strict=True):
                 entry = step.pair.entry
                 assert entry is not None
                 try:
-                    stored = hashes.get((entry.key, entry.version)) or await content_in_store(self._client, entry)
-                    is_same = (content or await content_of(found)) == stored
-                    same[step.pair.key] = Same.SURE if is_same else Same.NO
-                except OF_ONE_FILE as error:
+                    stored = hashes.get((entry.key, entry.version)) or await stored_hash(self._client, entry)
+                    is_same = (content or await local_hash(found)) == stored
+                    same[step.pair.key] = ContentMatch.SURE if is_same else ContentMatch.NO
+                except PER_FILE_ERRORS as error:
                     self._failed(Problem(found.path, error, step.pair.key))
 
-        await in_flight(grouped(each(step for step in steps if step.pair.key not in same), _is_small), read)
+        await run_concurrently(batched(as_async(step for step in steps if step.pair.key not in same), _is_small), read)
         return same
 
     async def _hashes(self, keys: Sequence[str]) -> dict[tuple[str, int], str]:
@@ -392,29 +417,29 @@ class Planner:
         found: dict[tuple[str, int], str] = {}
         after = first[:-1]
         while after and after < last:
-            page = await lasting(
+            page = await with_reconnect(
                 partial(self._client.page_keys, f"{self._root.key}/", after, LIST_PAGE_MAX, folders=True, hashes=True)
             )
             found |= {(entry.key, entry.version): entry.hash for entry in page.entries if entry.key in wanted}
             after = page.after
         return found
 
-    def _known_from_stat_cache(self, steps: Sequence[Step]) -> dict[str, Same]:
+    def _known_from_stat_cache(self, steps: Sequence[Step]) -> dict[str, ContentMatch]:
         """Find files that are not in the sync base, but that the stat cache of `store -r` proves unchanged.
 
         Does blocking I/O.
         """
         return {
-            key: Same.SURE
+            key: ContentMatch.SURE
             for (key, found, entry), _, base in steps
             if base is None and found is not None and entry is not None
-            if compare(found, entry, self._stat_cache.known(key, found.path, found.facts)) is Same.SURE
+            if compare(found, entry, self._stat_cache.lookup(key, found.path, found.facts)) is ContentMatch.SURE
         }
 
 
 def _normalize_key(key: str) -> str:
     """Normalize the case and Unicode form of `key`, so that names that a disk may treat as equal compare equal."""
-    return one_spelling(key).casefold()
+    return to_nfc(key).casefold()
 
 
 def _is_small(step: Step) -> bool:
@@ -425,7 +450,7 @@ def _compact(pair: Pair) -> Pair:
     """Return the pair with a compact form of its `stat` result, since a first sync keeps every pair in memory."""
     if pair.found is None:
         return pair
-    file_stat = cast("os.stat_result", Facts.of(pair.found.facts))  # has the attributes that `sync` reads
+    file_stat = cast("os.stat_result", PackedStat.of(pair.found.facts))  # has the attributes that `sync` reads
     return pair._replace(found=pair.found._replace(facts=file_stat))
 
 
@@ -444,7 +469,7 @@ def _parts(keys: Collection[str], root: str) -> list[str]:
     return sorted({*found, *map(folder_key, folders)})
 
 
-def _part_of(key: str, ignored: Outside) -> tuple[Root, Rules] | None:
+def _part_of(key: str, ignored: IgnoredKeys) -> tuple[Root, Rules] | None:
     """Return the path and exclude rules for comparing only `key`, a file or subdirectory of the synced folder.
 
     Returns None if `key` is excluded or unreadable. Does blocking I/O.
@@ -453,6 +478,6 @@ def _part_of(key: str, ignored: Outside) -> tuple[Root, Rules] | None:
     folder, rules = ignored.folder(above)
     path = folder if is_folder_key(key) else os.path.join(folder, file_name(part))
     is_file = is_folder_key(key) or (os.path.lexists(path) and (os.path.islink(path) or not os.path.isdir(path)))
-    if rules is None or (ignored.has(key) if is_file else ignored.folder(key)[1] is None):
+    if rules is None or (ignored.ignores(key) if is_file else ignored.folder(key)[1] is None):
         return None
     return Root(path, key, folder=True), rules

@@ -11,18 +11,18 @@ from pathlib import Path
 from dfs_core.client.tree import is_folder
 
 
-class Unlocked:
+class ReadOnlyDirs:
     """Tracks the read-only directories that were made writable, to restore them later. Methods do blocking I/O."""
 
     def __init__(self) -> None:
         self._modes: dict[Path, int] = {}
 
     @staticmethod
-    def needed(folders: Iterable[Path]) -> list[Path]:
+    def find_read_only(folders: Iterable[Path]) -> list[Path]:
         """Return the existing directories among `folders` that the user has no permission to modify."""
         return [path for path in folders if is_folder(path) and not os.access(path, os.W_OK | os.X_OK)]
 
-    def unlock(self, folders: Mapping[Path, bool]) -> None:
+    def make_writable(self, folders: Mapping[Path, bool]) -> None:
         """Give the owner full access to each directory. `restore` undoes this for those whose value is true.
 
         Errors are ignored here; they are reported later, when a file in the directory cannot be changed.
@@ -34,7 +34,7 @@ class Unlocked:
                 if temporary:
                     self._modes[path] = mode
 
-    def lock(self) -> None:
+    def restore(self) -> None:
         """Restore the original permissions, except on directories whose permissions have been changed since."""
         for path, mode in self._modes.items():
             with contextlib.suppress(OSError):

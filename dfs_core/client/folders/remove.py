@@ -16,15 +16,15 @@ from pathlib import Path
 from dfs_core.client.atomic_swap import looks_untouched
 from dfs_core.client.client import Client
 from dfs_core.client.filenames import file_name, folder_key, is_folder_key, key_part
-from dfs_core.client.folders.common import OF_ONE_FILE, each, in_flight
-from dfs_core.client.folders.plan import Act, Step
-from dfs_core.client.folders.safe_replace import as_now, conflict_name, is_in_history, is_surely
+from dfs_core.client.folders.common import PER_FILE_ERRORS, as_async, run_concurrently
+from dfs_core.client.folders.plan import Step, SyncAction
+from dfs_core.client.folders.safe_replace import conflict_name, is_in_history, restat, unchanged_since_sync
 from dfs_core.client.folders.sync_run import SyncRun
-from dfs_core.client.local_writer import NO_SUCH_NAME, is_untouched, own_partial_name, put_new
+from dfs_core.client.local_writer import BAD_NAME_ERRNOS, is_untouched, random_partial_name, rename_no_replace
 from dfs_core.client.tree import Problem
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import DfsError, FileUnusable, NotFound, Refused, VersionChanged
-from dfs_core.limits import DECISIONS_IN_FLIGHT
+from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 from dfs_core.model.ids import UPLOADS
 
 _REMOVE_BATCH_SIZE = 512
@@ -70,29 +70,29 @@ async def delete_files(run: SyncRun, steps: list[Step]) -> list[Step]:
     uploads added.
     """
     changed: list[Step] = []
-    deleted = [step for step in steps if step.act is Act.DELETE]
+    deleted = [step for step in steps if step.action is SyncAction.DELETE]
 
     async def delete(step: Step) -> None:
         found = step.pair.found
         assert found is not None
-        with run.of_one(found.path):
-            pair, file_stat = await asyncio.to_thread(as_now, step.pair)
-            if not await is_in_history(run, pair, step.agreed):
-                if run.both and not is_surely(pair, step.agreed):
-                    changed.append(Step(pair, Act.STORE))
+        with run.per_file_errors(found.path):
+            pair, file_stat = await asyncio.to_thread(restat, step.pair)
+            if not await is_in_history(run, pair, step.base):
+                if run.is_two_way and not unchanged_since_sync(pair, step.base):
+                    changed.append(Step(pair, SyncAction.STORE))
                     return
                 text = "was not deleted: its content is not in the cluster. Store it, or delete it yourself"
                 raise FileUnusable(found.path, text)
             if run.dry_run or await asyncio.to_thread(_unlink, Path(found.path), file_stat):
-                run.forgotten.append(step.pair.key)
-                run.done("delete", step.pair.key, found.path, found.facts.st_size)
+                run.obsolete_keys.append(step.pair.key)
+                run.report("delete", step.pair.key, found.path, found.facts.st_size)
             else:
-                run.is_late = True
+                run.needs_repeat = True
 
-    await in_flight(each(step for step in deleted if not step.is_folder), delete)
-    run.gone += [step.pair.found for step in deleted if step.pair.found]
+    await run_concurrently(as_async(step for step in deleted if not step.is_folder), delete)
+    run.removed_locally += [step.pair.found for step in deleted if step.pair.found]
     await remove_empty(run)
-    run.forgotten += [step.pair.key for step in deleted if step.is_folder]
+    run.obsolete_keys += [step.pair.key for step in deleted if step.is_folder]
     return [*steps, *changed]
 
 
@@ -100,12 +100,12 @@ async def remove_empty(run: SyncRun) -> None:
     """Remove the local directories that deletions and renames left empty, unless they have a folder entry in the
     cluster.
     """
-    if run.gone and not run.dry_run:
+    if run.removed_locally and not run.dry_run:
         await asyncio.to_thread(_remove_folders, run)
 
 
 def _remove_folders(run: SyncRun) -> None:
-    for found in sorted(run.gone, key=lambda one: one.key.count("/"), reverse=True):
+    for found in sorted(run.removed_locally, key=lambda one: one.key.count("/"), reverse=True):
         folder, key = Path(found.path), found.key.rpartition("/")[0]
         if not is_folder_key(found.key):
             folder = folder.parent
@@ -122,7 +122,7 @@ def _has_no_entry(run: SyncRun, folder: str) -> bool:
     cluster.
     """
     entry = folder_key(folder)
-    was_compared = any(entry == part or entry.startswith(f"{part}/") for part in run.planner.parts)
+    was_compared = any(entry == part or entry.startswith(f"{part}/") for part in run.planner.compared_keys)
     return was_compared and entry not in run.planner.stored_folders
 
 
@@ -133,14 +133,14 @@ async def remove_keys(run: SyncRun, steps: Sequence[Step]) -> None:
         for problem in problems:
             run.failed(problem)
         if part and not run.dry_run:
-            if run.both:
+            if run.is_two_way:
                 part = await _remove_compared(run, part)
             else:
                 await run.client.remove([entry.key for entry in part])
         for entry in part:
-            run.forgotten.append(entry.key)
+            run.obsolete_keys.append(entry.key)
             if not is_folder_key(entry.key):
-                run.done("remove", entry.key, "", entry.size)
+                run.report("remove", entry.key, "", entry.size)
 
 
 def still_gone(run: SyncRun, entries: Sequence[KeyEntry]) -> tuple[list[KeyEntry], list[Problem]]:
@@ -162,12 +162,12 @@ def still_gone(run: SyncRun, entries: Sequence[KeyEntry]) -> tuple[list[KeyEntry
         except NotADirectoryError:
             continue
         except OSError as error:
-            if error.errno not in NO_SUCH_NAME:
+            if error.errno not in BAD_NAME_ERRNOS:
                 unknown[folder] = Problem(str(path), FileUnusable(str(path), error.strerror or str(error)), folder)
-    run.check_folder()  # checked last, since a directory that was moved in the meantime also looks empty
+    run.check_root()  # checked last, since a directory that was moved in the meantime also looks empty
     known = [entry for entry in entries if entry.key.rpartition("/")[0] not in unknown]
     gone = [entry for entry in known if entry.key.rpartition("/")[2] not in files[entry.key.rpartition("/")[0]]]
-    run.is_late |= len(gone) < len(known)
+    run.needs_repeat |= len(gone) < len(known)
     return gone, list(unknown.values())
 
 
@@ -180,10 +180,10 @@ async def _remove_compared(run: SyncRun, entries: Sequence[KeyEntry]) -> list[Ke
         try:
             await remover.remove(entry.key, entry.version)
             removed.append(entry)
-        except OF_ONE_FILE as error:
+        except PER_FILE_ERRORS as error:
             run.failed(Problem(entry.key, error, entry.key))
 
-    await in_flight(each(entries), remove, DECISIONS_IN_FLIGHT)
+    await run_concurrently(as_async(entries), remove, METADATA_OPS_IN_FLIGHT)
     return removed
 
 
@@ -194,11 +194,11 @@ def _unlink(path: Path, before: os.stat_result) -> bool:
     """
     if not is_untouched(path, before):
         return False
-    taken = path.with_name(own_partial_name(path.name))
+    taken = path.with_name(random_partial_name(path.name))
     path.rename(taken)
     if looks_untouched(taken, before):
         taken.unlink()
         return True
-    while not put_new(taken, path):  # it was saved just before the rename; if saved again since, keep both
+    while not rename_no_replace(taken, path):  # it was saved just before the rename; if saved again since, keep both
         path = path.with_name(conflict_name(path.name))
     return False

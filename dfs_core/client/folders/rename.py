@@ -16,15 +16,15 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from dfs_core.client.filenames import is_below, key_part
-from dfs_core.client.folders.change_detection import looks_same
-from dfs_core.client.folders.common import OF_ONE_FILE, content_in_store, content_of, each, in_flight
-from dfs_core.client.folders.plan import Act, Step
+from dfs_core.client.folders.change_detection import attributes_match
+from dfs_core.client.folders.common import PER_FILE_ERRORS, as_async, local_hash, run_concurrently, stored_hash
+from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.sync_run import SyncRun
-from dfs_core.client.local_writer import SameContent, other_name
+from dfs_core.client.local_writer import SameContent, substitute_name
 from dfs_core.client.tree import Found
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import InvalidInput
-from dfs_core.limits import DECISIONS_IN_FLIGHT, FILES_IN_FLIGHT
+from dfs_core.limits import FILES_IN_FLIGHT, METADATA_OPS_IN_FLIGHT
 
 
 async def rename_keys(run: SyncRun, steps: list[Step]) -> list[Step]:
@@ -34,7 +34,7 @@ async def rename_keys(run: SyncRun, steps: list[Step]) -> list[Step]:
     """
     stored: defaultdict[int, list[Step]] = defaultdict(list)
     for step in steps:
-        if step.pair.found is None and step.size and step.pair.key not in run.planner.lost:
+        if step.pair.found is None and step.size and step.pair.key not in run.planner.unreadable_keys:
             stored[step.size].append(step)
     done: set[str] = set()
     reading = asyncio.Semaphore(FILES_IN_FLIGHT)
@@ -48,18 +48,18 @@ async def rename_keys(run: SyncRun, steps: list[Step]) -> list[Step]:
             entry = candidate.pair.entry if candidate is not None else None
             if candidate is None or entry is None:
                 return
-            moves = candidate.act is Act.REMOVE and entry.key not in done
+            moves = candidate.action is SyncAction.REMOVE and entry.key not in done
             keys = {step.pair.key, entry.key} if moves else {step.pair.key}
             done.update(keys)
             await _copy_key(run, step.pair.key, found, entry, moves=moves)
-        except OF_ONE_FILE:  # fall back to an upload
+        except PER_FILE_ERRORS:  # fall back to an upload
             done.difference_update(keys)
 
     def is_new(step: Step) -> bool:
         pair = step.pair
-        return step.act is Act.STORE and pair.entry is None and not step.is_folder and step.size in stored
+        return step.action is SyncAction.STORE and pair.entry is None and not step.is_folder and step.size in stored
 
-    await in_flight(each(filter(is_new, steps)), rename, DECISIONS_IN_FLIGHT)
+    await run_concurrently(as_async(filter(is_new, steps)), rename, METADATA_OPS_IN_FLIGHT)
     return [step for step in steps if step.pair.key not in done]
 
 
@@ -70,25 +70,25 @@ async def _find_same_content(
     content = ""
     for step in stored:
         entry = step.pair.entry
-        if entry is not None and looks_same(found, entry):
+        if entry is not None and attributes_match(found, entry):
             async with reading:
-                content = content or await content_of(found)
-            if await content_in_store(run.client, entry) == content:
+                content = content or await local_hash(found)
+            if await stored_hash(run.client, entry) == content:
                 return step
     return None
 
 
 async def _copy_key(run: SyncRun, key: str, found: Found, entry: KeyEntry, *, moves: bool) -> None:
     action = "rename" if moves else "store"
-    expects = 0 if run.both else -1  # another machine may have created this key in the meantime
+    expects = 0 if run.is_two_way else -1  # another machine may have created this key in the meantime
     if not run.dry_run:
         if moves:
             outcome = await run.client.move(entry.key, key, entry.version, expects=expects)
-            run.forgotten.append(entry.key)
+            run.obsolete_keys.append(entry.key)
         else:
             outcome = await run.client.copy(entry.key, key, entry.version, expects=expects)
-        run.agree(key, outcome.version, found)
-    run.done(action, key, found.path, found.facts.st_size, entry.key if moves else "")
+        run.mark_synced(key, outcome.version, found)
+    run.report(action, key, found.path, found.facts.st_size, entry.key if moves else "")
 
 
 async def find_on_disk(run: SyncRun, steps: list[Step]) -> list[Step]:
@@ -109,36 +109,41 @@ async def find_on_disk(run: SyncRun, steps: list[Step]) -> list[Step]:
         assert entry is not None
         for candidate in local_by_size[entry.size]:
             found = candidate.pair.found
-            if found is None or candidate.pair.key in moved or not looks_same(found, entry):
+            if found is None or candidate.pair.key in moved or not attributes_match(found, entry):
                 continue
             if is_below(candidate.pair.key, entry.key) or is_below(
                 entry.key, candidate.pair.key
             ):  # one blocks the other's path
                 continue
-            with contextlib.suppress(*OF_ONE_FILE, OSError):
+            with contextlib.suppress(*PER_FILE_ERRORS, OSError):
                 file_stat = await asyncio.to_thread(os.lstat, found.path)
-                content = await content_of(found)
-                if content != await content_in_store(run.client, entry):
+                content = await local_hash(found)
+                if content != await stored_hash(run.client, entry):
                     continue
                 moves = (
-                    candidate.act is Act.DELETE and stat.S_ISREG(file_stat.st_mode) and candidate.pair.key not in moved
+                    candidate.action is SyncAction.DELETE
+                    and stat.S_ISREG(file_stat.st_mode)
+                    and candidate.pair.key not in moved
                 )
                 if moves:
                     moved.add(candidate.pair.key)
-                    run.gone.append(found)
+                    run.removed_locally.append(found)
                 same[entry.key] = SameContent(Path(found.path), content, file_stat, moves)
                 return
 
     def is_new(step: Step) -> bool:
         return (
-            step.act is Act.RETRIEVE and step.pair.found is None and not step.is_folder and step.size in local_by_size
+            step.action is SyncAction.RETRIEVE
+            and step.pair.found is None
+            and not step.is_folder
+            and step.size in local_by_size
         )
 
-    await in_flight(each(filter(is_new, steps)), find)
+    await run_concurrently(as_async(filter(is_new, steps)), find)
     if not run.dry_run:
         await asyncio.to_thread(_change_case, run, same)
-    downloaded_keys = [step.pair.key for step in steps if step.act is Act.RETRIEVE]
-    run.on_disk = run.on_disk._replace(same=same, beside=downloaded_keys)
+    downloaded_keys = [step.pair.key for step in steps if step.action is SyncAction.RETRIEVE]
+    run.local_files = run.local_files._replace(same=same, may_rename=downloaded_keys)
     return [step for step in steps if step.pair.key not in moved]
 
 
@@ -150,7 +155,7 @@ def _change_case(run: SyncRun, same: dict[str, SameContent]) -> None:
 
     def is_stored(folder: Path) -> bool:
         parts = map(key_part, folder.relative_to(run.folder).parts)
-        return run.planner.survivors.are_stored_below("/".join((run.root.key, *parts)))
+        return run.planner.overlap.has_keys_below("/".join((run.root.key, *parts)))
 
     listed: dict[Path, set[str]] = {}
     for key, old in [(key, one.path) for key, one in same.items() if one.moves]:
@@ -178,7 +183,7 @@ def change_case(
         return False
     at = folder
     for before, after in parts:
-        between = at / other_name(after)
+        between = at / substitute_name(after)
         if before != after:
             if at not in listed:
                 listed[at] = {one.name for one in at.iterdir()}

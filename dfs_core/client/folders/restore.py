@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Protocol
 
 from dfs_core.client.client import Client
-from dfs_core.client.folders.common import OF_ONE_FILE, in_flight, pages
+from dfs_core.client.folders.common import PER_FILE_ERRORS, pages, run_concurrently
 from dfs_core.client.tree import Problem
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
-from dfs_core.limits import DECISIONS_IN_FLIGHT
+from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 
 
 class RestoreWatcher(Protocol):
@@ -35,7 +35,7 @@ async def restore_all(
     async def restore_one(entry: KeyEntry) -> None:
         try:
             watcher.restored(await restore(entry.key))
-        except OF_ONE_FILE as error:
+        except PER_FILE_ERRORS as error:
             watcher.failed(Problem(entry.key, error))
 
-    await in_flight(tombstones, restore_one, DECISIONS_IN_FLIGHT)
+    await run_concurrently(tombstones, restore_one, METADATA_OPS_IN_FLIGHT)

@@ -22,39 +22,46 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 import msgspec
 
 from dfs_core.client.client import Client
-from dfs_core.client.connection import concerns_all, lasting
+from dfs_core.client.connection import is_node_unreachable, with_reconnect
 from dfs_core.client.destination import IfExists
-from dfs_core.client.download import PlannedLink, Retrieved, found_there, link_text, linked, make_links
+from dfs_core.client.download import (
+    PlannedSymlink,
+    Retrieved,
+    existing_file_result,
+    make_symlinks,
+    read_symlink_target,
+    symlink_result,
+)
 from dfs_core.client.filenames import FOLDER_PART, is_folder_key
 from dfs_core.client.folders.common import (
-    GROUPS_IN_FLIGHT,
-    OF_ONE_FILE,
-    TAKES_GROUPS,
-    Moved,
-    content_in_store,
-    each,
-    grouped,
-    in_flight,
+    BATCHES_IN_FLIGHT,
+    BATCHING_RELEASE,
+    PER_FILE_ERRORS,
+    ProgressDelta,
+    as_async,
+    batched,
     release_of,
+    run_concurrently,
+    stored_hash,
 )
-from dfs_core.client.folders.name_mapping import DiskForms, listed
+from dfs_core.client.folders.name_mapping import LocalNameFinder, fetch_listing
 from dfs_core.client.local_writer import (
     Afterwards,
-    Arrived,
-    PossibleNames,
+    DownloadedFile,
     SameContent,
-    has_facts,
-    is_plain_name,
-    other_name,
-    set_facts,
-    take_over,
+    SupportedNames,
+    has_metadata,
+    is_portable_name,
+    reuse_local_file,
+    set_metadata,
+    substitute_name,
     where_supported,
-    write_together,
+    write_batch,
 )
 from dfs_core.client.tree import FOLDER_MODE, Problem, has_files, path_below
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
 from dfs_core.errors import FileThere, FileUnusable, InvalidInput, KeyNotFound, PeerError
-from dfs_core.model.ids import one_spelling, spellings
+from dfs_core.model.ids import normal_forms, to_nfc
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -68,7 +75,7 @@ def _temporary_permissions(permissions: int) -> int:
     return permissions & ~stat.S_ISGID | stat.S_IRWXU
 
 
-class Folders:
+class DirectoryMaker:
     """Creates the directories of a download below `root`. All methods do blocking I/O: call them in a thread.
 
     `root` is created if necessary, but an existing `root` is never changed. A new directory never grants other users
@@ -77,7 +84,7 @@ class Folders:
     """
 
     def __init__(
-        self, root: Path, modes: Mapping[Path, int], names: PossibleNames, *, replace: bool, set_modes: bool = False
+        self, root: Path, modes: Mapping[Path, int], names: SupportedNames, *, replace: bool, set_modes: bool = False
     ) -> None:
         """`modes` has the stored mode of each directory that has a folder entry in the cluster.
 
@@ -190,10 +197,10 @@ async def retrieve_folder(
     folder = Path(folder)
     hashes = await asyncio.to_thread(has_files, folder)
     page = functools.partial(client.page_keys, folders=True, hashes=hashes, at=at)
-    first = await lasting(lambda: page(f"{prefix}/" if prefix else ""))
+    first = await with_reconnect(lambda: page(f"{prefix}/" if prefix else ""))
     if not first.entries:
         raise KeyNotFound(f"{prefix}/" if prefix else "(anything)")
-    for spelling in spellings(prefix):  # the node may have found another Unicode normal form
+    for spelling in normal_forms(prefix):  # the node may have found another Unicode normal form
         if first.entries[0].key.startswith(f"{spelling}/"):
             prefix = spelling
     below = f"{prefix}/" if prefix else ""
@@ -206,17 +213,17 @@ async def retrieve_folder(
             with contextlib.suppress(InvalidInput):  # reported later
                 modes[folder_of(folder, prefix, entry.key)] = entry.mode
     downloader = _TreeDownloader(client, prefix, folder, watcher, if_exists, keep_same=keep_same, modes=modes)
-    use_batches = release_of(await lasting(client.node_version)) >= TAKES_GROUPS
+    use_batches = release_of(await with_reconnect(client.node_version)) >= BATCHING_RELEASE
     await downloader.download(_entries(functools.partial(page, below), first), use_batches=use_batches)
     return first.stale
 
 
-class OnDisk(NamedTuple):
+class LocalFiles(NamedTuple):
     """Information about existing local files that `retrieve_entries` may replace or reuse, by key."""
 
     replaced: Mapping[str, os.stat_result]  # files that may be replaced if they still have these attributes
     same: Mapping[str, SameContent]
-    beside: Collection[str] = ()  # keys of files that get a substitute name if a directory has theirs
+    may_rename: Collection[str] = ()  # keys of files that get a substitute name if a directory has theirs
     key_of: Callable[[str], str] = str  # maps a stored key to its spelling on disk (see `NameMapper`)
 
 
@@ -226,7 +233,7 @@ async def retrieve_entries(
     folder: Path,
     entries: Sequence[KeyEntry],
     watcher: RetrieveWatcher,
-    local_files: OnDisk,
+    local_files: LocalFiles,
 ) -> None:
     """Download the given versions below `prefix` into `folder`, as `retrieve_folder` does. `entries` must be sorted by
     key.
@@ -243,7 +250,9 @@ async def retrieve_entries(
     downloader = _TreeDownloader(
         client, prefix, folder, watcher, IfExists.FAIL, keep_same=True, modes=modes, local_files=local_files
     )
-    await downloader.download(each(entries), use_batches=release_of(await lasting(client.node_version)) >= TAKES_GROUPS)
+    await downloader.download(
+        as_async(entries), use_batches=release_of(await with_reconnect(client.node_version)) >= BATCHING_RELEASE
+    )
 
 
 def _is_folder(entry: KeyEntry) -> bool:
@@ -272,7 +281,7 @@ async def _entries(page_after: _Pages, first: KeyPage) -> AsyncIterator[KeyEntry
             yield entry
         if not page.after:
             return
-        page = await lasting(functools.partial(page_after, page.after))
+        page = await with_reconnect(functools.partial(page_after, page.after))
 
 
 class _Existing(Enum):
@@ -308,31 +317,31 @@ class _TreeDownloader:
         *,
         keep_same: bool,
         modes: dict[Path, int],
-        local_files: OnDisk | None = None,
+        local_files: LocalFiles | None = None,
     ) -> None:
         self._client, self._watcher = client, watcher
         self._prefix, self._folder = prefix, folder
         self._if_exists = if_exists
         self._compares = if_exists is IfExists.FAIL or (if_exists is IfExists.REPLACE and keep_same)
-        self._names = PossibleNames()
-        self._local_files = local_files or OnDisk({}, {})
+        self._names = SupportedNames()
+        self._local_files = local_files or LocalFiles({}, {})
         self._local_names = (
-            DiskForms(folder, prefix, functools.partial(listed, client)) if local_files is None else None
+            LocalNameFinder(folder, prefix, functools.partial(fetch_listing, client)) if local_files is None else None
         )
         replace = if_exists is IfExists.REPLACE
-        self._folders = Folders(folder, modes, self._names, replace=replace, set_modes=local_files is not None)
+        self._folders = DirectoryMaker(folder, modes, self._names, replace=replace, set_modes=local_files is not None)
         self._afterwards = Afterwards(together=True)
-        self._batch_slots = asyncio.Semaphore(GROUPS_IN_FLIGHT)
+        self._batch_slots = asyncio.Semaphore(BATCHES_IN_FLIGHT)
         self._writing = asyncio.Semaphore(2)  # one batch is written while another is fsynced
         self._listed: tuple[Path, frozenset[str]] = (Path(), frozenset())
         self._at_symlinks: list[KeyEntry] = []  # files whose destination is currently a symlink
         self._shadowed: list[KeyEntry] = []  # files with the same name as a directory
         self._may_rename = set(
-            self._local_files.beside
+            self._local_files.may_rename
         )  # keys of files that get a substitute name if a directory has theirs
         self._empty: list[KeyEntry] = []
         self._links: list[KeyEntry] = []
-        self._planned: list[tuple[KeyEntry, PlannedLink]] = []
+        self._planned: list[tuple[KeyEntry, PlannedSymlink]] = []
 
     async def download(self, entries: AsyncIterator[KeyEntry], *, use_batches: bool) -> None:
         """Download all entries. `use_batches` says whether the node can send small files in batches."""
@@ -340,18 +349,18 @@ class _TreeDownloader:
         try:
             if use_batches:
                 size_max = await self._client.grouped_bytes_max()
-                batches = grouped(
+                batches = batched(
                     self._files(entries),
                     lambda entry: entry.size <= size_max and not stat.S_ISLNK(entry.mode),
                     lambda entry: entry.size,
                 )
-                await in_flight(batches, self._download_batch)
+                await run_concurrently(batches, self._download_batch)
             else:
-                await in_flight(self._files(entries), self._download_file)
-            await in_flight(each(self._at_symlinks), functools.partial(self._download_file, last=True))
-            await in_flight(each(self._empty), self._make_directory)
-            await in_flight(each(self._shadowed), self._download_file)
-            await in_flight(each(self._links), self._read_link)
+                await run_concurrently(self._files(entries), self._download_file)
+            await run_concurrently(as_async(self._at_symlinks), functools.partial(self._download_file, last=True))
+            await run_concurrently(as_async(self._empty), self._make_directory)
+            await run_concurrently(as_async(self._shadowed), self._download_file)
+            await run_concurrently(as_async(self._links), self._read_link)
             await self._make_links()
             await asyncio.to_thread(self._afterwards.settle)
         finally:
@@ -365,7 +374,7 @@ class _TreeDownloader:
         waiting: list[KeyEntry] = []
         async for entry in entries:
             if self._local_names is not None and not entry.key.isascii():
-                await self._local_names.find(entry.key, self._names.alike)
+                await self._local_names.find(entry.key, self._names.unicode_variants)
             still: list[KeyEntry] = []
             above: KeyEntry | None = None
             for one in waiting:
@@ -414,11 +423,11 @@ class _TreeDownloader:
                 if entry.key in self._local_files.same:
                     continue
                 name = entry.key.rpartition("/")[2]
-                if folder is not None and is_plain_name(name):
+                if folder is not None and is_portable_name(name):
                     if name.casefold() not in taken:
                         free.append((entry, folder / name))
                     continue
-                with contextlib.suppress(*OF_ONE_FILE, OSError, ValueError):  # reported when it is downloaded alone
+                with contextlib.suppress(*PER_FILE_ERRORS, OSError, ValueError):  # reported when it is downloaded alone
                     destination = self._destination_of(entry)
                     if destination.existing is _Existing.NOTHING and not destination.renamed:
                         free.append((entry, destination.path))
@@ -437,14 +446,14 @@ class _TreeDownloader:
 
     async def _download_small_files(self, free: Sequence[tuple[KeyEntry, Path]]) -> set[str]:
         """Download small files in one request and write them to their paths. Return the keys of the files created."""
-        contents = await lasting(lambda: self._client.retrieve_files([entry for entry, _ in free], views=True))
+        contents = await with_reconnect(lambda: self._client.retrieve_files([entry for entry, _ in free], views=True))
         arrived = [
-            Arrived(msgspec.structs.replace(entry, hash=one.hash), path, one.content)
+            DownloadedFile(msgspec.structs.replace(entry, hash=one.hash), path, one.content)
             for (entry, path), one in zip(free, contents, strict=True)
             if one.known
         ]
         async with self._writing:
-            named = await asyncio.to_thread(write_together, arrived, self._afterwards)
+            named = await asyncio.to_thread(write_batch, arrived, self._afterwards)
         downloaded = set()
         for file, was_created in zip(arrived, named, strict=True):
             if was_created:
@@ -477,18 +486,18 @@ class _TreeDownloader:
         wanted = path_below(self._folder, self._prefix, self._local_files.key_of(entry.key), replaces_link=True)
         path = self._names.of(self._folders.make(wanted.parent) / wanted.name)
         if entry.key in self._may_rename and os.path.isdir(path) and not os.path.islink(path):
-            path = path.with_name(other_name(path.name))
+            path = path.with_name(substitute_name(path.name))
         existing = (
             _Existing.LINK if os.path.islink(path) else _Existing.OTHER if os.path.lexists(path) else _Existing.NOTHING
         )
-        return _Destination(path, existing, renamed=one_spelling(str(path)) != one_spelling(str(wanted)))
+        return _Destination(path, existing, renamed=to_nfc(str(path)) != to_nfc(str(wanted)))
 
     async def _retrieve(self, entry: KeyEntry, destination: _Destination) -> Retrieved:
         path = destination.path
         replaces = self._local_files.replaced.get(entry.key)
         same = self._local_files.same.get(entry.key)
         if destination.existing is _Existing.NOTHING and same is not None:
-            if await asyncio.to_thread(take_over, same, path, entry, self._afterwards):
+            if await asyncio.to_thread(reuse_local_file, same, path, entry, self._afterwards):
                 return Retrieved(entry, path, 0, 0, False)
         elif destination.existing is not _Existing.NOTHING and self._compares and replaces is None:
             found = await self._compare(entry, path, destination.existing)
@@ -498,8 +507,8 @@ class _TreeDownloader:
         if_exists = IfExists.FAIL if destination.existing is _Existing.NOTHING and not numbers else self._if_exists
         if replaces is not None:
             if_exists = IfExists.REPLACE
-        moved = Moved(self._watcher.moved)
-        return await lasting(
+        moved = ProgressDelta(self._watcher.moved)
+        return await with_reconnect(
             lambda: self._client.retrieve_path(
                 entry.key,
                 path,
@@ -517,16 +526,16 @@ class _TreeDownloader:
 
         Raises FileThere if its content differs and it must not be replaced.
         """
-        known = msgspec.structs.replace(entry, hash=await content_in_store(self._client, entry))
+        known = msgspec.structs.replace(entry, hash=await stored_hash(self._client, entry))
         try:
-            found = await found_there(known, path, stale=False, afterwards=self._afterwards)
+            found = await existing_file_result(known, path, stale=False, afterwards=self._afterwards)
         except FileThere:
             if self._if_exists is IfExists.FAIL:
                 raise
             return None
         if found.differs and self._if_exists is IfExists.REPLACE and existing is _Existing.OTHER:
-            await asyncio.to_thread(set_facts, path, mode=entry.mode, mtime_ns=entry.mtime_ns)
-            return found._replace(differs=not await asyncio.to_thread(has_facts, path, entry))
+            await asyncio.to_thread(set_metadata, path, mode=entry.mode, mtime_ns=entry.mtime_ns)
+            return found._replace(differs=not await asyncio.to_thread(has_metadata, path, entry))
         return found
 
     async def _make_directory(self, entry: KeyEntry) -> None:
@@ -537,23 +546,23 @@ class _TreeDownloader:
     async def _read_link(self, entry: KeyEntry) -> None:
         async def read() -> str:
             async with self._client.retrieve_stream(entry.key, version=entry.version) as file:
-                return await link_text(file)
+                return await read_symlink_target(file)
 
         with self._per_file_errors(entry):
             destination = await asyncio.to_thread(self._destination_of, entry)
-            self._planned.append((entry, PlannedLink(destination.path, await lasting(read), entry.mtime_ns)))
+            self._planned.append((entry, PlannedSymlink(destination.path, await with_reconnect(read), entry.mtime_ns)))
 
     async def _make_links(self) -> None:
         replaced = [one for one in self._planned if one[0].key in self._local_files.replaced]
         others = [one for one in self._planned if one[0].key not in self._local_files.replaced]
         for planned, if_exists in ((replaced, IfExists.REPLACE), (others, self._if_exists)):
             links = [link for _, link in planned]
-            found = await asyncio.to_thread(make_links, self._folder, links, if_exists) if links else []
+            found = await asyncio.to_thread(make_symlinks, self._folder, links, if_exists) if links else []
             for (entry, _), made in zip(planned, found, strict=True):
                 with self._per_file_errors(entry):
                     if isinstance(made, FileUnusable):
                         raise made
-                    self._watcher.retrieved(linked(entry, made, stale=False))
+                    self._watcher.retrieved(symlink_result(entry, made, stale=False))
 
     @contextlib.contextmanager
     def _per_file_errors(self, entry: KeyEntry) -> Iterator[None]:
@@ -562,10 +571,10 @@ class _TreeDownloader:
         try:
             yield
         except PeerError as error:  # either a holder of the file or the client's own node is unreachable
-            if concerns_all(error):
+            if is_node_unreachable(error):
                 raise
             self._watcher.failed(Problem(key, error))
-        except OF_ONE_FILE as error:
+        except PER_FILE_ERRORS as error:
             self._watcher.failed(Problem(key, error))
         except (OSError, ValueError) as error:
             self._watcher.failed(Problem(key, FileUnusable(key, str(error))))

@@ -19,24 +19,24 @@ from functools import partial
 from pathlib import Path
 
 from dfs_core.client.filenames import CONFLICT_MARK, folders_above, key_part
-from dfs_core.client.folders.change_detection import looks_same
-from dfs_core.client.folders.command_policy import Links
-from dfs_core.client.folders.common import OF_ONE_FILE, content_in_store, content_of, each, in_flight
-from dfs_core.client.folders.plan import Act, Step
+from dfs_core.client.folders.change_detection import attributes_match
+from dfs_core.client.folders.command_policy import SymlinkPolicy
+from dfs_core.client.folders.common import PER_FILE_ERRORS, as_async, local_hash, run_concurrently, stored_hash
+from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.scan import Pair
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.folders.sync_run import SyncRun
-from dfs_core.client.local_writer import numbered, other_name, put_new, set_facts, where_supported
-from dfs_core.client.tree import Found, Problem, Walked, is_folder, look
+from dfs_core.client.local_writer import numbered, rename_no_replace, set_metadata, substitute_name, where_supported
+from dfs_core.client.tree import Found, Problem, Walked, is_folder, stat_path
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable, InvalidInput, KeyNotFound
-from dfs_core.limits import DECISIONS_IN_FLIGHT
+from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 
 _NAME_BYTES_MAX = 255
 _MACHINE_CHARACTERS_MAX = 32
 
 
-async def make_room(run: SyncRun, steps: list[Step]) -> list[Step]:
+async def prepare_overwrites(run: SyncRun, steps: list[Step]) -> list[Step]:
     """Check each local file that a download would overwrite, and rename it to a conflict copy if that would lose data.
 
     A file that already has the stored content only gets the stored attributes. Files that are safe to overwrite are
@@ -47,36 +47,36 @@ async def make_room(run: SyncRun, steps: list[Step]) -> list[Step]:
 
     async def decide(step: Step) -> None:
         assert step.pair.found is not None
-        with run.of_one(step.pair.found.path):
-            pair, file_stat = await asyncio.to_thread(as_now, step.pair)
+        with run.per_file_errors(step.pair.found.path):
+            pair, file_stat = await asyncio.to_thread(restat, step.pair)
             found, entry = pair.found, pair.entry
             assert found is not None and entry is not None
-            content = await content_of(found) if found.facts.st_size == entry.size else ""
-            if content and content == await content_in_store(run.client, entry):
+            content = await local_hash(found) if found.facts.st_size == entry.size else ""
+            if content and content == await stored_hash(run.client, entry):
                 await _touch(run, pair, found, entry)
                 return
             # In a conflict, the local file may be a version newer than the sync base: it was downloaded, but the record
             # of that was lost.
-            after = None if step.act is Act.RETRIEVE or step.agreed is None else step.agreed.version
-            if (after is None or after > 0) and await is_in_history(run, pair, step.agreed, content, after or 0):
+            after = None if step.action is SyncAction.RETRIEVE or step.base is None else step.base.version
+            if (after is None or after > 0) and await is_in_history(run, pair, step.base, content, after or 0):
                 if stat.S_ISLNK(file_stat.st_mode) and not stat.S_ISLNK(entry.mode):
                     text = "this symlink was replaced by the stored file, which differs; its target is unchanged"
                     run.watcher.noted(found.path, f"{found.path}: {text}")
                 replaced[entry.key] = file_stat
-                following.append(step._replace(act=Act.RETRIEVE))
+                following.append(step._replace(action=SyncAction.RETRIEVE))
                 return
             copy = await _make_conflict_copy(run, pair, found)
-            if copy is not None and run.both:
+            if copy is not None and run.is_two_way:
                 following.append(copy)
-            following.append(Step(Pair(entry.key, None, entry), Act.RETRIEVE))
+            following.append(Step(Pair(entry.key, None, entry), SyncAction.RETRIEVE))
 
     def replaces(step: Step) -> bool:
         pair = step.pair
-        may_overwrite = step.act in (Act.RETRIEVE, Act.CONFLICT) and not step.is_folder
+        may_overwrite = step.action in (SyncAction.RETRIEVE, SyncAction.CONFLICT) and not step.is_folder
         return may_overwrite and pair.found is not None and pair.entry is not None
 
-    await in_flight(each(filter(replaces, steps)), decide)
-    run.on_disk = run.on_disk._replace(replaced=replaced)
+    await run_concurrently(as_async(filter(replaces, steps)), decide)
+    run.local_files = run.local_files._replace(replaced=replaced)
     return [*(step for step in steps if not replaces(step)), *following]
 
 
@@ -91,12 +91,12 @@ async def _touch(run: SyncRun, pair: Pair, found: Found, entry: KeyEntry) -> Non
             if stat.S_ISLNK(entry.mode):
                 os.utime(path, ns=(entry.mtime_ns, entry.mtime_ns), follow_symlinks=False)
             else:
-                set_facts(path, mode=entry.mode, mtime_ns=entry.mtime_ns)
-        return looks_same(found._replace(facts=path.lstat()), entry)
+                set_metadata(path, mode=entry.mode, mtime_ns=entry.mtime_ns)
+        return attributes_match(found._replace(facts=path.lstat()), entry)
 
     if run.dry_run or await asyncio.to_thread(touch):
-        run.done("touch", pair.key, found.path, found.facts.st_size)
-    run.arrive(entry, path)
+        run.report("touch", pair.key, found.path, found.facts.st_size)
+    run.mark_downloaded(entry, path)
 
 
 async def _make_conflict_copy(run: SyncRun, pair: Pair, found: Found) -> Step | None:
@@ -108,61 +108,61 @@ async def _make_conflict_copy(run: SyncRun, pair: Pair, found: Found) -> Step | 
     if run.dry_run:
         copy = path.with_name(conflict_name(path.name))
     else:
-        copy = await asyncio.to_thread(set_aside, path)
-    run.done("conflict", pair.key, found.path, found.facts.st_size, str(copy))
+        copy = await asyncio.to_thread(rename_to_conflict_copy, path)
+    run.report("conflict", pair.key, found.path, found.facts.st_size, str(copy))
     if run.dry_run:
         return None
     key = f"{pair.key.rpartition('/')[0]}/{key_part(copy.name)}"
-    item = await asyncio.to_thread(look, str(copy), key, Walked(run.options.policy.links is Links.KEEP))
-    return Step(Pair(key, item, None), Act.STORE) if isinstance(item, Found) else None
+    item = await asyncio.to_thread(stat_path, str(copy), key, Walked(run.options.policy.links is SymlinkPolicy.KEEP))
+    return Step(Pair(key, item, None), SyncAction.STORE) if isinstance(item, Found) else None
 
 
-async def clear_way(run: SyncRun, steps: list[Step]) -> list[Step]:
+async def resolve_name_clashes(run: SyncRun, steps: list[Step]) -> list[Step]:
     """Resolve name clashes between a file on one side and a directory on the other by renaming the file.
 
     Returns the updated steps.
     """
-    wanted = {above for step in steps if step.act is Act.RETRIEVE for above in folders_above(step.pair.key)}
+    wanted = {above for step in steps if step.action is SyncAction.RETRIEVE for above in folders_above(step.pair.key)}
     if run.dry_run or not wanted:
         return steps
     local_only = {step.pair.key: step for step in steps if step.pair.entry is None}
     copies: list[Step] = []
     for path, key in await asyncio.to_thread(_files_among, run, wanted - {run.root.key}):
         local_step = local_only.get(key)
-        with run.of_one(str(path)):
+        with run.per_file_errors(str(path)):
             if (
                 local_step is None or local_step.pair.found is None
             ):  # the cluster has both: use the name `retrieve -r` would
-                await asyncio.to_thread(put_new, path, path.with_name(other_name(path.name)))
+                await asyncio.to_thread(rename_no_replace, path, path.with_name(substitute_name(path.name)))
             elif (
                 copy := await _make_conflict_copy(run, local_step.pair, local_step.pair.found)
-            ) is not None and run.both:
+            ) is not None and run.is_two_way:
                 copies.append(copy)
-            run.is_late = True  # the next comparison finds the file under its new name
+            run.needs_repeat = True  # the next comparison finds the file under its new name
     renamed: set[str] = set()
-    if run.both:
-        await in_flight(each(steps), partial(_rename_clashing_key, run, renamed), DECISIONS_IN_FLIGHT)
+    if run.is_two_way:
+        await run_concurrently(as_async(steps), partial(_rename_clashing_key, run, renamed), METADATA_OPS_IN_FLIGHT)
     return [*(step for step in steps if step.pair.key not in renamed), *copies]
 
 
 async def _rename_clashing_key(run: SyncRun, renamed: set[str], step: Step) -> None:
     """Rename a stored file to a conflict copy if a local directory that is not stored yet has the same name."""
     key, found, entry = step.pair
-    if step.act is not Act.RETRIEVE or found is not None or entry is None or step.is_folder:
+    if step.action is not SyncAction.RETRIEVE or found is not None or entry is None or step.is_folder:
         return
     path = run.folder / key.removeprefix(f"{run.root.key}/")
-    if run.planner.survivors.are_stored_below(key) or not await asyncio.to_thread(is_folder, path):
+    if run.planner.overlap.has_keys_below(key) or not await asyncio.to_thread(is_folder, path):
         return
     copy = path.with_name(conflict_name(path.name))
     renamed.add(key)
     try:
         await run.client.move(key, f"{key.rpartition('/')[0]}/{key_part(copy.name)}", entry.version)
-    except OF_ONE_FILE as error:
+    except PER_FILE_ERRORS as error:
         run.failed(Problem(str(path), error))
         return
-    run.forgotten.append(key)
-    run.done("conflict", key, str(path), entry.size, str(copy))
-    run.is_late = True
+    run.obsolete_keys.append(key)
+    run.report("conflict", key, str(path), entry.size, str(copy))
+    run.needs_repeat = True
 
 
 def _files_among(run: SyncRun, keys: Collection[str]) -> list[tuple[Path, str]]:
@@ -176,7 +176,7 @@ def _files_among(run: SyncRun, keys: Collection[str]) -> list[tuple[Path, str]]:
     return found
 
 
-def as_now(pair: Pair) -> tuple[Pair, os.stat_result]:
+def restat(pair: Pair) -> tuple[Pair, os.stat_result]:
     """Stat the local file again, since it may have changed after the comparison. Does blocking I/O.
 
     Returns the updated pair and the `lstat` result of the path; the two differ if the path is a symlink that is
@@ -190,10 +190,10 @@ def as_now(pair: Pair) -> tuple[Pair, os.stat_result]:
     return pair._replace(found=found._replace(facts=path.stat() if followed else file_stat)), file_stat
 
 
-def is_surely(pair: Pair, base: SyncBaseEntry | None) -> bool:
+def unchanged_since_sync(pair: Pair, base: SyncBaseEntry | None) -> bool:
     """Return whether the attributes of the local file, including its ctime, prove it unchanged since the last sync."""
     key, found, _ = pair
-    return found is not None and base is not None and base.is_surely(SyncBaseEntry.of(key, 0, found.facts))
+    return found is not None and base is not None and base.certainly_unchanged(SyncBaseEntry.of(key, 0, found.facts))
 
 
 async def is_in_history(
@@ -210,11 +210,11 @@ async def is_in_history(
     except KeyNotFound:
         return False
     kept = [entry for entry in versions if not entry.removed and entry.version > after]
-    if base is not None and is_surely(pair, base):
+    if base is not None and unchanged_since_sync(pair, base):
         same = [entry for entry in kept if entry.version == base.version]
     else:
         same = [entry for entry in kept if entry.size == pair.found.facts.st_size]
-        content = content or await content_of(pair.found) if same else ""
+        content = content or await local_hash(pair.found) if same else ""
         same = [entry for entry in same if entry.hash == content]
     for entry in same:
         if await run.is_readable(entry):
@@ -222,14 +222,14 @@ async def is_in_history(
     return False
 
 
-def set_aside(path: Path) -> Path:
+def rename_to_conflict_copy(path: Path) -> Path:
     """Rename a file to an unused conflict name, which includes the time and host name, and return the new path.
 
     Raises FileUnusable if the rename fails. Does blocking I/O.
     """
     for copy in numbered(path.with_name(conflict_name(path.name))):
         try:
-            if put_new(path, copy):
+            if rename_no_replace(path, copy):
                 return copy
         except OSError as error:
             raise FileUnusable(str(path), f"cannot be renamed to {copy.name}: {error.strerror or error}") from error

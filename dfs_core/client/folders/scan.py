@@ -12,14 +12,14 @@ from itertools import islice
 from typing import Generic, NamedTuple, TypeVar
 
 from dfs_core.client.client import Client
-from dfs_core.client.connection import lasting
+from dfs_core.client.connection import with_reconnect
 from dfs_core.client.folders.common import PageRetry
 from dfs_core.client.tree import Found, Problem
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
 from dfs_core.limits import LIST_PAGE_MAX
 
 _FIRST_BATCH, _BATCH_MAX = 64, 4096  # batch sizes: the first is small so that it arrives quickly, then they double
-Kept = TypeVar("Kept")
+Result = TypeVar("Result")
 
 
 class Pair(NamedTuple):
@@ -30,7 +30,7 @@ class Pair(NamedTuple):
     entry: KeyEntry | None
 
 
-class FolderScan(Generic[Kept]):
+class FolderScan(Generic[Result]):
     """Pairs local files with stored versions by key, and yields sorted batches: `async for batch in scan: …`.
 
     During the iteration, `problems` collects the files that cannot be compared. `stale` is set if any page of the key
@@ -42,10 +42,10 @@ class FolderScan(Generic[Kept]):
         client: Client,
         prefix: str,
         files: Iterator[Found | Problem],
-        classify: Callable[[Pair], Kept | None],
+        classify: Callable[[Pair], Result | None],
         *,
         hashes: bool = False,
-        confirming: PageRetry | None = None,
+        page_retry: PageRetry | None = None,
     ) -> None:
         """`files` must be sorted by key, and all their keys must begin with `prefix`.
 
@@ -54,12 +54,12 @@ class FolderScan(Generic[Kept]):
         """
         self._client, self._prefix, self._classify, self._hashes = client, prefix, classify, hashes
         self._files = files
-        self._page_retry = confirming or PageRetry()
+        self._page_retry = page_retry or PageRetry()
         self._next_file: Found | None = None
         self.problems: list[Problem] = []
         self.stale, self.confirmed = False, True
 
-    async def __aiter__(self) -> AsyncIterator[list[Kept]]:
+    async def __aiter__(self) -> AsyncIterator[list[Result]]:
         page = await self._first_page()
         following: asyncio.Task[KeyPage] | None = None
         size = _FIRST_BATCH
@@ -85,7 +85,7 @@ class FolderScan(Generic[Kept]):
 
     async def _page(self, after: str) -> KeyPage:
         fetch = partial(self._client.page_keys, self._prefix, after, LIST_PAGE_MAX, folders=True, hashes=self._hashes)
-        return await lasting(partial(self._page_retry.page, fetch))
+        return await with_reconnect(partial(self._page_retry.page, fetch))
 
     def _advance(self) -> None:
         """Advance to the next local file, recording any problems on the way. Does blocking I/O."""
@@ -128,7 +128,7 @@ class FolderScan(Generic[Kept]):
         return None
 
 
-def _take(items: Iterator[Kept], count: int) -> list[Kept]:
+def _take(items: Iterator[Result], count: int) -> list[Result]:
     return list(islice(items, count))
 
 
@@ -138,4 +138,4 @@ async def unreadable_below(client: Client, prefix: str) -> frozenset[str]:
     async def fetch() -> frozenset[str]:
         return frozenset([entry.key async for entry in client.unreadable_keys(prefix)])
 
-    return await lasting(fetch)
+    return await with_reconnect(fetch)

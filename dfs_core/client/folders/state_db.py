@@ -27,9 +27,9 @@ from typing import Any, NamedTuple
 
 from blake3 import blake3
 
-from dfs_core.advice import WRITABLE, advised
+from dfs_core.advice import WRITABLE, with_advice
 from dfs_core.client.folders.change_detection import SETTLE_S, UNKNOWN_NS, KnownFile
-from dfs_core.client.tree import AGREED_NAME, RECORD_FOLDER, RECORD_NAME, Found, mtime_of
+from dfs_core.client.tree import STAT_CACHE_NAME, STATE_DIR, SYNC_BASE_NAME, Found, mtime_of
 from dfs_core.disk.mounts import devices_without_ctime
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import DfsError
@@ -37,10 +37,10 @@ from dfs_core.model.version import VersionsLost
 from dfs_core.paths import home
 
 
-def usual_path(*names: str) -> Path | None:
+def default_path(*names: str) -> Path | None:
     """Return the path of `names` in the client's state directory, or None if the user has no home directory."""
     try:
-        return home().joinpath(RECORD_FOLDER, *names)
+        return home().joinpath(STATE_DIR, *names)
     except DfsError:
         return None
 
@@ -48,7 +48,7 @@ def usual_path(*names: str) -> Path | None:
 _FETCH_ROWS = 256
 
 
-class Record:
+class StateFile:
     """A SQLite file for client state whose loss is harmless. Methods do blocking I/O and never raise database errors.
 
     If the file cannot be used, reads return nothing, writes are dropped, and `error_text` has its path and the reason.
@@ -58,7 +58,7 @@ class Record:
 
     def __init__(self, path: Path | None, schema: str) -> None:
         """Open or create the database. `schema` is the SQL script that creates its tables."""
-        self._path, self.trouble = path, "" if path else "there is no home directory"
+        self._path, self.error_text = path, "" if path else "there is no home directory"
         self._lock = threading.RLock()
         self._database: sqlite3.Connection | None = None
         try:
@@ -109,7 +109,7 @@ class Record:
 
     def _set_error(self, error: Exception) -> None:
         why = error.strerror if isinstance(error, OSError) else str(error)
-        self.trouble = f"{self._path}: {why}"
+        self.error_text = f"{self._path}: {why}"
 
 
 def _open(path: Path, schema: str) -> sqlite3.Connection:
@@ -190,9 +190,9 @@ class StatCache:
         self._lock = threading.Lock()
         self._unwritten: list[tuple[object, ...]] = []
         self._keeps_ctime: dict[int, bool] = {}  # device number → whether its file system stores the ctime
-        self._state_file = Record(path or usual_path(RECORD_NAME), _STAT_CACHE_SCHEMA)
+        self._state_file = StateFile(path or default_path(STAT_CACHE_NAME), _STAT_CACHE_SCHEMA)
 
-    def known(self, key: str, path: str, file_stat: os.stat_result) -> KnownFile | None:
+    def lookup(self, key: str, path: str, file_stat: os.stat_result) -> KnownFile | None:
         """Return the record of the version of `key` that the file at `path` certainly matches, given its `stat` result.
 
         Returns None if the cache has no trusted row with these attributes.
@@ -241,8 +241,8 @@ class StatCache:
 
 # Markers that are stored in place of a ctime:
 EXCLUDED_NS = -2  # like UNKNOWN_NS, because the file was excluded at the last run
-DOUBTED_NS = -3  # the file is gone on one side, and the user has not confirmed its deletion yet
-STRANGE_NS = -4  # the same, for a file that was never on both sides
+UNCONFIRMED_NS = -3  # the file is gone on one side, and the user has not confirmed its deletion yet
+NEVER_SHARED_NS = -4  # the same, for a file that was never on both sides
 
 
 class SyncBaseEntry(KnownFile):
@@ -259,32 +259,32 @@ class SyncBaseEntry(KnownFile):
         """Return a copy whose ctime is marked unknown, so that the file is read again. An existing marker is kept."""
         return self if self.ctime_ns < UNKNOWN_NS else self._replace(ctime_ns=UNKNOWN_NS)
 
-    def unknown(self) -> SyncBaseEntry:
+    def without_version(self) -> SyncBaseEntry:
         """Return a copy for a file whose stored version is unknown. It also no longer counts as present on both
         sides.
         """
         return self.without_ctime()._replace(version=0, shared=False)
 
-    def lost_with(self, numbers: VersionsLost) -> SyncBaseEntry:
+    def after_rollback(self, numbers: VersionsLost) -> SyncBaseEntry:
         """Return the entry to use when the cluster was restored to an earlier state and has lost this version.
 
         The loss must not be mistaken for a deliberate removal. The negative version encodes the last version that
         survived, for `is_newer_than`.
         """
-        return self.unknown()._replace(version=-numbers.kept - 1 if numbers.kept else 0)
+        return self.without_version()._replace(version=-numbers.kept - 1 if numbers.kept else 0)
 
-    def is_newer(self, entry: KeyEntry) -> bool:
+    def is_newer_than(self, entry: KeyEntry) -> bool:
         """Return whether the cluster lost this version in a recovery, and `entry` is an older version that survived."""
         return entry.version < -self.version
 
-    def is_of_another(self, entry: KeyEntry | None) -> bool:
+    def is_version_reused(self, entry: KeyEntry | None) -> bool:
         """Return whether `entry` has this version number but a different size, which shows that the number was reused.
 
         After a recovery, nodes of releases before 0.8.0 assign version numbers a second time.
         """
         return entry is not None and self.version == entry.version and self.size != entry.size
 
-    def if_stored(self, before: SyncBaseEntry | None, entry: KeyEntry | None) -> SyncBaseEntry | None:
+    def resolve_upload(self, before: SyncBaseEntry | None, entry: KeyEntry | None) -> SyncBaseEntry | None:
         """Work out the sync base entry for an upload whose response was lost. `self` describes the file as it was sent.
 
         `before` is the entry from before the upload, and `entry` is the current version in the cluster. Returns
@@ -302,9 +302,9 @@ class SyncBaseEntry(KnownFile):
         return self.ctime_ns == EXCLUDED_NS
 
     @property
-    def was_doubted(self) -> bool:
+    def was_unconfirmed(self) -> bool:
         """Whether the file was already missing on one side at the last run, and its deletion awaits confirmation."""
-        return self.ctime_ns in (DOUBTED_NS, STRANGE_NS)
+        return self.ctime_ns in (UNCONFIRMED_NS, NEVER_SHARED_NS)
 
 
 _FOLDER = "sync"
@@ -334,15 +334,15 @@ class SyncBase:
         overrides the default location of the database.
         """
         self._lost = lost
-        self._state_file = Record(path or _sync_base_path(cluster, folder, key), _SYNC_BASE_SCHEMA)
+        self._state_file = StateFile(path or _sync_base_path(cluster, folder, key), _SYNC_BASE_SCHEMA)
 
-    def below(self, key: str) -> Rows:
+    def below(self, key: str) -> SyncBaseCursor:
         """Return a cursor over the entries of `key` and all keys below it. Do not write until it has been read to the
         end.
         """
-        return Rows(self._state_file.read(f"{_ROWS} {_BELOW}", *_range(key)), self._lost)
+        return SyncBaseCursor(self._state_file.read(f"{_ROWS} {_BELOW}", *_range(key)), self._lost)
 
-    def send(self, files: Iterable[Found]) -> None:
+    def record_uploads(self, files: Iterable[Found]) -> None:
         """Record files that are about to be uploaded, until the outcome of each upload is known.
 
         If the response is lost and the file changes again, the next run can then still recognise its own upload.
@@ -350,7 +350,7 @@ class SyncBase:
         rows = ((one.key.encode(), one.facts.st_size, mtime_of(one.facts), one.facts.st_mode) for one in files)
         self._state_file.write(("INSERT OR REPLACE INTO sent VALUES (?, ?, ?, ?)", rows))
 
-    def sent(self, key: str) -> dict[str, SyncBaseEntry]:
+    def pending_uploads(self, key: str) -> dict[str, SyncBaseEntry]:
         """Return the uploads at or below `key` whose outcome was never recorded. Their entries have version 0."""
         rows = self._state_file.read(f"SELECT key, size, mtime_ns, mode FROM sent {_BELOW}", *_range(key))
         return {
@@ -373,7 +373,7 @@ class SyncBase:
             ),
         )
 
-    def begin_anew(self) -> None:
+    def clear_shared(self) -> None:
         """Mark every entry as not shared by both sides, and clear the recorded mounts and pending uploads.
 
         A file that disappeared from one side while the folder was not being synced is then copied back instead of
@@ -394,20 +394,20 @@ class SyncBase:
                 ("INSERT INTO mounts VALUES (?)", [(os.fsencode(path),) for path in mounts]),
             )
 
-    def files(self) -> int:
+    def file_count(self) -> int:
         """Return the number of non-empty files in the sync base."""
         return sum(count for (count,) in self._state_file.read("SELECT count(*) FROM agreed WHERE size"))
 
     def close(self) -> str:
         """Close the database. Return a warning for the user if it could not be used, otherwise "". Idempotent."""
         self._state_file.close()
-        if not self._state_file.trouble:
+        if not self._state_file.error_text:
             return ""
         warning = "files deleted on one side will come back, because dfs cannot save the sync state"
-        return advised(f"{warning}: {self._state_file.trouble}", WRITABLE())
+        return with_advice(f"{warning}: {self._state_file.error_text}", WRITABLE())
 
 
-class Rows:
+class SyncBaseCursor:
     """A forward-only cursor over the entries of a sync base, in key order."""
 
     def __init__(self, rows: Iterator[tuple[Any, ...]], lost: Sequence[VersionsLost]) -> None:
@@ -424,7 +424,7 @@ class Rows:
         entry = SyncBaseEntry._make((abs(row[1]), *row[2:], row[1] > 0))
         for numbers in self._lost:
             if numbers.first <= entry.version <= numbers.last:
-                entry = entry.lost_with(numbers)
+                entry = entry.after_rollback(numbers)
                 break
         self._next = row[0].decode(), entry
 
@@ -457,4 +457,4 @@ def _range(key: str) -> tuple[bytes, bytes, bytes]:
 
 def _sync_base_path(cluster: str, folder: Path, key: str) -> Path | None:
     named = b"\0".join((cluster.encode(), os.fsencode(os.path.realpath(folder)), key.encode()))
-    return usual_path(_FOLDER, blake3(named).hexdigest()[:32], AGREED_NAME)
+    return default_path(_FOLDER, blake3(named).hexdigest()[:32], SYNC_BASE_NAME)

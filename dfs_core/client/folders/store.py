@@ -16,31 +16,31 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from dfs_core.client.client import Client
-from dfs_core.client.connection import lasting
+from dfs_core.client.connection import with_reconnect
 from dfs_core.client.excludes import Excluded
 from dfs_core.client.filenames import is_folder_key
-from dfs_core.client.folders.change_detection import Same, compare, has_attributes
-from dfs_core.client.folders.command_policy import STORE, FolderPolicy, Gone
+from dfs_core.client.folders.change_detection import ContentMatch, compare, has_attributes
+from dfs_core.client.folders.command_policy import STORE, FolderPolicy, VanishedPolicy
 from dfs_core.client.folders.common import (
-    FIRST_FILES,
-    GROUP_FILES,
-    GROUPS_IN_FLIGHT,
+    BATCH_FILES,
+    BATCHES_IN_FLIGHT,
+    BATCHING_RELEASE,
+    CONNECTION_RETRIES_MAX,
+    FIRST_BATCH_FILES,
     LARGE_BYTES,
     LARGE_IN_FLIGHT,
-    LOST_LINKS_MAX,
-    OF_ONE_FILE,
-    TAKES_GROUPS,
-    Moved,
-    each,
-    grouped,
-    has_content_of,
-    in_flight,
+    PER_FILE_ERRORS,
+    ProgressDelta,
+    as_async,
+    batched,
+    has_stored_content,
     release_of,
+    run_concurrently,
 )
-from dfs_core.client.folders.name_mapping import NameMapper, in_store, listed
+from dfs_core.client.folders.name_mapping import NameMapper, fetch_listing, resolve_root
 from dfs_core.client.folders.scan import FolderScan, Pair, unreadable_below
 from dfs_core.client.tree import Found, Problem, Root, Walked, mtime_of, needs_entry, walk
-from dfs_core.client.upload import FileSource, new_store_id, open_found, open_now
+from dfs_core.client.upload import FileSource, new_upload_id, open_file_blocking, open_found
 from dfs_core.encoding.control_messages import FileStored, KeyEntry, SmallFile
 from dfs_core.errors import (
     DfsError,
@@ -52,18 +52,18 @@ from dfs_core.errors import (
     NotEnoughCopies,
     PeerUnreachable,
 )
-from dfs_core.limits import GROUP_BYTES_MAX
-from dfs_core.model.ids import several
+from dfs_core.limits import BATCH_BYTES_MAX
+from dfs_core.model.ids import as_list
 from dfs_core.model.version import stored_mode
 
 if TYPE_CHECKING:
     from dfs_core.client.folders.state_db import StatCache
 
-KEEPS_LINKS = (0, 2)  # the first release whose nodes store the file type
-COLLECTS = (0, 8)  # the first release whose nodes batch concurrent uploads with the same `min_copies`
-WAITS_FOR_PEERS = (0, 2)  # the first release whose nodes wait for peers that have just disconnected
-PEERS_BACK_S = 2.0  # with an older node, the client waits this long for such peers
-ROUNDS_MAX = 3  # passes over a directory, if files are renamed during the upload
+SYMLINKS_RELEASE = (0, 2)  # the first release whose nodes store the file type
+NODE_BATCHING_RELEASE = (0, 8)  # the first release whose nodes batch concurrent uploads with the same `min_copies`
+PEER_WAIT_RELEASE = (0, 2)  # the first release whose nodes wait for peers that have just disconnected
+PEER_WAIT_S = 2.0  # with an older node, the client waits this long for such peers
+PASSES_MAX = 3  # passes over a directory, if files are renamed during the upload
 
 
 class StoreWatcher(Protocol):
@@ -115,18 +115,18 @@ async def store_roots(
     as stored are stored. Raises errors that affect all files, such as NoMajority, NotEnoughCopies or the loss of the
     node.
     """
-    version = await lasting(client.node_version)
-    if keep_links and release_of(version) < KEEPS_LINKS:
+    version = await with_reconnect(client.node_version)
+    if keep_links and release_of(version) < SYMLINKS_RELEASE:
         raise InvalidInput(f"the node runs dfs {version}, which cannot store symlinks: upgrade it first")
     how = Walked(keep_links, folders=True, excluded=excluded or Excluded())
-    named = several(roots, Root)
+    named = as_list(roots, Root)
     dedup_watcher, vanished = _DedupWatcher(watcher), list[str]()
     how = how._replace(gone=vanished.append)
-    async with remembering(client, is_needed=any(root.folder for root in named)) as stat_cache:
-        for _ in range(ROUNDS_MAX):
+    async with open_stat_cache(client, is_needed=any(root.folder for root in named)) as stat_cache:
+        for _ in range(PASSES_MAX):
             scanner = ChangeScanner(client, dedup_watcher, stat_cache)
             uploader = FolderUploader(
-                client, dedup_watcher, STORE, min_copies=min_copies, seen=stat_cache, gone=vanished.append
+                client, dedup_watcher, STORE, min_copies=min_copies, stat_cache=stat_cache, on_vanished=vanished.append
             )
             await uploader.run(scanner.roots(named, how))
             # A vanished file may have been renamed to a path that the walk had already passed, so walk its root again.
@@ -168,7 +168,7 @@ class _DedupWatcher:
 
 
 @contextlib.asynccontextmanager
-async def remembering(client: Client, *, is_needed: bool) -> AsyncIterator[StatCache | None]:
+async def open_stat_cache(client: Client, *, is_needed: bool) -> AsyncIterator[StatCache | None]:
     """Open the stat cache of the client's cluster for the duration of the block, or yield None if it is not needed.
 
     Callers skip it for single files, because opening it takes longer than uploading a small file.
@@ -178,7 +178,7 @@ async def remembering(client: Client, *, is_needed: bool) -> AsyncIterator[StatC
         return
     from dfs_core.client.folders.state_db import StatCache  # imported here, since other calls need no SQLite
 
-    stat_cache = await asyncio.to_thread(StatCache, (await lasting(client.status)).cluster)
+    stat_cache = await asyncio.to_thread(StatCache, (await with_reconnect(client.status)).cluster)
     try:
         yield stat_cache
     finally:
@@ -190,7 +190,7 @@ class UploadCandidate(NamedTuple):
 
     found: Found
     entry: KeyEntry | None
-    same: Same = Same.NO
+    same: ContentMatch = ContentMatch.NO
 
 
 class ChangeScanner:
@@ -205,11 +205,11 @@ class ChangeScanner:
         how = how._replace(left_out=left_out.append)
         for root in roots:
             if root.folder:
-                resolved, exists = await in_store(self._client, root, roots)
-                name_mapper = NameMapper(resolved, partial(listed, self._client)) if exists else None
-                files = self.beside(f"{resolved.key}/", walk(resolved, how), name_mapper)
+                resolved, exists = await resolve_root(self._client, root, roots)
+                name_mapper = NameMapper(resolved, partial(fetch_listing, self._client)) if exists else None
+                files = self.compare_below(f"{resolved.key}/", walk(resolved, how), name_mapper)
             else:
-                files = self.all_of(walk(root, how))
+                files = self.without_comparing(walk(root, how))
             async for candidate in files:
                 yield candidate
             if root.path in left_out:
@@ -220,7 +220,7 @@ class ChangeScanner:
                 _call_optional(self._watcher, "left_out", path)
             left_out.clear()
 
-    async def all_of(self, files: Iterator[Found | Problem]) -> AsyncIterator[UploadCandidate]:
+    async def without_comparing(self, files: Iterator[Found | Problem]) -> AsyncIterator[UploadCandidate]:
         """Yield each file as a candidate that must be uploaded, without comparing it with the cluster."""
         for item in await asyncio.to_thread(list, files):
             if isinstance(item, Problem):
@@ -228,7 +228,7 @@ class ChangeScanner:
             else:
                 yield UploadCandidate(item, None)
 
-    async def beside(
+    async def compare_below(
         self, prefix: str, files: Iterator[Found | Problem], name_mapper: NameMapper | None = None
     ) -> AsyncIterator[UploadCandidate]:
         """Compare `files`, which are sorted by key, with the keys that begin with `prefix`, and yield upload
@@ -269,8 +269,8 @@ class ChangeScanner:
             return None if is_right else UploadCandidate(found, entry)
         if entry is None or found.key in lost:  # uploading the file again repairs unreadable content
             return UploadCandidate(found, entry)
-        known = None if self._stat_cache is None else self._stat_cache.known(found.key, found.path, found.facts)
-        same = compare(found, entry, known) if has_attributes(found, entry, known) else Same.NO
+        known = None if self._stat_cache is None else self._stat_cache.lookup(found.key, found.path, found.facts)
+        same = compare(found, entry, known) if has_attributes(found, entry, known) else ContentMatch.NO
         return UploadCandidate(found, entry, same)
 
 
@@ -285,16 +285,16 @@ class FolderUploader:
         *,
         min_copies: int = 0,
         turn: Turn = no_turn,
-        seen: StatCache | None = None,
-        gone: Callable[[str], None] = lambda path: None,
+        stat_cache: StatCache | None = None,
+        on_vanished: Callable[[str], None] = lambda path: None,
     ) -> None:
         """`stat_cache` records each file that was uploaded or found unchanged by reading it.
 
         `on_vanished` is called with the path of each file that was deleted or renamed before it could be uploaded.
         """
-        self._client, self._watcher, self._policy, self._on_vanished = client, watcher, policy, gone
-        self._min_copies, self._turn, self._stat_cache = min_copies, turn, seen
-        self._batch_slots = asyncio.Semaphore(GROUPS_IN_FLIGHT)
+        self._client, self._watcher, self._policy, self._on_vanished = client, watcher, policy, on_vanished
+        self._min_copies, self._turn, self._stat_cache = min_copies, turn, stat_cache
+        self._batch_slots = asyncio.Semaphore(BATCHES_IN_FLIGHT)
         self._large_file_slots = asyncio.Semaphore(LARGE_IN_FLIGHT)
         self._node_waits_for_peers = False  # whether the node itself waits for its peers
         self._batched_file_bytes_max = 0
@@ -304,21 +304,21 @@ class FolderUploader:
 
         Raises errors that affect all files, such as NoMajority.
         """
-        release = release_of(await lasting(self._client.node_version))
-        self._node_waits_for_peers = release >= WAITS_FOR_PEERS
-        self._batched_file_bytes_max = await lasting(self._client.grouped_bytes_max)
-        if release >= (COLLECTS if self._min_copies else TAKES_GROUPS):
+        release = release_of(await with_reconnect(self._client.node_version))
+        self._node_waits_for_peers = release >= PEER_WAIT_RELEASE
+        self._batched_file_bytes_max = await with_reconnect(self._client.grouped_bytes_max)
+        if release >= (NODE_BATCHING_RELEASE if self._min_copies else BATCHING_RELEASE):
             different = self._different(files)
-            batches = grouped(
-                different, self._can_batch, lambda candidate: candidate.found.facts.st_size, first=FIRST_FILES
+            batches = batched(
+                different, self._can_batch, lambda candidate: candidate.found.facts.st_size, first=FIRST_BATCH_FILES
             )
-            await in_flight(batches, self._store_each if self._min_copies else self._store_batch)
+            await run_concurrently(batches, self._store_each if self._min_copies else self._store_batch)
         else:
-            await in_flight(self._different(files), self._store)
+            await run_concurrently(self._different(files), self._store)
 
     async def _different(self, files: AsyncIterator[UploadCandidate]) -> AsyncIterator[UploadCandidate]:
         async for candidate in files:
-            if candidate.same is Same.SURE and candidate.entry is not None:
+            if candidate.same is ContentMatch.SURE and candidate.entry is not None:
                 self._skip_unchanged(candidate.found, candidate.entry)
             else:
                 yield candidate
@@ -331,12 +331,12 @@ class FolderUploader:
         return (
             stat.S_ISREG(found.facts.st_mode)
             and found.facts.st_size <= self._batched_file_bytes_max
-            and (same is Same.NO or (entry is not None and bool(entry.hash)))
+            and (same is ContentMatch.NO or (entry is not None and bool(entry.hash)))
         )
 
     def _expected(self, entry: KeyEntry | None) -> int:
         """Return the version that the upload expects to replace: 0 for a new key, or -1 for an unconditional upload."""
-        return -1 if not self._policy.expects else entry.version if entry is not None else 0
+        return -1 if not self._policy.conditional_writes else entry.version if entry is not None else 0
 
     def _skip_unchanged(self, found: Found, entry: KeyEntry) -> None:
         self._watcher.moved(found.facts.st_size)
@@ -350,12 +350,12 @@ class FolderUploader:
             async with self._turn(found.facts.st_size), self._large_file_slots if large else contextlib.nullcontext():
                 if is_folder_key(found.key):
                     await self._store_folder(found, entry)
-                elif same is Same.LIKELY and entry is not None and await self._has_stored_content(found, entry):
+                elif same is ContentMatch.LIKELY and entry is not None and await self._has_stored_content(found, entry):
                     self._skip_unchanged(found, entry)
                 else:
                     await self._store_file(found, self._expected(entry))
-        except OF_ONE_FILE as error:
-            ignores = self._policy.gone is Gone.IGNORE and isinstance(error, FileUnusable)
+        except PER_FILE_ERRORS as error:
+            ignores = self._policy.vanished is VanishedPolicy.IGNORE and isinstance(error, FileUnusable)
             if ignores and await asyncio.to_thread(_was_deleted, found):
                 self._watcher.moved(found.facts.st_size)  # count the file as done
                 self._on_vanished(found.path)
@@ -365,7 +365,7 @@ class FolderUploader:
     async def _store_each(self, batch: Sequence[UploadCandidate]) -> None:
         """Upload small files concurrently in separate requests, which can carry `min_copies`. The node batches them."""
         async with self._batch_slots if len(batch) > 1 else contextlib.nullcontext():
-            await in_flight(each(batch), self._store, GROUP_FILES)
+            await run_concurrently(as_async(batch), self._store, BATCH_FILES)
 
     async def _store_batch(self, batch: Sequence[UploadCandidate]) -> None:
         """Upload small files in one request. Files that grew or changed while being read are uploaded separately."""
@@ -381,7 +381,7 @@ class FolderUploader:
                 if source is None:
                     continue
                 if (
-                    candidate.same is Same.LIKELY
+                    candidate.same is ContentMatch.LIKELY
                     and candidate.entry is not None
                     and source.content_hash() == candidate.entry.hash
                 ):
@@ -399,10 +399,10 @@ class FolderUploader:
         files = [
             SmallFile(
                 candidate.found.key,
-                new_store_id(),
+                new_upload_id(),
                 source.mtime_ns,
                 source.mode,
-                source.first,
+                source.first_block,
                 self._expected(candidate.entry),
             )
             for candidate, source in ready
@@ -440,7 +440,7 @@ class FolderUploader:
     async def _has_stored_content(self, found: Found, entry: KeyEntry) -> bool:
         """Read a local file and return whether it has the content of the stored version `entry`."""
         try:
-            return await has_content_of(self._client, found, entry, self._stat_cache)
+            return await has_stored_content(self._client, found, entry, self._stat_cache)
         except FileChanged:  # the upload will report this, unless the file has stopped changing by then
             return False
 
@@ -449,7 +449,7 @@ class FolderUploader:
         changes, waits = 1, self._node_waits_for_peers
         lost: list[PeerUnreachable] = []
         while True:
-            moved = Moved(self._watcher.moved)
+            moved = ProgressDelta(self._watcher.moved)
             try:
                 source = await open_found(found)
                 outcome = await self._client.store_source(
@@ -462,19 +462,19 @@ class FolderUploader:
                 changes -= 1
                 self._note(found.path, f"{found.path}: changed while it was read; reading it again")
             except PeerUnreachable as error:
-                if len(lost) == LOST_LINKS_MAX:
+                if len(lost) == CONNECTION_RETRIES_MAX:
                     raise
                 lost.append(error)
             except (NotEnoughCopies, NoMajority):
                 if waits:
                     raise
                 waits = True
-                await asyncio.sleep(PEERS_BACK_S)
+                await asyncio.sleep(PEER_WAIT_S)
             except NodeNotRunning:
                 if lost:  # the earlier error says whether the file was stored
                     raise lost[-1] from None
                 raise
-            moved.take_back()
+            moved.reset()
         if source.grown:
             self._note(
                 found.path, f"{found.path}: grew while it was read; only its first {source.size:,} bytes were stored"
@@ -484,7 +484,7 @@ class FolderUploader:
 
     def _remember(self, found: Found, version: int, source: FileSource) -> None:
         if self._stat_cache is not None and not source.touched:
-            self._stat_cache.remember(found.key, version, source.facts, source.began_ns)
+            self._stat_cache.remember(found.key, version, source.file_stat, source.began_ns)
 
     def _note(self, path: str, text: str) -> None:
         _call_optional(self._watcher, "noted", path, text)
@@ -496,7 +496,7 @@ def _read_whole(files: Sequence[Found], size_max: int) -> list[FileSource | None
     The result has None for each file that is too large, unreadable or changing; it must be uploaded separately.
     """
     sources: list[FileSource | None] = []
-    bytes_left = GROUP_BYTES_MAX
+    bytes_left = BATCH_BYTES_MAX
     for found in files:
         source = _read_one(found, min(size_max, bytes_left))
         bytes_left -= source.size if source is not None else 0
@@ -506,7 +506,7 @@ def _read_whole(files: Sequence[Found], size_max: int) -> list[FileSource | None
 
 def _read_one(found: Found, size_max: int) -> FileSource | None:
     with contextlib.suppress(FileUnusable, FileChanged):
-        source = open_now(Path(found.path))
+        source = open_file_blocking(Path(found.path))
         try:
             if source.size <= size_max:
                 source.read_whole()

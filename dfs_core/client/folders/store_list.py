@@ -16,12 +16,12 @@ from dfs_core.client.folders.store import (
     Turn,
     UploadCandidate,
     no_turn,
-    remembering,
+    open_stat_cache,
 )
 from dfs_core.client.tree import Found, Problem
 from dfs_core.errors import FileUnusable
 
-LISTED_ALONE = 100  # up to this many top-level files are looked up one by one; more share one listing
+SINGLE_LOOKUPS_MAX = 100  # up to this many top-level files are looked up one by one; more share one listing
 
 
 async def store_named(
@@ -36,10 +36,10 @@ async def store_named(
 
     If `compare` is false, unchanged files get a new version too.
     """
-    async with remembering(client, is_needed=len(files) > 1) as stat_cache:
+    async with open_stat_cache(client, is_needed=len(files) > 1) as stat_cache:
         scanner = ChangeScanner(client, watcher, stat_cache)
-        candidates = _compare_files(scanner, files) if compare else scanner.all_of(map(_stat_file, files))
-        await FolderUploader(client, watcher, STORE, turn=turn, seen=stat_cache).run(candidates)
+        candidates = _compare_files(scanner, files) if compare else scanner.without_comparing(map(_stat_file, files))
+        await FolderUploader(client, watcher, STORE, turn=turn, stat_cache=stat_cache).run(candidates)
 
 
 async def _compare_files(scanner: ChangeScanner, files: Sequence[tuple[str, str]]) -> AsyncIterator[UploadCandidate]:
@@ -50,12 +50,12 @@ async def _compare_files(scanner: ChangeScanner, files: Sequence[tuple[str, str]
 
     def top(named: tuple[str, str]) -> str:
         name, slash, _ = named[1].partition("/")
-        return name + slash if slash or loose <= LISTED_ALONE else ""
+        return name + slash if slash or loose <= SINGLE_LOOKUPS_MAX else ""
 
     for _, group in groupby(sorted(files, key=lambda named: (top(named), named[1].encode())), top):
         ordered = list(group)
         prefix = os.path.commonprefix([key for _, key in ordered])  # noqa: RUF071 - keys below a prefix are listed
-        async for candidate in scanner.beside(prefix, map(_stat_file, ordered)):
+        async for candidate in scanner.compare_below(prefix, map(_stat_file, ordered)):
             yield candidate
 
 

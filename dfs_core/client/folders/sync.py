@@ -18,31 +18,31 @@ from pathlib import Path
 from time import monotonic
 
 from dfs_core.client.client import Client
-from dfs_core.client.connection import lasting
+from dfs_core.client.connection import with_reconnect
 from dfs_core.client.download import Retrieved
 from dfs_core.client.filenames import file_name, folder_key, folders_above, is_below, is_folder_key
 from dfs_core.client.folders.command_policy import Direction
-from dfs_core.client.folders.common import TAKES_GROUPS, each, release_of
-from dfs_core.client.folders.delete_guard import Guard, first_removal, unconfirmed
+from dfs_core.client.folders.common import BATCHING_RELEASE, as_async, release_of
+from dfs_core.client.folders.delete_guard import DeleteGuard, first_removal_time, stale_listing_error
 from dfs_core.client.folders.name_mapping import find_folder
-from dfs_core.client.folders.plan import Act, Compared, Step, SyncOptions
-from dfs_core.client.folders.readonly_dirs import Unlocked
+from dfs_core.client.folders.plan import ComparisonSummary, Step, SyncAction, SyncOptions
+from dfs_core.client.folders.readonly_dirs import ReadOnlyDirs
 from dfs_core.client.folders.remove import delete_files, remove_empty, remove_keys
 from dfs_core.client.folders.rename import find_on_disk, rename_keys
 from dfs_core.client.folders.retrieve import folder_of, retrieve_entries
-from dfs_core.client.folders.safe_replace import clear_way, make_room
+from dfs_core.client.folders.safe_replace import prepare_overwrites, resolve_name_clashes
 from dfs_core.client.folders.state_db import StatCache, SyncBase
 from dfs_core.client.folders.store import FolderUploader, UploadCandidate
 from dfs_core.client.folders.sync_run import SyncRun, SyncWatcher
-from dfs_core.client.folders.tree_diff import is_in
-from dfs_core.client.local_writer import PossibleNames
+from dfs_core.client.folders.tree_diff import is_at_or_below
+from dfs_core.client.local_writer import SupportedNames
 from dfs_core.client.tree import Found, Problem, Root, identity_of, root_of
 from dfs_core.encoding.control_messages import FileStored, KeyEntry, NodeStatus
 from dfs_core.errors import FileUnusable, InvalidInput, KeyNotFound
 from dfs_core.errors import Unconfirmed as Unconfirmed  # the question that a run may end with
-from dfs_core.model.ids import check_key, spellings
+from dfs_core.model.ids import check_key, normal_forms
 
-ROUNDS_MAX = 3  # passes per run, if files change during the sync
+PASSES_MAX = 3  # passes per run, if files change during the sync
 
 
 class Synchroniser:
@@ -56,22 +56,22 @@ class Synchroniser:
         """
         self.client, self.options, self.watcher = client, options, watcher
         key = check_key(key.rstrip("/"))
-        if options.policy.leads is Direction.UP or folder.exists():
+        if options.policy.direction is Direction.UP or folder.exists():
             self.root = root_of(folder, key=key, recursive=True)
             if not self.root.folder:
                 raise FileUnusable(str(folder), "is not a directory; use 'dfs-core store' for a single file")
         else:
             self.root = Root(str(folder), key, folder=True)
-            if options.policy.leads is Direction.BOTH:  # the name may be mistyped
+            if options.policy.direction is Direction.BOTH:  # the name may be mistyped
                 watcher.noted("", f"{folder} does not exist yet and will be created")
         self._identity: tuple[int, int] | None = None  # the directory's device and inode at the last full comparison
-        self.compared: Compared | None = None  # of the last run, even if that ended with Unconfirmed
+        self.comparison: ComparisonSummary | None = None  # of the last run, even if that ended with Unconfirmed
         self.took_s = 0.0  # time that the last run spent comparing, without transfers
-        self.begins: Callable[[Sequence[Step]], None] = lambda steps: None  # called before the steps are carried out
+        self.on_plan: Callable[[Sequence[Step]], None] = lambda steps: None  # called before the steps are carried out
         self._remapped: frozenset[str] = frozenset()
         self._may_be_wrong_disk = False  # `SyncRun.may_be_wrong_disk` of the last full comparison
 
-    async def run(self, only: Collection[str] = (), changed: Collection[str] | None = None) -> Compared:
+    async def run(self, only: Collection[str] = (), changed: Collection[str] | None = None) -> ComparisonSummary:
         """Compare and sync the whole folder, or only the keys in `only` and everything below them.
 
         `changed` are the keys of all files that changed since the last run, or None if any file may have. On file
@@ -85,7 +85,7 @@ class Synchroniser:
           other steps have been carried out.
         - FileUnusable if the directory was moved or replaced, so that its missing files are not real deletions.
         """
-        await asyncio.to_thread(self.check_folder, anew=not only)
+        await asyncio.to_thread(self.check_root, accept_new=not only)
         status = await self._find_key()
         only = await asyncio.to_thread(self._keys_to_compare, only)
         path, lost = Path(self.root.path), status.versions_lost
@@ -93,7 +93,7 @@ class Synchroniser:
         stat_cache = await asyncio.to_thread(StatCache, status.cluster)
         self.took_s = 0.0
         try:
-            for left in reversed(range(1 if self.options.dry_run else ROUNDS_MAX)):
+            for left in reversed(range(1 if self.options.dry_run else PASSES_MAX)):
                 run = SyncRun(
                     self.client,
                     self.root,
@@ -101,38 +101,38 @@ class Synchroniser:
                     self.watcher,
                     sync_base,
                     stat_cache,
-                    check_folder=self.check_folder,
+                    check_root=self.check_root,
                     may_repeat=left > 0,
                 )
-                run.is_stand_in = self._may_be_wrong_disk
-                sync_pass = _SyncPass(run, sync_base, self.begins)
+                run.may_be_wrong_disk = self._may_be_wrong_disk
+                sync_pass = _SyncPass(run, sync_base, self.on_plan)
                 try:
-                    self.compared = compared = await sync_pass.run(only, changed)
+                    self.comparison = compared = await sync_pass.run(only, changed)
                 finally:
                     self.took_s += sync_pass.took_s
-                    self._may_be_wrong_disk = run.is_stand_in
+                    self._may_be_wrong_disk = run.may_be_wrong_disk
                 changed = ()  # the changed files were read in this pass
-                self._remapped = compared.respelled | (self._remapped if only else frozenset())
-                if not run.is_late:
+                self._remapped = compared.remapped | (self._remapped if only else frozenset())
+                if not run.needs_repeat:
                     break
             if sync_pass.confirmation_error is not None:
                 raise sync_pass.confirmation_error
             return compared
         finally:
-            if (why := await asyncio.to_thread(sync_base.close)) and self.options.policy.leads is Direction.BOTH:
+            if (why := await asyncio.to_thread(sync_base.close)) and self.options.policy.direction is Direction.BOTH:
                 self.watcher.noted("", why)
             await asyncio.to_thread(stat_cache.close)
 
-    def check_folder(self, *, anew: bool = False) -> None:
+    def check_root(self, *, accept_new: bool = False) -> None:
         """Raise FileUnusable if the synced directory was moved or replaced since the last full comparison.
 
         With `accept_new`, a different directory at the same path is accepted, because a full comparison follows. Does
         blocking I/O.
         """
-        if self.options.policy.leads is Direction.DOWN:  # a download-only sync removes nothing in the cluster
+        if self.options.policy.direction is Direction.DOWN:  # a download-only sync removes nothing in the cluster
             return
         now = identity_of(self.root.path)
-        if self._identity is None or (anew and now is not None):
+        if self._identity is None or (accept_new and now is not None):
             self._identity = now
         elif now != self._identity:
             raise FileUnusable(self.root.path, "was moved or replaced; its files are not treated as deleted")
@@ -143,16 +143,16 @@ class Synchroniser:
         If a name differs between the two sides, even if only in case on a case-insensitive disk, its parent folder is
         returned instead: either spelling alone would look like a new or deleted file. Does blocking I/O.
         """
-        root, names = self.root.key, PossibleNames()
+        root, names = self.root.key, SupportedNames()
         found = set()
         own, remapped = set[str](), set(self._remapped)
         for key in sorted(keys):
-            typed = next((one for one in spellings(root) if key == one or is_below(key, one)), root)
+            typed = next((one for one in normal_forms(root) if key == one or is_below(key, one)), root)
             at, path = root, Path(self.root.path)
             with contextlib.suppress(OSError):  # the comparison reports unreadable paths
                 for part in key[len(typed) + 1 :].split("/") if key != typed else ():
                     path /= file_name(part)
-                    if at not in remapped and f"{at}/{part}" not in own and not names.is_own(path):
+                    if at not in remapped and f"{at}/{part}" not in own and not names.is_exact_name(path):
                         remapped.add(at)
                     if at in remapped:
                         break
@@ -166,12 +166,12 @@ class Synchroniser:
 
         Raises InvalidInput if the node is too old, and KeyNotFound if a download-only sync has no such prefix.
         """
-        status = await lasting(self.client.status)
-        if release_of(status.version) < TAKES_GROUPS:
+        status = await with_reconnect(self.client.status)
+        if release_of(status.version) < BATCHING_RELEASE:
             raise InvalidInput(f"the node runs dfs {status.version}, which does not support sync: upgrade it first")
         key, exists = await find_folder(self.client, self.root.key)
         policy = self.options.policy
-        if not exists and policy.leads is Direction.DOWN and not policy.agreed_only:
+        if not exists and policy.direction is Direction.DOWN and not policy.shared_only:
             raise KeyNotFound(f"{key}/")
         self.root = self.root._replace(key=key)
         return status
@@ -184,40 +184,42 @@ class _SyncPass:
 
     def __init__(self, run: SyncRun, sync_base: SyncBase, on_plan: Callable[[Sequence[Step]], None]) -> None:
         self._run, self._sync_base, self._on_plan = run, sync_base, on_plan
-        self._readonly_dirs = Unlocked()
+        self._readonly_dirs = ReadOnlyDirs()
         self._mounts: set[Path] = set()
         self.took_s = 0.0  # duration of the comparison
         self.confirmation_error: Unconfirmed | None = None  # set if removals were held back for the user's confirmation
 
-    async def run(self, only: Collection[str], changed: Collection[str] | None) -> Compared:
+    async def run(self, only: Collection[str], changed: Collection[str] | None) -> ComparisonSummary:
         run = self._run
         started = monotonic()
         steps = await run.planner.steps(only, changed)
         self.took_s = monotonic() - started
-        if run.planner.settled and not run.dry_run:  # save now: these files may be uploaded again, which may fail
-            await asyncio.to_thread(self._sync_base.write, run.planner.settled)
-        await asyncio.to_thread(run.check_folder)
-        if run.planner.compared.stale:
+        if (
+            run.planner.recovered_uploads and not run.dry_run
+        ):  # save now: these files may be uploaded again, which may fail
+            await asyncio.to_thread(self._sync_base.write, run.planner.recovered_uploads)
+        await asyncio.to_thread(run.check_root)
+        if run.planner.comparison.stale:
             steps = await self._without_removals(steps)
-        steps = await self._apply_guard(steps, whole=run.planner.parts == [run.root.key])
+        steps = await self._apply_guard(steps, whole=run.planner.compared_keys == [run.root.key])
         try:
             await asyncio.to_thread(self._make_writable, steps)
             await self._carry_out(steps)
         finally:
-            await asyncio.to_thread(self._readonly_dirs.lock)
+            await asyncio.to_thread(self._readonly_dirs.restore)
             if not run.dry_run:
                 await asyncio.to_thread(self._sync_base.write_mounts, self._mounts)
-                await asyncio.to_thread(run.record)
-        return run.planner.compared
+                await asyncio.to_thread(run.save)
+        return run.planner.comparison
 
     async def _without_removals(self, steps: list[Step]) -> list[Step]:
         """Handle a key listing that no leader confirmed, and that may therefore lack keys: drop all local deletions.
 
         Raises NoMajority if the sync would write to the cluster.
         """
-        if self._run.options.policy.leads is not Direction.DOWN and not self._run.dry_run:
-            raise await unconfirmed(self._run.client)
-        return [step for step in steps if step.act is not Act.DELETE]
+        if self._run.options.policy.direction is not Direction.DOWN and not self._run.dry_run:
+            raise await stale_listing_error(self._run.client)
+        return [step for step in steps if step.action is not SyncAction.DELETE]
 
     async def _apply_guard(self, steps: list[Step], *, whole: bool) -> list[Step]:
         """Apply the delete guard, and return the steps that need no confirmation from the user.
@@ -226,29 +228,34 @@ class _SyncPass:
         new files cannot make them look like an ordinary small deletion to the next run.
         """
         run, options = self._run, self._run.options
-        guard = Guard(run.root, self._sync_base, options)
-        overlap = run.planner.survivors if whole else None
+        guard = DeleteGuard(run.root, self._sync_base, options)
+        overlap = run.planner.overlap if whole else None
         steps, skipped, guard_error, self._mounts, gone = await asyncio.to_thread(guard.check, steps, overlap)
         if whole:
-            run.is_stand_in = any(step.act is Act.REMOVE for step in gone)
+            run.may_be_wrong_disk = any(step.action is SyncAction.REMOVE for step in gone)
         # Keep the entries for unmounted disks: a file that was deleted elsewhere must still be deleted there later.
-        run.planner.forgotten = [key for key in run.planner.forgotten if not is_in(key, guard.left_alone)]
+        run.planner.obsolete_keys = [
+            key for key in run.planner.obsolete_keys if not is_at_or_below(key, guard.skipped_prefixes)
+        ]
         for error in skipped:
             run.failed(Problem(error.path, error))
         if guard_error is None:
             return steps
-        if lost := [step for step in gone if step.act is Act.DELETE]:
-            guard_error = guard.too_many(gone, await first_removal(run.client, run.root.key, lost))
+        if lost := [step for step in gone if step.action is SyncAction.DELETE]:
+            guard_error = guard.mass_deletion_error(gone, await first_removal_time(run.client, run.root.key, lost))
         if run.dry_run:
             run.watcher.noted(guard_error.path, str(guard_error))
             return steps
         if not gone:
             raise guard_error
         self.confirmation_error = guard_error
-        held_back = {step.pair.key: step.doubted() for step in gone}
+        held_back = {step.pair.key: step.unconfirmed_entry() for step in gone}
         await asyncio.to_thread(self._sync_base.write, held_back)
         # Directories are held back too: an unused mount point is empty and has different permissions.
-        return [step._replace(act=Act.KEEP) if step.is_folder or step.pair.key in held_back else step for step in steps]
+        return [
+            step._replace(action=SyncAction.KEEP) if step.is_folder or step.pair.key in held_back else step
+            for step in steps
+        ]
 
     def _make_writable(self, steps: Sequence[Step]) -> None:
         """Make the read-only directories writable in which these steps change files. Does blocking I/O.
@@ -256,38 +263,38 @@ class _SyncPass:
         Their sync base entries are deleted until the end of the pass. If the process is killed before it restores the
         permissions, the next run then does not mistake them for a change by the user.
         """
-        run, actions = self._run, (Act.RETRIEVE, Act.DELETE, Act.CONFLICT)
-        keys = {above for step in steps if step.act in actions for above in folders_above(step.pair.key)}
+        run, actions = self._run, (SyncAction.RETRIEVE, SyncAction.DELETE, SyncAction.CONFLICT)
+        keys = {above for step in steps if step.action in actions for above in folders_above(step.pair.key)}
         folders = {}
         for key in keys if not run.dry_run else ():
             with contextlib.suppress(InvalidInput):
                 folders[run.path(key) if key != run.root.key else run.folder] = key
-        if needed := self._readonly_dirs.needed(folders):
+        if needed := self._readonly_dirs.find_read_only(folders):
             entries = [folder_key(folders[path]) for path in needed]
             rows = {key: self._sync_base.below(key).at(key) for key in entries}
             self._sync_base.write({}, entries)
-            run.keep({key: row for key, row in rows.items() if row is not None})
+            run.preserve({key: row for key, row in rows.items() if row is not None})
             # These get new permissions anyway
-            retrieved = {step.pair.key for step in steps if step.act is Act.RETRIEVE}
-            self._readonly_dirs.unlock({path: folder_key(folders[path]) not in retrieved for path in needed})
+            retrieved = {step.pair.key for step in steps if step.action is SyncAction.RETRIEVE}
+            self._readonly_dirs.make_writable({path: folder_key(folders[path]) not in retrieved for path in needed})
 
     async def _carry_out(self, steps: list[Step]) -> None:
         run = self._run
         self._on_plan(steps)
         for (key, found, entry), action, base in steps:
-            if action is Act.AGREE and found is not None and entry is not None and not run.is_stand_in:
+            if action is SyncAction.AGREE and found is not None and entry is not None and not run.may_be_wrong_disk:
                 had = base is not None and base.shared and base.version == entry.version
-                run.agree(key, entry.version, found, shared=run.shares or had)
-        steps = await make_room(run, steps)
+                run.mark_synced(key, entry.version, found, shared=run.marks_shared or had)
+        steps = await prepare_overwrites(run, steps)
         steps = await rename_keys(run, steps)
         steps = await find_on_disk(run, steps)
-        run.watcher.begins(sum(step.size for step in steps if step.act in (Act.RETRIEVE, Act.STORE)))
+        run.watcher.begins(sum(step.size for step in steps if step.action in (SyncAction.RETRIEVE, SyncAction.STORE)))
         steps = await delete_files(run, steps)
-        steps = await clear_way(run, steps)
-        await self._retrieve([step for step in steps if step.act is Act.RETRIEVE])
+        steps = await resolve_name_clashes(run, steps)
+        await self._retrieve([step for step in steps if step.action is SyncAction.RETRIEVE])
         await remove_empty(run)  # directories that renames have left empty
-        await self._store([step for step in steps if step.act is Act.STORE])
-        await remove_keys(run, [step for step in steps if step.act is Act.REMOVE])
+        await self._store([step for step in steps if step.action is SyncAction.STORE])
+        await remove_keys(run, [step for step in steps if step.action is SyncAction.REMOVE])
 
     async def _retrieve(self, steps: Sequence[Step]) -> None:
         run = self._run
@@ -299,12 +306,12 @@ class _SyncPass:
             return
         if not entries:
             return
-        run.reads = False
-        await retrieve_entries(run.client, run.root.key, run.folder, entries, self, run.on_disk)
-        run.reads = True
+        run.reads_local_files = False
+        await retrieve_entries(run.client, run.root.key, run.folder, entries, self, run.local_files)
+        run.reads_local_files = True
         for entry in entries:
             if is_folder_key(entry.key):
-                run.arrive(entry, folder_of(run.folder, run.root.key, key_of(entry.key)))
+                run.mark_downloaded(entry, folder_of(run.folder, run.root.key, key_of(entry.key)))
 
     async def _store(self, steps: Sequence[Step]) -> None:
         """Upload the files of these steps. They have been compared already, so they are not compared again."""
@@ -312,39 +319,41 @@ class _SyncPass:
         files = [(step.pair.found._replace(key=step.pair.key), step.pair.entry) for step in steps if step.pair.found]
         if run.dry_run:
             for found, _ in files:
-                run.done("store", found.key, found.path, found.facts.st_size)
+                run.report("store", found.key, found.path, found.facts.st_size)
         elif files:
-            if run.both:
+            if run.is_two_way:
                 sent = [found for found, _ in files if not is_folder_key(found.key)]
-                await asyncio.to_thread(self._sync_base.send, sent)
-            await FolderUploader(run.client, self, run.options.policy).run(each(UploadCandidate(*one) for one in files))
+                await asyncio.to_thread(self._sync_base.record_uploads, sent)
+            await FolderUploader(run.client, self, run.options.policy).run(
+                as_async(UploadCandidate(*one) for one in files)
+            )
 
     # -- callbacks of uploads and downloads
 
     def stored(self, found: Found, outcome: FileStored) -> None:
-        self._run.agree(found.key, outcome.version, found, size=outcome.size)
-        self._run.done("store", found.key, found.path, outcome.size, sent=outcome.sent_bytes)
+        self._run.mark_synced(found.key, outcome.version, found, size=outcome.size)
+        self._run.report("store", found.key, found.path, outcome.size, sent=outcome.sent_bytes)
 
     def stored_folder(self, found: Found, outcome: FileStored) -> None:
-        self._run.agree(found.key, outcome.version, found)
+        self._run.mark_synced(found.key, outcome.version, found)
 
     def unchanged(self, found: Found, entry: KeyEntry) -> None:
-        self._run.agree(found.key, entry.version, found)
+        self._run.mark_synced(found.key, entry.version, found)
 
     def retrieved(self, outcome: Retrieved) -> None:
         entry, path = outcome.entry, outcome.path
-        self._run.arrive(entry, path)
+        self._run.mark_downloaded(entry, path)
         if (old := self._run.renamed.get(entry.key)) and outcome.skipped:
-            self._run.done("rename", entry.key, path, entry.size, old)
+            self._run.report("rename", entry.key, path, entry.size, old)
         elif not outcome.skipped:
             self._report_retrieved(entry, path, outcome.length)
 
     def _report_retrieved(self, entry: KeyEntry, path: Path, length: int) -> None:
-        same = self._run.on_disk.same.get(entry.key)
+        same = self._run.local_files.same.get(entry.key)
         if same is not None and same.moves and not length:
-            self._run.done("rename", entry.key, path, entry.size, same.path)
+            self._run.report("rename", entry.key, path, entry.size, same.path)
         elif not is_folder_key(entry.key):
-            self._run.done("retrieve", entry.key, path, entry.size)
+            self._run.report("retrieve", entry.key, path, entry.size)
 
     def moved(self, count: int) -> None:
         self._run.watcher.moved(count)

@@ -14,32 +14,32 @@ from itertools import chain
 import msgspec
 
 from dfs_core.client.client import Client
-from dfs_core.client.connection import lasting
+from dfs_core.client.connection import with_reconnect
 from dfs_core.client.excludes import Rules
 from dfs_core.client.filenames import file_name, folders_above, is_folder_key
-from dfs_core.client.folders.command_policy import Links
+from dfs_core.client.folders.command_policy import SymlinkPolicy
 from dfs_core.client.folders.common import PageRetry
-from dfs_core.client.folders.name_mapping import Level, NameMapper, levels_of
-from dfs_core.client.folders.scan import FolderScan, Kept, Pair
-from dfs_core.client.local_writer import NO_SUCH_NAME
-from dfs_core.client.tree import Found, Problem, Root, Walked, belongs_to_dfs, look, walk
+from dfs_core.client.folders.name_mapping import FolderListing, NameMapper, listings_from_keys
+from dfs_core.client.folders.scan import FolderScan, Pair, Result
+from dfs_core.client.local_writer import BAD_NAME_ERRNOS
+from dfs_core.client.tree import Found, Problem, Root, Walked, belongs_to_dfs, stat_path, walk
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
 from dfs_core.errors import FileUnusable
 
 
-class TreeDiff(FolderScan[Kept]):
+class TreeDiff(FolderScan[Result]):
     """A `FolderScan` of a whole directory tree that also yields the keys that have no local file."""
 
     def __init__(
         self,
         client: Client,
         root: Root,
-        classify: Callable[[Pair], Kept | None],
+        classify: Callable[[Pair], Result | None],
         how: Walked = Walked(),  # noqa: B008 - immutable
-        links: Links = Links.AS_STORED,
+        links: SymlinkPolicy = SymlinkPolicy.AS_STORED,
         *,
         hashes: bool = False,
-        confirming: PageRetry | None = None,
+        page_retry: PageRetry | None = None,
         rules: Rules | None = None,
     ) -> None:
         """Prepare the comparison of `root`. With `how.folders`, directories and their folder entries are included.
@@ -50,18 +50,18 @@ class TreeDiff(FolderScan[Kept]):
         self.left_out: list[str] = []  # paths that were skipped because they hold dfs's own data
         self.excluded = 0  # the number of local files and directories that patterns exclude
         self._how = how = how._replace(
-            keep_links=links is Links.KEEP, left_out=self.left_out.append, passed_over=self._count_excluded
+            keep_links=links is SymlinkPolicy.KEEP, left_out=self.left_out.append, passed_over=self._count_excluded
         )
         self._root, self._links, self._is_part = root, links, rules is not None
-        self._ignored = Outside(root, how, rules)
-        files = _items(root, how._replace(keep_links=links is not Links.FOLLOW), rules)
-        super().__init__(client, f"{root.key}/", files, classify, hashes=hashes, confirming=confirming)
+        self._ignored = IgnoredKeys(root, how, rules)
+        files = _items(root, how._replace(keep_links=links is not SymlinkPolicy.FOLLOW), rules)
+        super().__init__(client, f"{root.key}/", files, classify, hashes=hashes, page_retry=page_retry)
 
     async def _first_page(self) -> KeyPage:
         page = await super()._first_page()
         if self._is_part:  # the root's own key sorts first among the keys that begin with it
             key = self._root.key
-            own = await lasting(lambda: self._client.page_keys(key, limit=1, folders=True, hashes=self._hashes))
+            own = await with_reconnect(lambda: self._client.page_keys(key, limit=1, folders=True, hashes=self._hashes))
             entries = [entry for entry in own.entries if entry.key == key]
             return msgspec.structs.replace(page, entries=[*entries, *page.entries])
         return page
@@ -71,14 +71,14 @@ class TreeDiff(FolderScan[Kept]):
 
     def _fail(self, problem: Problem) -> None:
         super()._fail(problem)
-        self._ignored.unknown.add(problem.key)
+        self._ignored.unreadable.add(problem.key)
 
     def _pair(self, key: str, entry: KeyEntry | None) -> Pair | None:
         pair = super()._pair(key, entry)
-        if self._links is Links.AS_STORED and pair is not None and pair.found is not None:
+        if self._links is SymlinkPolicy.AS_STORED and pair is not None and pair.found is not None:
             is_stored = entry is not None and stat.S_ISLNK(entry.mode)
             if stat.S_ISLNK(pair.found.facts.st_mode) and not is_stored:
-                item = look(pair.found.path, key, self._how)
+                item = stat_path(pair.found.path, key, self._how)
                 if isinstance(item, Problem):
                     self._fail(item)
                     return None
@@ -86,7 +86,7 @@ class TreeDiff(FolderScan[Kept]):
         return pair
 
     def _remote_only(self, key: str, entry: KeyEntry | None) -> Pair | None:
-        return None if self._ignored.has(key) else Pair(key, None, entry)
+        return None if self._ignored.ignores(key) else Pair(key, None, entry)
 
 
 def _items(root: Root, how: Walked, rules: Rules | None) -> Iterator[Found | Problem]:
@@ -95,10 +95,10 @@ def _items(root: Root, how: Walked, rules: Rules | None) -> Iterator[Found | Pro
     if is_folder and not is_folder_key(root.key):
         yield from walk(root, how, rules)
     elif rules is not None and os.path.lexists(root.path) and is_folder == is_folder_key(root.key):
-        yield look(root.path, root.key, how)
+        yield stat_path(root.path, root.key, how)
 
 
-class Outside:
+class IgnoredKeys:
     """Determines which keys below `root` a comparison must ignore, because their local paths are excluded or
     unreadable.
 
@@ -108,15 +108,15 @@ class Outside:
     def __init__(self, root: Root, how: Walked, rules: Rules | None = None) -> None:
         """`rules` are the exclude rules of the parent directory if `root` is part of a larger tree, as for `walk`."""
         self.rules = rules
-        self.unknown: set[str] = set()  # keys of files and directories that could not be read
+        self.unreadable: set[str] = set()  # keys of files and directories that could not be read
         self._root = root
         self._directories: dict[str, tuple[str, Rules | None]] = {}  # key prefix → its directory and exclude rules
         self._root_rules = Rules.of(root.path, how.excluded) if rules is None else rules
 
-    def has(self, key: str) -> bool:
+    def ignores(self, key: str) -> bool:
         """Return whether `key` must be ignored because its local path is excluded or unreadable."""
-        if key in self.unknown or key == self._root.key:  # an excluded root is never compared in the first place
-            return key in self.unknown
+        if key in self.unreadable or key == self._root.key:  # an excluded root is never compared in the first place
+            return key in self.unreadable
         above, _, part = key.rpartition("/")
         path, rules = self.folder(above)
         if rules is None:
@@ -127,7 +127,7 @@ class Outside:
 
     def excludes(self, key: str) -> bool:
         """Return whether `key` is ignored because it is excluded, rather than because its path is unreadable."""
-        return self.has(key) and not is_in(key, self.unknown)
+        return self.ignores(key) and not is_at_or_below(key, self.unreadable)
 
     def folder(self, key: str) -> tuple[str, Rules | None]:
         """Return the local directory for the key prefix `key`, and the exclude rules that apply inside it.
@@ -151,7 +151,7 @@ class Outside:
         return path, rules
 
     def _enter(self, key: str, path: str, rules: Rules) -> Rules | None:
-        if key in self.unknown:
+        if key in self.unreadable:
             return None
         try:
             names = frozenset(os.listdir(path))
@@ -159,12 +159,12 @@ class Outside:
         except NotADirectoryError:
             return rules.entering(path, ())
         except OSError as error:  # if the directory exists, `walk` reports the error
-            return rules.entering(path, ()) if error.errno in NO_SUCH_NAME else None
+            return rules.entering(path, ()) if error.errno in BAD_NAME_ERRNOS else None
         except FileUnusable:
             return None
 
 
-async def rejoin(
+async def merge_remapped(
     pairs: Sequence[Pair], root: Root, unknown: Iterable[str], others: Iterable[str] = ()
 ) -> tuple[list[Pair], set[str]]:
     """Merge the pairs of a local file and a stored key whose names are only spelled differently (see `NameMapper`).
@@ -175,9 +175,9 @@ async def rejoin(
     Returns the pairs sorted by key, and the cluster's spellings of the `unknown` keys. Stored keys at or below those
     are left out of the pairs, because they must not count as missing on disk.
     """
-    listings: Mapping[str, Level] = {}
+    listings: Mapping[str, FolderListing] = {}
 
-    async def names_in(folder: str) -> Level:
+    async def names_in(folder: str) -> FolderListing:
         return listings.get(folder, {})
 
     name_mapper = NameMapper(root, names_in)
@@ -185,7 +185,9 @@ async def rejoin(
     if not ambiguous and not any(pair.entry is None and name_mapper.may_differ(pair.key) for pair in pairs):
         return list(pairs), set()
     stored = {pair.key: pair for pair in pairs if pair.entry is not None}
-    listings = levels_of(chain(((key, pair.entry) for key, pair in stored.items()), ((key, None) for key in others)))
+    listings = listings_from_keys(
+        chain(((key, pair.entry) for key, pair in stored.items()), ((key, None) for key in others))
+    )
     hidden = {(await name_mapper.find(key))[0] for key in ambiguous}
     joined: dict[str, Pair] = {}
     for pair in pairs:
@@ -195,10 +197,12 @@ async def rejoin(
             if match.found is not None or key in joined:  # another file has this key
                 match = Pair(pair.key, None, None)
             joined[match.key] = match._replace(found=pair.found)
-    found = (pair for pair in (stored | joined).values() if pair.found is not None or not is_in(pair.key, hidden))
+    found = (
+        pair for pair in (stored | joined).values() if pair.found is not None or not is_at_or_below(pair.key, hidden)
+    )
     return sorted(found, key=lambda pair: pair.key), hidden
 
 
-def is_in(key: str, others: Collection[str]) -> bool:
+def is_at_or_below(key: str, others: Collection[str]) -> bool:
     """Return whether `key` equals one of `others` or lies below one of them."""
     return bool(others) and any(one in others for one in (key, *folders_above(key)))

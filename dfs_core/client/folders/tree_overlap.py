@@ -8,7 +8,7 @@ from collections.abc import Collection
 from dfs_core.client.filenames import folders_above, is_folder_key
 from dfs_core.client.folders.scan import Pair
 
-GONE_MIN = 10  # removing fewer files is an ordinary deletion, unless no file is left
+MASS_DELETION_MIN = 10  # removing fewer files is an ordinary deletion, unless no file is left
 _GONE_FRACTION = 0.75
 
 
@@ -41,11 +41,11 @@ class Overlap:
             if self._common[above] > 1:
                 return
 
-    def has_files_below(self, folder: str) -> bool:
+    def has_common_files_below(self, folder: str) -> bool:
         """Return whether any file below the key prefix `folder` exists on both sides."""
         return folder in self._common
 
-    def are_stored_below(self, folder: str) -> bool:
+    def has_keys_below(self, folder: str) -> bool:
         """Return whether the cluster has any key below the key prefix `folder`."""
         return folder in self._folders[1]
 
@@ -53,7 +53,7 @@ class Overlap:
         """Return all key prefixes below which the cluster has at least one key."""
         return self._folders[1]
 
-    def are_few(self, gone: Collection[str], *, on_disk: bool) -> bool:
+    def hardly_any_left(self, gone: Collection[str], *, on_disk: bool) -> bool:
         """Return whether hardly anything is left besides the keys in `gone`, which suggests a missing disk or wrong
         key.
 
@@ -61,7 +61,7 @@ class Overlap:
         """
         if not self.files:
             return True
-        if len(gone) < GONE_MIN or len(gone) <= _GONE_FRACTION * (len(gone) + self.files):
+        if len(gone) < MASS_DELETION_MIN or len(gone) <= _GONE_FRACTION * (len(gone) + self.files):
             return False
         folders = self._folders[0 if on_disk else 1]
         deletions = Counter(_highest_gone(key, folders) for key in gone)

@@ -20,7 +20,7 @@ from dfs_core.client.excludes import CACHE_NAME, IGNORE_NAME
 from dfs_core.client.filenames import key_part
 from dfs_core.client.folders.command_policy import Direction
 from dfs_core.client.folders.sync import Synchroniser
-from dfs_core.client.folders.tree_diff import Outside
+from dfs_core.client.folders.tree_diff import IgnoredKeys
 from dfs_core.client.tree import Root, Walked, folders_in, is_partial
 from dfs_core.encoding.control_messages import EventsDropped, KeyChanged
 from dfs_core.errors import DfsError, FileUnusable
@@ -30,18 +30,18 @@ if TYPE_CHECKING:
     from dfs_core.encoding.message import Message
 
 COMPARE_ALL_S = 3600.0
-COMPARE_BLIND_S = 30.0
+POLL_UNWATCHED_S = 30.0
 _EXCLUDE_FILES = (IGNORE_NAME, CACHE_NAME)
 _NAMES_SHOWN = 3
 _POLL_FACTOR = 10  # the polling interval is at least this many times the duration of the last comparison
 _KEYS_MAX = 500  # with more changes, comparing everything is faster
-GATHER_S = 0.3  # wait for related changes this long, or as long as the last partial comparison took
-GATHER_S_MAX = 30.0
+DEBOUNCE_S = 0.3  # wait for related changes this long, or as long as the last partial comparison took
+DEBOUNCE_S_MAX = 30.0
 _STATUS_S = 60.0
 RETRY_S = (1.0, 2.0, 5.0, 10.0, 30.0)
 
 
-class Changes:
+class PendingChanges:
     """Collects the keys that may have changed since they were last compared."""
 
     def __init__(self) -> None:
@@ -49,22 +49,24 @@ class Changes:
         self._all = False
         self._error: DfsError | None = None
         self._event = asyncio.Event()
-        self.watched = asyncio.Event()  # set once local changes are being watched, or watching has failed
+        self.ready = asyncio.Event()  # set once local changes are being watched, or watching has failed
         self.took_s = 0.0  # duration of the last comparison
-        self.gather_s = GATHER_S  # how long `next` waits for further changes
-        self.named: set[str] | None = None  # the keys of all events up to the last `next`; None if events were lost
+        self.debounce_s = DEBOUNCE_S  # how long `next` waits for further changes
+        self.changed_keys: set[str] | None = (
+            None  # the keys of all events up to the last `next`; None if events were lost
+        )
         self._lost = False
-        self.noticed: Callable[[], None] = lambda: None  # called for the first change after each `next`
+        self.on_change: Callable[[], None] = lambda: None  # called for the first change after each `next`
 
     @property
-    def are_there(self) -> bool:
+    def has_changes(self) -> bool:
         """Whether any changes are waiting to be returned by `next`."""
         return self._event.is_set()
 
     def _signal(self) -> None:
         if not self._event.is_set():
             self._event.set()
-            self.noticed()
+            self.on_change()
 
     def add(self, key: str) -> None:
         """Record that `key`, or something below it, has changed."""
@@ -78,15 +80,15 @@ class Changes:
         """
         self._all, self._lost, self._error = True, True, self._error or error
         if error is not None:
-            self.watched.set()
+            self.ready.set()
         self._signal()
 
-    def compared(self, took_s: float, *, whole: bool) -> None:
+    def comparison_done(self, took_s: float, *, whole: bool) -> None:
         """Adjust the debounce delay after a comparison that took `took_s` seconds. `whole` means a full comparison."""
         self.took_s = took_s
         # Even one changed key can require comparing the whole folder, possibly each time an editor saves a file.
         # Waiting as long as that took limits comparisons to half of the time.
-        self.gather_s = min(max(GATHER_S, 0.0 if whole else took_s), GATHER_S_MAX)
+        self.debounce_s = min(max(DEBOUNCE_S, 0.0 if whole else took_s), DEBOUNCE_S_MAX)
 
     async def next(self, timeout_s: float) -> set[str]:
         """Wait for changes and return their keys. An empty set means that the whole folder must be compared.
@@ -97,17 +99,17 @@ class Changes:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 await self._event.wait()
-            await asyncio.sleep(self.gather_s)
+            await asyncio.sleep(self.debounce_s)
         if self._error is not None:
             raise self._error
         keys = set() if self._all else self._keys
-        self.named = None if self._lost else self._keys
+        self.changed_keys = None if self._lost else self._keys
         self._keys, self._all, self._lost = set(), False, False
         self._event.clear()
         return keys
 
 
-async def keep_synchronised(sync: Synchroniser, on_run_done: Callable[[], None]) -> NoReturn:
+async def sync_continuously(sync: Synchroniser, on_run_done: Callable[[], None]) -> NoReturn:
     """Sync after every change until cancelled. `on_run_done` is called after each run.
 
     An error in the first run is raised. A later error, for example from a restarting node or an unmounted disk, is
@@ -117,12 +119,12 @@ async def keep_synchronised(sync: Synchroniser, on_run_done: Callable[[], None])
     loop = asyncio.get_running_loop()
     while True:
         try:
-            async with watched(sync) as changes:
+            async with watch_changes(sync) as changes:
                 keys: set[str] = set()
                 deadline = 0.0
                 while True:
-                    await sync.run(keys, changes.named)
-                    changes.compared(sync.took_s, whole=not keys)
+                    await sync.run(keys, changes.changed_keys)
+                    changes.comparison_done(sync.took_s, whole=not keys)
                     sync.options = sync.options._replace(confirmed=0)  # `--yes` must not cover a disk unmounted later
                     on_run_done()
                     if not keys:
@@ -139,17 +141,17 @@ async def keep_synchronised(sync: Synchroniser, on_run_done: Callable[[], None])
 
 
 @contextlib.asynccontextmanager
-async def watched(
+async def watch_changes(
     sync: Synchroniser, cluster_events: Callable[[], AsyncGenerator[Message, None]] | None = None
-) -> AsyncIterator[Changes]:
+) -> AsyncIterator[PendingChanges]:
     """Watch for changes during the block, and yield the object that collects them.
 
     Only the sides from which the sync copies are watched. `cluster_events` opens the node's event stream; the default
     is `Client.watch`.
     """
-    changes = Changes()
+    changes = PendingChanges()
     cluster_events = cluster_events or partial(sync.client.watch, _STATUS_S, _STATUS_S)
-    direction = sync.options.policy.leads
+    direction = sync.options.policy.direction
     tasks = []
     if direction is not Direction.DOWN:
         tasks.append(asyncio.create_task(_watch_folder(sync, changes)))
@@ -157,7 +159,7 @@ async def watched(
         tasks.append(asyncio.create_task(_watch_cluster(sync, changes, cluster_events)))
     try:
         if direction is not Direction.DOWN:
-            await changes.watched.wait()
+            await changes.ready.wait()
         yield changes
     finally:
         for task in tasks:
@@ -186,14 +188,14 @@ class _WatchedTree:
         """Yield `folder` and all its subdirectories, except for excluded ones. Does blocking I/O."""
         key, rules = self.key(folder), None
         if folder != self.folder:
-            ignored = Outside(self.root, self._how)
+            ignored = IgnoredKeys(self.root, self._how)
             rules = ignored.folder(key.rpartition("/")[0])[1]
             if rules is None or ignored.folder(key)[1] is None:
                 return
         yield from map(Path, folders_in(Root(str(folder), key, folder=True), self._how, rules))
 
 
-async def _watch_folder(sync: Synchroniser, changes: Changes) -> None:
+async def _watch_folder(sync: Synchroniser, changes: PendingChanges) -> None:
     folder = Path(await asyncio.to_thread(os.path.realpath, sync.root.path))
     watch = _watch_on_linux if sys.platform == "linux" else _watch_elsewhere
     try:
@@ -201,22 +203,22 @@ async def _watch_folder(sync: Synchroniser, changes: Changes) -> None:
     except OSError as error:  # the directory is gone
         changes.add_all(FileUnusable(str(folder), f"cannot be watched: {error.strerror or error}"))
     finally:
-        changes.watched.set()
+        changes.ready.set()
 
 
-async def _watch_on_linux(tree: _WatchedTree, changes: Changes, noted: Callable[[str, str], None]) -> None:
+async def _watch_on_linux(tree: _WatchedTree, changes: PendingChanges, noted: Callable[[str, str], None]) -> None:
     from dfs_core.client.folders.inotify import FolderEvents  # only --watch needs it
 
     reported: set[str] = set()
 
     def report_unwatched(events: FolderEvents) -> None:
-        if reasons := set(events.blind.values()) - reported:
+        if reasons := set(events.unwatched.values()) - reported:
             reported.update(reasons)
-            noted(str(tree.folder), _unwatched_warning(events.blind))
+            noted(str(tree.folder), _unwatched_warning(events.unwatched))
 
     while True:
         events = await asyncio.to_thread(FolderEvents, tree.folder, tree.directories)
-        changes.watched.set()
+        changes.ready.set()
         try:
             await _process_events(events, tree, changes, report_unwatched)
         finally:
@@ -225,7 +227,7 @@ async def _watch_on_linux(tree: _WatchedTree, changes: Changes, noted: Callable[
 
 
 async def _process_events(
-    events: FolderEvents, tree: _WatchedTree, changes: Changes, report_unwatched: Callable[[FolderEvents], None]
+    events: FolderEvents, tree: _WatchedTree, changes: PendingChanges, report_unwatched: Callable[[FolderEvents], None]
 ) -> None:
     """Add inotify events to `changes`, and poll the directories that cannot be watched.
 
@@ -235,7 +237,7 @@ async def _process_events(
     loop, ready = asyncio.get_running_loop(), asyncio.Event()
     if events.fileno() >= 0:
         loop.add_reader(events.fileno(), ready.set)
-    poll_at = loop.time() + COMPARE_BLIND_S
+    poll_at = loop.time() + POLL_UNWATCHED_S
     ended = False
     try:
         while not ended:
@@ -247,7 +249,7 @@ async def _process_events(
             should_poll = loop.time() >= poll_at
             paths, lost, ended = await asyncio.to_thread(events.read, everywhere=should_poll)
             if should_poll:
-                poll_at = loop.time() + max(COMPARE_BLIND_S, _POLL_FACTOR * changes.took_s)
+                poll_at = loop.time() + max(POLL_UNWATCHED_S, _POLL_FACTOR * changes.took_s)
             if lost:
                 changes.add_all()
             for path in paths:
@@ -265,13 +267,13 @@ def _unwatched_warning(unwatched: Mapping[Path, str]) -> str:
     names = ", ".join(str(path) for path in sorted(unwatched)[:_NAMES_SHOWN])
     more = f" and {len(unwatched) - _NAMES_SHOWN:,} more directories" if len(unwatched) > _NAMES_SHOWN else ""
     reasons = "; ".join(sorted(set(unwatched.values())))
-    return f"{names}{more}: not watched for changes, so compared every {COMPARE_BLIND_S:.0f} s: {reasons}"
+    return f"{names}{more}: not watched for changes, so compared every {POLL_UNWATCHED_S:.0f} s: {reasons}"
 
 
-async def _watch_elsewhere(tree: _WatchedTree, changes: Changes, noted: Callable[[str, str], None]) -> None:
+async def _watch_elsewhere(tree: _WatchedTree, changes: PendingChanges, noted: Callable[[str, str], None]) -> None:
     from watchfiles import awatch
 
-    changes.watched.set()
+    changes.ready.set()
     async for found in awatch(tree.folder, watch_filter=None):
         for path in (Path(name) for _, name in found):
             if path == tree.folder:
@@ -281,7 +283,7 @@ async def _watch_elsewhere(tree: _WatchedTree, changes: Changes, noted: Callable
 
 
 async def _watch_cluster(
-    sync: Synchroniser, changes: Changes, cluster_events: Callable[[], AsyncGenerator[Message, None]]
+    sync: Synchroniser, changes: PendingChanges, cluster_events: Callable[[], AsyncGenerator[Message, None]]
 ) -> None:
     try:
         async with contextlib.aclosing(cluster_events()) as events:

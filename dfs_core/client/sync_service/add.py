@@ -11,12 +11,12 @@ from typing import NamedTuple
 import msgspec
 
 from dfs_core.client.client import Client
-from dfs_core.client.connection import lasting
+from dfs_core.client.connection import with_reconnect
 from dfs_core.client.excludes import Excluded, Rules
 from dfs_core.client.filenames import key_part
 from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.folders.state_db import SyncBase
-from dfs_core.client.sync_service.config import SyncedFolder, changing, check_new, listed, now_ms
+from dfs_core.client.sync_service.config import SyncedFolder, check_new, edit_folders, load_folders, now_ms
 from dfs_core.client.tree import has_files
 from dfs_core.errors import FileUnusable, InvalidInput
 from dfs_core.model.ids import check_key
@@ -28,7 +28,7 @@ _FIRST_SYNC_NOTES = {
 }
 
 
-class Examined(NamedTuple):
+class CheckedFolder(NamedTuple):
     """A folder that passed the checks for being added to the list of synced folders.
 
     `warning` explains why adding it is probably a mistake, and `note` describes what the first sync will do. Both may
@@ -36,16 +36,16 @@ class Examined(NamedTuple):
     """
 
     folder: SyncedFolder
-    doubt: str = ""
+    warning: str = ""
     note: str = ""
 
 
-def key_of(path: Path) -> str:
+def default_key(path: Path) -> str:
     """Return the default key prefix for a synced directory: its name, after resolving symlinks."""
     return key_part(Path(os.path.realpath(path)).name)
 
 
-async def examine(client: Client, requested: SyncedFolder, config_dir: Path | None = None) -> Examined:
+async def examine(client: Client, requested: SyncedFolder, config_dir: Path | None = None) -> CheckedFolder:
     """Check the local directory and the key prefix of a folder that the user wants to sync, and assign it an id.
 
     Raises InvalidInput if the key is invalid or the folder overlaps one that is already synced. Raises FileUnusable if
@@ -53,9 +53,9 @@ async def examine(client: Client, requested: SyncedFolder, config_dir: Path | No
     """
     path, key = Path(requested.path), check_key(requested.key.rstrip("/"))
     exists_locally = await asyncio.to_thread(_check_folder, requested)
-    await asyncio.to_thread(lambda: check_new(listed(config_dir), requested.path, key))
+    await asyncio.to_thread(lambda: check_new(load_folders(config_dir), requested.path, key))
     key, is_stored = await find_folder(client, key)
-    cluster = (await lasting(client.status)).cluster
+    cluster = (await with_reconnect(client.status)).cluster
     found = msgspec.structs.replace(
         requested, id=secrets.token_hex(4), key=key, cluster=cluster, added_ms=now_ms(), path=str(path)
     )
@@ -75,7 +75,7 @@ async def examine(client: Client, requested: SyncedFolder, config_dir: Path | No
             f"{path} contains the settings and caches of your programs, which change all the time. It is better to add"
             " folders inside it, such as Documents"
         )
-    return Examined(found, warning, note)
+    return CheckedFolder(found, warning, note)
 
 
 def _check_folder(requested: SyncedFolder) -> bool:
@@ -120,24 +120,26 @@ def add(folder: SyncedFolder, config_dir: Path | None = None) -> None:
     Raises InvalidInput if it overlaps a folder that is already synced, and FileUnusable if the directory cannot be
     created. Does blocking I/O.
     """
-    with changing(config_dir) as folders:
+    with edit_folders(config_dir) as folders:
         check_new(folders, folder.path, folder.key)
         try:
             Path(folder.path).mkdir(parents=True, exist_ok=True)
         except OSError as error:
             raise FileUnusable(folder.path, f"cannot be created: {error.strerror}") from error
         sync_base = SyncBase(folder.cluster, Path(folder.path), folder.key)  # may exist from an earlier sync
-        sync_base.begin_anew()
+        sync_base.clear_shared()
         sync_base.close()
         folders.append(folder)
 
 
-def wanted_folder(path: Path, key: str, **options: object) -> SyncedFolder:
+def new_synced_folder(path: Path, key: str, **options: object) -> SyncedFolder:
     """Build the `SyncedFolder` to pass to `examine`. An empty `key` defaults to the name of the directory.
 
     Raises InvalidInput if `key` is empty and the directory has no name.
     """
     absolute = os.path.abspath(path)  # noqa: PTH100 - without following symlinks
-    if not (key or key_of(Path(absolute))):
+    if not (key or default_key(Path(absolute))):
         raise InvalidInput(f"{absolute} has no name that could serve as the key: give a KEY as well")
-    return msgspec.convert({"id": "", "path": absolute, "key": key or key_of(Path(absolute)), **options}, SyncedFolder)
+    return msgspec.convert(
+        {"id": "", "path": absolute, "key": key or default_key(Path(absolute)), **options}, SyncedFolder
+    )

@@ -17,14 +17,14 @@ from pathlib import Path
 
 import msgspec
 
-from dfs_core.disk.fsync import sync_path
+from dfs_core.disk.fsync import fsync_path
 from dfs_core.errors import ConfigError, InvalidInput, NotFound
 from dfs_core.paths import home
 from dfs_core.util.format import shell_word
 
-LIST_NAME, LOCK_NAME, RUNNER_NAME = "folders.json", "lock", "runner"
-WAKE = signal.SIGUSR1
-ID_LEAST = 4  # minimum length of an id prefix; a shorter one could be the name of a folder that is not listed
+LIST_NAME, LOCK_NAME, PID_FILE_NAME = "folders.json", "lock", "runner"
+WAKE_SIGNAL = signal.SIGUSR1
+ID_PREFIX_MIN = 4  # minimum length of an id prefix; a shorter one could be the name of a folder that is not listed
 
 
 class NodeTarget(msgspec.Struct, frozen=True):
@@ -75,7 +75,7 @@ class SyncedFolder(msgspec.Struct, frozen=True):
     wish: FolderRequest = FolderRequest()
 
 
-def place() -> Path:
+def default_config_dir() -> Path:
     """Return the directory that holds the list of synced folders and their state files.
 
     Raises ConfigError if the user has no home directory.
@@ -83,12 +83,12 @@ def place() -> Path:
     return home() / "client" / "synced"
 
 
-def listed(config_dir: Path | None = None) -> list[SyncedFolder]:
+def load_folders(config_dir: Path | None = None) -> list[SyncedFolder]:
     """Read the list of synced folders, in the order in which they were added. Does blocking I/O.
 
     Raises ConfigError if the file is unreadable or damaged.
     """
-    path = (config_dir or place()) / LIST_NAME
+    path = (config_dir or default_config_dir()) / LIST_NAME
     try:
         return msgspec.convert(json.loads(path.read_bytes()), type=list[SyncedFolder])
     except FileNotFoundError:
@@ -100,27 +100,27 @@ def listed(config_dir: Path | None = None) -> list[SyncedFolder]:
 
 
 @contextlib.contextmanager
-def changing(config_dir: Path | None = None) -> Iterator[list[SyncedFolder]]:
+def edit_folders(config_dir: Path | None = None) -> Iterator[list[SyncedFolder]]:
     """Lock the list of synced folders and yield it for editing. On exit, save any changes and wake the daemon.
 
     Raises ConfigError if the list cannot be read or written. Does blocking I/O.
     """
-    directory = config_dir or place()
+    directory = config_dir or default_config_dir()
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         with (directory / LOCK_NAME).open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
-            folders = listed(directory)
+            folders = load_folders(directory)
             before = list(folders)
             yield folders
             if folders != before:
                 replace_file(directory / LIST_NAME, msgspec.to_builtins(folders), durable=True)
-                sync_path(directory)
+                fsync_path(directory)
     except OSError as error:
         raise ConfigError(
             f"the list of synced folders cannot be changed: {directory}: {error.strerror or error}"
         ) from error
-    wake(directory)
+    wake_daemon(directory)
 
 
 def replace_file(path: Path, document: object, *, durable: bool = False) -> None:
@@ -132,18 +132,18 @@ def replace_file(path: Path, document: object, *, durable: bool = False) -> None
     temporary = path.with_suffix(".new")
     temporary.write_text(json.dumps(document), encoding="ascii")
     if durable:
-        sync_path(temporary)
+        fsync_path(temporary)
     temporary.replace(path)
 
 
 @contextlib.contextmanager
-def running(config_dir: Path) -> Iterator[bool]:
+def daemon_lock(config_dir: Path) -> Iterator[bool]:
     """Lock the daemon's pid file and write this process's id to it. The lock is held until the block ends.
 
     Yields True, or False if another daemon holds the lock. Does blocking I/O.
     """
     config_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-    with (config_dir / RUNNER_NAME).open("a+") as lock:
+    with (config_dir / PID_FILE_NAME).open("a+") as lock:
         deadline = time.monotonic() + 1.0
         while not _try_lock(lock.fileno()):  # `daemon_pid` holds the lock briefly
             if time.monotonic() >= deadline:
@@ -164,20 +164,23 @@ def _try_lock(file: int, how: int = fcntl.LOCK_EX) -> bool:
     return True
 
 
-def runner_pid(config_dir: Path | None = None) -> int:
+def daemon_pid(config_dir: Path | None = None) -> int:
     """Return the process id of the running sync daemon, or 0 if there is none. Does blocking I/O."""
-    with contextlib.suppress(OSError, ValueError), ((config_dir or place()) / RUNNER_NAME).open() as lock:
+    with (
+        contextlib.suppress(OSError, ValueError),
+        ((config_dir or default_config_dir()) / PID_FILE_NAME).open() as lock,
+    ):
         if not _try_lock(lock.fileno(), fcntl.LOCK_SH):
             return int(lock.read())
     return 0
 
 
-def wake(config_dir: Path | None = None) -> bool:
+def wake_daemon(config_dir: Path | None = None) -> bool:
     """Signal the sync daemon to reload the list of folders. Return False if no daemon is running."""
-    pid = runner_pid(config_dir)
+    pid = daemon_pid(config_dir)
     if pid:
         with contextlib.suppress(ProcessLookupError):
-            os.kill(pid, WAKE)
+            os.kill(pid, WAKE_SIGNAL)
     return bool(pid)
 
 
@@ -185,7 +188,7 @@ def now_ms() -> int:
     return int(time.time() * 1000)
 
 
-def wishing(folder: SyncedFolder, act: str, about: tuple[str, ...] = ()) -> SyncedFolder:
+def with_request(folder: SyncedFolder, act: str, about: tuple[str, ...] = ()) -> SyncedFolder:
     """Return a copy of `folder` that is not paused and carries a new request for the daemon.
 
     The request's timestamp is always later than the previous request's, even if the clock was set back.
@@ -203,7 +206,7 @@ def find(folders: list[SyncedFolder], name: str) -> int:
     for matches in (
         [index for index, one in enumerate(folders) if os.path.realpath(one.path) == path],
         [index for index, one in enumerate(folders) if one.key == name.rstrip("/")],
-        [index for index, one in enumerate(folders) if len(name) >= ID_LEAST and one.id.startswith(name)],
+        [index for index, one in enumerate(folders) if len(name) >= ID_PREFIX_MIN and one.id.startswith(name)],
     ):
         if len(matches) == 1:
             return matches[0]

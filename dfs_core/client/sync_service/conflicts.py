@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Literal
 
 from dfs_core.client.filenames import original_name
-from dfs_core.client.local_writer import numbered, put_new
+from dfs_core.client.local_writer import numbered, rename_no_replace
 from dfs_core.errors import FileUnusable
 
-Kept = Literal["current", "copy", "both"]
+ConflictChoice = Literal["current", "copy", "both"]
 
 
 def original_of(copy: Path) -> Path:
@@ -21,7 +21,7 @@ def original_of(copy: Path) -> Path:
     return copy.with_name(original_name(copy.name) or copy.name)
 
 
-def choose(copy: Path, kept: Kept) -> Path:
+def resolve_conflict(copy: Path, kept: ConflictChoice) -> Path:
     """Resolve a conflict by keeping the original file ("current"), the conflict copy ("copy"), or "both".
 
     A kept copy takes the original name; with "both", it gets a numbered variant of that name. The discarded version
@@ -36,7 +36,7 @@ def choose(copy: Path, kept: Kept) -> Path:
         elif kept == "copy":
             copy.replace(current)
         else:
-            current = next(free for free in numbered(current) if put_new(copy, free))
+            current = next(free for free in numbered(current) if rename_no_replace(copy, free))
     except OSError as error:
         raise FileUnusable(error.filename or str(copy), error.strerror or str(error)) from error
     return current

@@ -11,14 +11,14 @@ from typing import NoReturn
 
 import msgspec
 
-from dfs_core.client.sync_service.config import FolderRequest, SyncedFolder, listed, now_ms
+from dfs_core.client.sync_service.config import FolderRequest, SyncedFolder, load_folders, now_ms
 from dfs_core.client.sync_service.connections import Connections
-from dfs_core.client.sync_service.state import FolderState, forget_state, read_state, write_state
+from dfs_core.client.sync_service.state import FolderState, delete_state, read_state, write_state
 from dfs_core.client.sync_service.worker import FolderWorker
 from dfs_core.errors import ConfigError
 
-WRITE_S = 1.0  # usual minimum interval between two writes of a folder's state file
-AGAIN_S = 60.0  # delay before a worker is restarted after an unexpected error
+STATE_WRITE_INTERVAL_S = 1.0  # usual minimum interval between two writes of a folder's state file
+RESTART_DELAY_S = 60.0  # delay before a worker is restarted after an unexpected error
 
 
 class SyncDaemon:
@@ -37,7 +37,7 @@ class SyncDaemon:
         self._connections = Connections()
         self._writing = asyncio.Lock()
 
-    def look(self) -> None:
+    def reload(self) -> None:
         """Make the daemon read the list of folders again."""
         self._reload_requested.set()
 
@@ -48,7 +48,7 @@ class SyncDaemon:
             while True:
                 self._reload_requested.clear()
                 try:
-                    await self._apply_config(await asyncio.to_thread(listed, self._config_dir))
+                    await self._apply_config(await asyncio.to_thread(load_folders, self._config_dir))
                 except ConfigError as error:  # the running workers continue
                     self._log(str(error))
                 await self._reload_requested.wait()
@@ -72,12 +72,12 @@ class SyncDaemon:
             if id_ not in self._tasks:
                 self._start(folder, await asyncio.to_thread(read_state, folder, self._config_dir))
             elif folder.wish != self._folders[id_].wish:
-                self._workers[id_].wish(folder)
+                self._workers[id_].submit_request(folder)
             self._folders[id_] = folder
         known = {f"{folder.id}.state" for folder in folders}
         for path in await asyncio.to_thread(lambda: [*self._config_dir.glob("*.state")]):
             if path.name not in known:
-                await asyncio.to_thread(forget_state, path.stem, self._config_dir)
+                await asyncio.to_thread(delete_state, path.stem, self._config_dir)
 
     def _start(self, folder: SyncedFolder, state: FolderState) -> None:
         worker = FolderWorker(
@@ -108,7 +108,7 @@ class SyncDaemon:
             )
             self._workers[folder.id].state = state
             self._mark_changed(folder.id)
-            asyncio.get_running_loop().call_later(AGAIN_S, self._restart, folder, task)
+            asyncio.get_running_loop().call_later(RESTART_DELAY_S, self._restart, folder, task)
 
     def _restart(self, folder: SyncedFolder, ended: asyncio.Task[NoReturn]) -> None:
         if self._tasks.get(folder.id) is ended:
@@ -133,13 +133,13 @@ class SyncDaemon:
             self._write_now.clear()
             await self._write()
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(WRITE_S):
+                async with asyncio.timeout(STATE_WRITE_INTERVAL_S):
                     await self._write_now.wait()
 
     async def _write(self) -> None:
         async with self._writing:
             self._state_changed.clear()
-            states = [self._workers[id_].now() for id_ in self._changed if id_ in self._workers]
+            states = [self._workers[id_].current_state() for id_ in self._changed if id_ in self._workers]
             self._changed.clear()
             self._written_as_synced -= {state.id for state in states}
             self._written_as_synced |= {state.id for state in states if state.state == "same"}

@@ -10,11 +10,11 @@ from typing import Literal
 
 import msgspec
 
-from dfs_core.client.sync_service.config import SyncedFolder, place, replace_file, runner_pid
+from dfs_core.client.sync_service.config import SyncedFolder, daemon_pid, default_config_dir, replace_file
 
 LISTED_MAX = 200  # maximum number of pending files, and of problems, in a state
 
-Condition = Literal["starting", "same", "working", "waits", "trouble", "paused", "stopped"]
+FolderStatus = Literal["starting", "same", "working", "waits", "trouble", "paused", "stopped"]
 
 
 class Question(msgspec.Struct, frozen=True):
@@ -32,7 +32,7 @@ class Question(msgspec.Struct, frozen=True):
     about: str = ""
 
 
-class Pending(msgspec.Struct, frozen=True):
+class PendingFile(msgspec.Struct, frozen=True):
     """A file that is not in sync yet. `act` is the planned action, such as "store" or "retrieve"."""
 
     act: str
@@ -40,7 +40,7 @@ class Pending(msgspec.Struct, frozen=True):
     size: int = 0
 
 
-class Recent(msgspec.Struct, frozen=True):
+class RecentAction(msgspec.Struct, frozen=True):
     """An action that the daemon recently carried out on a file of a synced folder."""
 
     at_ms: int
@@ -56,21 +56,21 @@ class FolderState(msgspec.Struct, frozen=True):
     """
 
     id: str
-    state: Condition = "starting"
+    state: FolderStatus = "starting"
     since_ms: int = 0  # when `state` last changed
     run_ms: int = 0  # the end of the last run
     compared_ms: int = 0  # when the whole folder was last compared
     files: int = 0  # the number of files that both sides have
     pending_files: int = 0
     pending_bytes: int = 0
-    pending: tuple[Pending, ...] = ()  # the first LISTED_MAX pending files
+    pending: tuple[PendingFile, ...] = ()  # the first LISTED_MAX pending files
     excluded: int = 0  # the number of files and directories that patterns exclude
     conflicts: tuple[str, ...] = ()  # paths of conflict copies
     questions: tuple[Question, ...] = ()
     problem: str = ""  # why the folder cannot be synced now
     problems: tuple[str, ...] = ()  # errors of individual files that cannot be synced
     notes: tuple[str, ...] = ()  # remarks about the whole folder, such as directories that cannot be watched
-    recent: tuple[Recent, ...] = ()  # the newest first
+    recent: tuple[RecentAction, ...] = ()  # the newest first
     wish_ms: int = 0  # `at_ms` of the last `FolderRequest` that was carried out
 
 
@@ -81,23 +81,25 @@ def read_state(folder: SyncedFolder, config_dir: Path | None = None) -> FolderSt
     that went missing later.
     """
     with contextlib.suppress(OSError, ValueError):
-        return msgspec.convert(json.loads(_path(folder.id, config_dir or place()).read_bytes()), type=FolderState)
+        return msgspec.convert(
+            json.loads(_path(folder.id, config_dir or default_config_dir()).read_bytes()), type=FolderState
+        )
     return FolderState(folder.id, wish_ms=folder.wish.at_ms)
 
 
-def answered(questions: Sequence[Question]) -> tuple[str, ...]:
+def question_digests(questions: Sequence[Question]) -> tuple[str, ...]:
     """Return the digests of the files that these questions are about, for `FolderRequest.about`."""
     return tuple(question.about for question in questions if question.about)
 
 
-def state_now(folder: SyncedFolder, config_dir: Path | None = None) -> FolderState:
+def current_state(folder: SyncedFolder, config_dir: Path | None = None) -> FolderState:
     """Return a folder's state, changed to "paused" if it is paused or "stopped" if no daemon runs. Does blocking
     I/O.
     """
     state = read_state(folder, config_dir)
     if folder.paused:
         return msgspec.structs.replace(state, state="paused")
-    return state if runner_pid(config_dir) else msgspec.structs.replace(state, state="stopped")
+    return state if daemon_pid(config_dir) else msgspec.structs.replace(state, state="stopped")
 
 
 def write_state(state: FolderState, config_dir: Path) -> None:
@@ -105,7 +107,7 @@ def write_state(state: FolderState, config_dir: Path) -> None:
     replace_file(_path(state.id, config_dir), msgspec.to_builtins(state))
 
 
-def forget_state(id_: str, config_dir: Path) -> None:
+def delete_state(id_: str, config_dir: Path) -> None:
     """Delete the state file of the folder with this id, ignoring errors. Does blocking I/O."""
     with contextlib.suppress(OSError):
         _path(id_, config_dir).unlink()

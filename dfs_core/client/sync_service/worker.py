@@ -23,16 +23,16 @@ from dfs_core.client.client import Client
 from dfs_core.client.excludes import Excluded
 from dfs_core.client.filenames import is_below, is_folder_key, key_part, original_name
 from dfs_core.client.folders.command_policy import Direction, sync_policy
-from dfs_core.client.folders.delete_confirmation import Answer
-from dfs_core.client.folders.delete_guard import unconfirmed
-from dfs_core.client.folders.plan import Act, Compared, Step, SyncOptions
+from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
+from dfs_core.client.folders.delete_guard import stale_listing_error
+from dfs_core.client.folders.plan import ComparisonSummary, Step, SyncAction, SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
-from dfs_core.client.folders.sync_run import Synced
-from dfs_core.client.folders.watch import COMPARE_ALL_S, Changes, watched
+from dfs_core.client.folders.sync_run import SyncOutcome
+from dfs_core.client.folders.watch import COMPARE_ALL_S, PendingChanges, watch_changes
 from dfs_core.client.service_registration import FolderAnnouncement
 from dfs_core.client.sync_service.config import FolderRequest, SyncedFolder, now_ms
 from dfs_core.client.sync_service.connections import Connections
-from dfs_core.client.sync_service.state import LISTED_MAX, FolderState, Pending, Question, Recent
+from dfs_core.client.sync_service.state import LISTED_MAX, FolderState, PendingFile, Question, RecentAction
 from dfs_core.client.tree import Problem, is_folder
 from dfs_core.encoding.control_messages import WatchedFolder
 from dfs_core.errors import (
@@ -47,16 +47,21 @@ from dfs_core.errors import (
     Unconfirmed,
 )
 
-AWAY_S = (1.0, 2.0, 5.0, 10.0, 30.0)  # retry delays while a node, a majority or a disk is unavailable
-FAILED_S = (1.0, 30.0, 60.0, 300.0, 900.0)  # retry delays after any other error
-FILES_S = (60.0, 300.0, 900.0, 3600.0)  # retry delays for individual files that failed
-IDLE_PART = 5000  # the interval between full comparisons is at least this many times their duration
-LATEST_S = 86400.0  # but at most this, since the first comparison may have read every file and taken very long
-DOUBT_PART, DOUBT_S = 20, 30.0  # factor and minimum interval while a question is open and files change
+UNAVAILABLE_RETRY_S = (1.0, 2.0, 5.0, 10.0, 30.0)  # retry delays while a node, a majority or a disk is unavailable
+ERROR_RETRY_S = (1.0, 30.0, 60.0, 300.0, 900.0)  # retry delays after any other error
+FILE_RETRY_S = (60.0, 300.0, 900.0, 3600.0)  # retry delays for individual files that failed
+FULL_COMPARISON_FACTOR = 5000  # the interval between full comparisons is at least this many times their duration
+FULL_COMPARISON_S_MAX = (
+    86400.0  # but at most this, since the first comparison may have read every file and taken very long
+)
+QUESTION_RECHECK_FACTOR, QUESTION_RECHECK_S = (
+    20,
+    30.0,
+)  # factor and minimum interval while a question is open and files change
 # Errors that occur while nodes restart or elect a leader.
 _TRANSIENT_ERRORS = (NodeNotRunning, NoMajority, NotEnoughCopies, OutcomeUnknown, PeerError)
 _RECENT_MAX = 20
-_PENDING_ACTIONS = (Act.STORE, Act.RETRIEVE, Act.REMOVE, Act.DELETE, Act.CONFLICT)
+_PENDING_ACTIONS = (SyncAction.STORE, SyncAction.RETRIEVE, SyncAction.REMOVE, SyncAction.DELETE, SyncAction.CONFLICT)
 
 
 class FolderWorker:
@@ -75,15 +80,15 @@ class FolderWorker:
         """
         self.state = state  # without the pending files; see `current_state`
         self._folder, self._connections, self._on_state_change, self._log = folder, connections, on_state_change, log
-        self._confirmation = Answer(folder.wish.about)
-        self._changes: Changes | None = None
+        self._confirmation = DeleteConfirmation(folder.wish.about)
+        self._changes: PendingChanges | None = None
         self._woken = asyncio.Event()
         self._failures = self._failed_runs = 0
         self._retry_at = 0.0  # when failed files are retried; 0 if no retry is scheduled
         self._root = folder.key  # the key prefix as spelled in the cluster
         self._root_paths = {""}  # the paths with which `noted` refers to the whole folder
         self._bytes_left = 0  # bytes still to be uploaded or downloaded
-        self._pending: dict[str, Pending] = {}  # by key
+        self._pending: dict[str, PendingFile] = {}  # by key
         self._unconfirmed: list[Unconfirmed] = []  # confirmations that the current run needs
         self._conflict_copies: set[str] = set()  # paths of conflict copies that this run made, downloaded or renamed
         self._failed: dict[str, str] = {}  # error texts of files that could not be synced, by key
@@ -92,9 +97,9 @@ class FolderWorker:
         self._full_comparison_s = 0.0  # duration of the last full comparison
         self._registration: FolderAnnouncement | None = None
 
-    def wish(self, folder: SyncedFolder) -> None:
+    def submit_request(self, folder: SyncedFolder) -> None:
         """Take over a new user request, which `folder` carries in its `wish` field, and start a full comparison."""
-        self._folder, self._confirmation = folder, Answer(folder.wish.about)
+        self._folder, self._confirmation = folder, DeleteConfirmation(folder.wish.about)
         self._woken.set()
         if self._changes is not None:
             self._changes.add_all()
@@ -104,15 +109,15 @@ class FolderWorker:
         before: Sequence[float] = ()
         while True:
             self._woken.clear()
-            pauses: Sequence[float] = FAILED_S
+            pauses: Sequence[float] = ERROR_RETRY_S
             try:
                 await self._watch_and_sync()
             except (DfsError, OSError) as error:
                 self._set(state="trouble", problem=str(error))
                 if isinstance(error, _TRANSIENT_ERRORS):
-                    pauses = AWAY_S
+                    pauses = UNAVAILABLE_RETRY_S
             else:  # the directory is missing
-                pauses = AWAY_S[-1:]
+                pauses = UNAVAILABLE_RETRY_S[-1:]
             if pauses is not before:  # a different kind of failure: restart the backoff
                 self._failures, before = 0, pauses
             pause_s = pauses[min(self._failures, len(pauses) - 1)]
@@ -138,13 +143,13 @@ class FolderWorker:
         sync = await asyncio.to_thread(Synchroniser, connection.client, path, self._folder.key, self._options(), self)
         self._root_paths = {"", self._folder.path, await asyncio.to_thread(os.path.realpath, path)}
         self._set(notes=())
-        sync.begins = partial(self._on_plan, sync)
+        sync.on_plan = partial(self._on_plan, sync)
         watched_folder = WatchedFolder(self._folder.path, sync.root.key, self._folder.direction, now_ms())
         self._registration = FolderAnnouncement(connection.client, watched_folder)
         registration_task = asyncio.create_task(self._registration.run())
         try:
-            async with watched(sync, connection.changes) as self._changes:
-                self._changes.noticed = self._on_change
+            async with watch_changes(sync, connection.changes) as self._changes:
+                self._changes.on_change = self._on_change
                 await self._sync_changes(sync, self._changes)
         finally:
             self._changes = self._registration = None
@@ -178,25 +183,27 @@ class FolderWorker:
                 " remove it from the list and add it again to sync it with the new cluster"
             )
         if not status.leader and self._folder.direction != "down":
-            raise await unconfirmed(client)
+            raise await stale_listing_error(client)
 
-    async def _sync_changes(self, sync: Synchroniser, changes: Changes) -> NoReturn:
+    async def _sync_changes(self, sync: Synchroniser, changes: PendingChanges) -> NoReturn:
         loop = asyncio.get_running_loop()
         keys: set[str] = set()
         due = 0.0
         while True:
             request = self._pending_request() if not keys else FolderRequest()
             sync.options = self._options(request)
-            await self._run(sync, keys, changes.named)
+            await self._run(sync, keys, changes.changed_keys)
             self._failures = 0
-            changes.compared(sync.took_s, whole=not keys)
+            changes.comparison_done(sync.took_s, whole=not keys)
             if not keys:
                 self._full_comparison_s = sync.took_s
-                due = loop.time() + min(max(COMPARE_ALL_S, IDLE_PART * self._full_comparison_s), LATEST_S)
+                due = loop.time() + min(
+                    max(COMPARE_ALL_S, FULL_COMPARISON_FACTOR * self._full_comparison_s), FULL_COMPARISON_S_MAX
+                )
                 if request.at_ms:
                     self._set(wish_ms=request.at_ms)
             elif self.state.questions:  # the user may have brought the files back
-                due = min(due, loop.time() + max(DOUBT_S, DOUBT_PART * self._full_comparison_s))
+                due = min(due, loop.time() + max(QUESTION_RECHECK_S, QUESTION_RECHECK_FACTOR * self._full_comparison_s))
             retry_timer = self._schedule_retry(changes)
             try:
                 keys = await changes.next(max(0.0, due - loop.time()))
@@ -222,14 +229,14 @@ class FolderWorker:
         if request is not None and request.act == "keep":  # each side gets the files that only the other one has
             delete, confirmed = False, 0 if request.about else sys.maxsize
             direction = direction if direction is Direction.DOWN else Direction.BOTH
-        policy = sync_policy(direction, delete=delete, keep_links=folder.links == "keep")._replace(agreed_only=True)
+        policy = sync_policy(direction, delete=delete, keep_links=folder.links == "keep")._replace(shared_only=True)
         return SyncOptions(
             policy,
             Excluded(folder.excludes, folder.exclude_caches, folder.includes),
             confirmed=confirmed,
-            answer=self._confirmation
+            confirmation=self._confirmation
             if request is not None and request.act != "run"
-            else Answer(),  # "run" confirms nothing
+            else DeleteConfirmation(),  # "run" confirms nothing
         )
 
     async def _run(self, sync: Synchroniser, keys: Collection[str], named: Collection[str] | None) -> None:
@@ -238,15 +245,15 @@ class FolderWorker:
         self._conflict_copies.clear()
         self._transfer_count = self._file_count_change = 0
         self._failed = {key: text for key, text in self._failed.items() if keys and not _is_among(key, keys)}
-        sync.compared = None
+        sync.comparison = None
         try:
             await sync.run(keys, named)
         except Unconfirmed as error:
             self._unconfirmed.append(error)
-        comparison = sync.compared or Compared(0, False, [])  # nothing was compared if a disk is missing
+        comparison = sync.comparison or ComparisonSummary(0, False, [])  # nothing was compared if a disk is missing
         questions = {one.path: _question(one) for one in self._unconfirmed}
         conflicts = self._conflict_copies.union(comparison.conflicts)
-        if sync.compared is not None and not keys:
+        if sync.comparison is not None and not keys:
             self._set(compared_ms=now_ms(), files=comparison.same + self._transfer_count, excluded=comparison.excluded)
         else:
             conflicts.update(self.state.conflicts)
@@ -259,7 +266,7 @@ class FolderWorker:
             if one not in self.state.questions:
                 self._log(f"{one.path}: {one.text}")
         self._set(
-            state="waits" if questions else "working" if self._changes and self._changes.are_there else "same",
+            state="waits" if questions else "working" if self._changes and self._changes.has_changes else "same",
             run_ms=now_ms(),
             conflicts=await asyncio.to_thread(_existing_conflict_copies, conflicts),
             questions=tuple(questions.values()),
@@ -267,7 +274,7 @@ class FolderWorker:
             problems=tuple(self._failed.values())[:LISTED_MAX],
         )
 
-    def _schedule_retry(self, changes: Changes) -> asyncio.TimerHandle | None:
+    def _schedule_retry(self, changes: PendingChanges) -> asyncio.TimerHandle | None:
         """Schedule a retry of the files that failed, since causes such as a full disk or a lock are often temporary.
 
         Returns the timer, or None if no file failed.
@@ -276,7 +283,7 @@ class FolderWorker:
         if not self._failed:
             self._failed_runs, self._retry_at = 0, 0.0
             return None
-        self._retry_at = self._retry_at or loop.time() + FILES_S[min(self._failed_runs, len(FILES_S) - 1)]
+        self._retry_at = self._retry_at or loop.time() + FILE_RETRY_S[min(self._failed_runs, len(FILE_RETRY_S) - 1)]
         failed = tuple(self._failed)
 
         def add() -> None:
@@ -292,18 +299,22 @@ class FolderWorker:
     def _on_plan(self, sync: Synchroniser, steps: Sequence[Step]) -> None:
         self._root = sync.root.key
         self._pending = {
-            step.pair.key: Pending(step.act, self._name(step.pair.key), step.size)
+            step.pair.key: PendingFile(step.action, self._name(step.pair.key), step.size)
             for step in steps
-            if step.act in _PENDING_ACTIONS and not step.is_folder
+            if step.action in _PENDING_ACTIONS and not step.is_folder
         }
         files = [step for step in steps if not step.is_folder]
-        self._transfer_count = sum(step.act in (Act.STORE, Act.RETRIEVE, Act.CONFLICT) for step in files)
-        self._file_count_change += sum(step.act in (Act.STORE, Act.RETRIEVE) and None in step.pair for step in files)
-        self._file_count_change -= sum(step.act in (Act.REMOVE, Act.DELETE) for step in files)
+        self._transfer_count = sum(
+            step.action in (SyncAction.STORE, SyncAction.RETRIEVE, SyncAction.CONFLICT) for step in files
+        )
+        self._file_count_change += sum(
+            step.action in (SyncAction.STORE, SyncAction.RETRIEVE) and None in step.pair for step in files
+        )
+        self._file_count_change -= sum(step.action in (SyncAction.REMOVE, SyncAction.DELETE) for step in files)
         if self._pending:
             self._set(state="working", problem="")
 
-    def synced(self, done: Synced, sent: int) -> None:
+    def synced(self, done: SyncOutcome, sent: int) -> None:
         if is_folder_key(done.key):
             return
         for key in (done.key, done.other):
@@ -312,10 +323,10 @@ class FolderWorker:
         name = self._name(done.key)
         if done.act == "conflict":
             self._log(f"{done.path}: conflicts with the stored version; this one was renamed to {done.other}")
-        recent = (Recent(now_ms(), done.act, name), *self.state.recent)[:_RECENT_MAX]
+        recent = (RecentAction(now_ms(), done.act, name), *self.state.recent)[:_RECENT_MAX]
         self._set(recent=recent)
         if self._registration is not None:
-            self._registration.tell(changed=done.key, changed_ms=now_ms())
+            self._registration.update(changed=done.key, changed_ms=now_ms())
 
     def failed(self, problem: Problem) -> None:
         if isinstance(problem.error, Unconfirmed):
@@ -351,9 +362,9 @@ class FolderWorker:
             if self._registration is not None:
                 texts = [state.problem, *(f"{one.path}: {one.text}" for one in state.questions), *state.problems]
                 waits_on = platform.node().partition(".")[0] if state.questions else ""
-                self._registration.tell(problem=next(filter(None, texts), ""), waits_on=waits_on)
+                self._registration.update(problem=next(filter(None, texts), ""), waits_on=waits_on)
 
-    def now(self) -> FolderState:
+    def current_state(self) -> FolderState:
         """Return the folder's state, including the files and bytes that are still pending."""
         return msgspec.structs.replace(
             self.state,

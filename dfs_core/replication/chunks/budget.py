@@ -11,20 +11,20 @@ from mmap import MAP_ANONYMOUS, MAP_PRIVATE, mmap
 
 from dfs_core.clock import Clock
 from dfs_core.limits import (
-    HURRIED_BYTES,
+    DEFER_FSYNC_AFTER_BYTES,
+    DOWNLOAD_WINDOW_BYTES,
+    DOWNLOADS_WINDOW_BYTES,
     MIB,
     PEER_WINDOW_BYTES,
     PEERS_WINDOW_BYTES,
-    RETRIEVE_WINDOW_BYTES,
-    RETRIEVES_WINDOW_BYTES,
-    STORE_WINDOW_BYTES,
-    STORES_WINDOW_BYTES,
+    UPLOAD_WINDOW_BYTES,
+    UPLOADS_WINDOW_BYTES,
 )
 from dfs_core.model.ids import NodeId
 
 
 @dataclass(frozen=True, slots=True)
-class Windows:
+class WindowSizes:
     """The sizes of a node's windows, which limit how many bytes of chunk data it holds in memory at a time.
 
     There is a limit for each upload, download and peer (singular names), and one for all of each kind together (plural
@@ -32,13 +32,13 @@ class Windows:
     the write quorum.
     """
 
-    store: int = STORE_WINDOW_BYTES
-    stores: int = STORES_WINDOW_BYTES
-    retrieve: int = RETRIEVE_WINDOW_BYTES
-    retrieves: int = RETRIEVES_WINDOW_BYTES
+    upload: int = UPLOAD_WINDOW_BYTES
+    uploads: int = UPLOADS_WINDOW_BYTES
+    download: int = DOWNLOAD_WINDOW_BYTES
+    downloads: int = DOWNLOADS_WINDOW_BYTES
     peer: int = PEER_WINDOW_BYTES
     peers: int = PEERS_WINDOW_BYTES
-    hurried: int = HURRIED_BYTES
+    defer_fsync_after: int = DEFER_FSYNC_AFTER_BYTES
 
 
 class Budget:
@@ -58,7 +58,7 @@ class Budget:
         """The number of bytes that are currently acquired."""
         return self._used
 
-    async def take(self, count: int) -> None:
+    async def acquire(self, count: int) -> None:
         """Wait until `count` bytes are free and acquire them. If cancelled, nothing is acquired."""
         if not self._waiting and self.fits(count):
             self._used += count
@@ -69,12 +69,12 @@ class Budget:
             await future
         except asyncio.CancelledError:
             if future.done() and not future.cancelled():
-                self.give_back(count)  # it was granted in the same iteration of the event loop
+                self.release(count)  # it was granted in the same iteration of the event loop
             else:
                 self._grant()  # this request may have blocked the ones behind it
             raise
 
-    def try_take(self, count: int) -> bool:
+    def try_acquire(self, count: int) -> bool:
         """Acquire `count` bytes if they are free and no other task is waiting, and return whether that succeeded."""
         if self._waiting or not self.fits(count):
             return False
@@ -88,7 +88,7 @@ class Budget:
         """
         self._used += count
 
-    def give_back(self, count: int) -> None:
+    def release(self, count: int) -> None:
         """Release `count` bytes, and wake the waiting tasks whose requests now fit."""
         self._used -= count
         self._grant()
@@ -108,25 +108,25 @@ class Budget:
             self._waiting.popleft()
 
 
-class Share:
+class BudgetShare:
     """One consumer's share of a common `Budget`, capped at `size_bytes` so that a slow consumer delays only itself."""
 
-    def __init__(self, size_bytes: int, of: Budget) -> None:
-        self._own, self._all = Budget(size_bytes), of
+    def __init__(self, size_bytes: int, common: Budget) -> None:
+        self._own, self._all = Budget(size_bytes), common
 
-    async def take(self, count: int) -> None:
+    async def acquire(self, count: int) -> None:
         """Wait for `count` bytes in both this share and the common budget. If cancelled, nothing is acquired."""
-        await self._own.take(count)
+        await self._own.acquire(count)
         try:
-            await self._all.take(count)
+            await self._all.acquire(count)
         except BaseException:
-            self._own.give_back(count)
+            self._own.release(count)
             raise
 
-    def give_back(self, count: int) -> None:
+    def release(self, count: int) -> None:
         """Release `count` bytes to both this share and the common budget."""
-        self._own.give_back(count)
-        self._all.give_back(count)
+        self._own.release(count)
+        self._all.release(count)
 
 
 class PeerShares:
@@ -134,7 +134,7 @@ class PeerShares:
 
     def __init__(self, size_bytes: int, each_bytes: int) -> None:
         self._all, self._each_bytes = Budget(size_bytes), each_bytes
-        self._shares: dict[NodeId | None, Share] = {}
+        self._shares: dict[NodeId | None, BudgetShare] = {}
 
     @property
     def used(self) -> int:
@@ -142,20 +142,20 @@ class PeerShares:
         return self._all.used
 
     @asynccontextmanager
-    async def taken(self, by: NodeId | None, count: int) -> AsyncIterator[None]:
+    async def reserve(self, by: NodeId | None, count: int) -> AsyncIterator[None]:
         """Wait until `count` bytes are free for the peer `by`, and hold them for the duration of the block."""
-        share = self._shares.setdefault(by, Share(self._each_bytes, self._all))
-        await share.take(count)
+        share = self._shares.setdefault(by, BudgetShare(self._each_bytes, self._all))
+        await share.acquire(count)
         try:
             yield
         finally:
-            share.give_back(count)
+            share.release(count)
 
 
-KEPT_S = 2.0  # longer than the gap between two chunks from a peer that uploads continuously
+POOL_IDLE_S = 2.0  # longer than the gap between two chunks from a peer that uploads continuously
 
 
-def untouched(size: int) -> memoryview:
+def lazy_buffer(size: int) -> memoryview:
     """Return a zero-filled buffer of `size` bytes.
 
     A buffer of 1 MiB or more is backed by physical memory only as it is written, so a stalled sender occupies no more
@@ -164,7 +164,7 @@ def untouched(size: int) -> memoryview:
     return memoryview(mmap(-1, size, MAP_PRIVATE | MAP_ANONYMOUS) if size >= MIB else bytearray(size))
 
 
-class Buffers:
+class BufferPool:
     """A pool of reusable buffers for chunk data.
 
     Allocating and zeroing a new buffer would take a tenth of the time needed to receive a chunk. All buffers are freed
@@ -178,12 +178,12 @@ class Buffers:
         self._timer: asyncio.TimerHandle | None = None
 
     @contextmanager
-    def lent(self, size: int) -> Iterator[memoryview]:
+    def borrow(self, size: int) -> Iterator[memoryview]:
         """Borrow a buffer of `size` bytes for the duration of the block. It may contain data from an earlier use."""
         buffer = self._free.pop() if self._free else memoryview(b"")
         if len(buffer) < size:
             # Rounded up, so that it can be reused for slightly larger data.
-            buffer = untouched(1 << (size - 1).bit_length())
+            buffer = lazy_buffer(1 << (size - 1).bit_length())
         self._borrowed += 1
         try:
             yield buffer[:size]
@@ -193,7 +193,7 @@ class Buffers:
             if not self._borrowed:
                 if self._timer is not None:
                     self._timer.cancel()
-                self._timer = asyncio.get_running_loop().call_later(KEPT_S, self._free_if_idle)
+                self._timer = asyncio.get_running_loop().call_later(POOL_IDLE_S, self._free_if_idle)
 
     def _free_if_idle(self) -> None:
         if not self._borrowed:
@@ -202,7 +202,7 @@ class Buffers:
 
 BURST_S = 1.0  # unused bandwidth accumulates for at most this long
 
-LOOK_S = 0.5  # how often a waiting task rereads the limit
+LIMIT_POLL_S = 0.5  # how often a waiting task rereads the limit
 
 
 class Bandwidth:
@@ -224,7 +224,7 @@ class Bandwidth:
         """The current limit in bytes per second, or 0 if there is none."""
         return max(0, self._limit())
 
-    async def take(self, count: int) -> None:
+    async def acquire(self, count: int) -> None:
         """Wait until `count` more bytes may be transferred. Requests are served in order; a cancelled one costs
         nothing.
         """
@@ -234,10 +234,10 @@ class Bandwidth:
                 if self._tokens > 0:
                     self._tokens -= count
                     return
-                await self._clock.sleep(min(-self._tokens / limit + 0.001, LOOK_S))
+                await self._clock.sleep(min(-self._tokens / limit + 0.001, LIMIT_POLL_S))
             self._refilled_at, self._tokens = None, 0.0
 
-    def give_back(self, count: int) -> None:
+    def refund(self, count: int) -> None:
         """Refund `count` bytes that were acquired but not transferred. A negative `count` charges for extra bytes."""
         if self._refilled_at is not None:
             self._tokens += count

@@ -11,7 +11,7 @@ from dfs_core.replication.chunks.budget import Budget
 from dfs_core.replication.chunks.manager import ChunkManager, OutgoingChunk
 
 
-async def renew(addresses: Sequence[Address], needed: int, *, chunks: ChunkManager, window: Budget) -> int:
+async def recount_copies(addresses: Sequence[Address], needed: int, *, chunks: ChunkManager, window: Budget) -> int:
     """Restore the write quorum of chunks whose commit was rejected because garbage collection condemned some of them.
 
     Queries all reachable nodes as of the newest deletion record, and replicates each chunk with fewer than `needed`
@@ -47,7 +47,7 @@ async def _restore_quorum(
     window.overdraw(len(data))
     chunk = OutgoingChunk(address, memoryview(data), asyncio.get_running_loop().create_future())
     try:
-        await chunks.spread([chunk], known, needed, as_of)
-        await chunk.enough
+        await chunks.replicate([chunk], known, needed, as_of)
+        await chunk.durable
     finally:
-        window.give_back(len(data))
+        window.release(len(data))

@@ -22,10 +22,10 @@ _SETTLE_BATCH_CHUNKS = 8  # chunks per flush request, few enough for a prompt re
 _SETTLE_TIMEOUT_S = 60.0
 
 
-Came = Callable[[NodeId], None]
+DurableCallback = Callable[[NodeId], None]
 
 
-async def ask_held(
+async def query_held(
     peers: Mesh, node: NodeId, addresses: Sequence[Address], as_of: int, *, settle: bool = False, timeout_s: float
 ) -> list[bool]:
     """Query `node`, and return for each of `addresses` whether it has a durable copy.
@@ -39,7 +39,7 @@ async def ask_held(
     return [flag == 1 for flag in reply.held]
 
 
-class Unsynced:
+class DeferredFsyncQueue:
     """The chunks that this node has written but not yet flushed, because their sender allowed it (`StoreChunk.later`).
 
     An upload waits only for a write quorum of durable copies, and flushing the other copies at the same time would slow
@@ -53,7 +53,7 @@ class Unsynced:
         self._timer: asyncio.Task[None] | None = None
         self._closed = False
 
-    async def take(self, address: Address, data: Buffer) -> Stored:
+    async def put(self, address: Address, data: Buffer) -> Stored:
         """Write a chunk and defer its fsync, unless too many bytes are waiting for one already.
 
         Returns the response for the sender, which states whether the copy is durable.
@@ -103,23 +103,23 @@ class Unsynced:
             await asyncio.gather(self._timer, return_exceptions=True)
 
 
-class LateCopies:
+class DeferredCopyTracker:
     """Tracks the copies that this node sent with a deferred fsync, and later requests their holders to flush them.
 
     A copy that its holder does not confirm is reported to `on_missing`, which queues a repair.
     """
 
-    def __init__(self, peers: Mesh, missed: Callable[[Address, NodeId], None]) -> None:
-        self._peers, self._on_missing = peers, missed
-        self._expected: dict[tuple[NodeId, Address], tuple[int, Came]] = {}
+    def __init__(self, peers: Mesh, on_missing: Callable[[Address, NodeId], None]) -> None:
+        self._peers, self._on_missing = peers, on_missing
+        self._expected: dict[tuple[NodeId, Address], tuple[int, DurableCallback]] = {}
         self._task: asyncio.Task[None] | None = None
 
-    def expect(self, node: NodeId, address: Address, as_of: int, came: Came) -> None:
+    def expect(self, node: NodeId, address: Address, as_of: int, on_durable: DurableCallback) -> None:
         """Track a deferred copy on `node`, and request its fsync once the disks are idle.
 
         `on_durable(node)` is called when the node confirms that the copy is durable.
         """
-        self._expected[node, address] = as_of, came
+        self._expected[node, address] = as_of, on_durable
         if self._task is None or self._task.done():
             self._task = asyncio.create_task(self._confirm_all(), name="late-copies")
 
@@ -135,7 +135,7 @@ class LateCopies:
         return (await self._settle(node, [address], as_of))[0]
 
     async def _settle(self, node: NodeId, addresses: Sequence[Address], as_of: int) -> list[bool]:
-        return await ask_held(self._peers, node, addresses, as_of, settle=True, timeout_s=_SETTLE_TIMEOUT_S)
+        return await query_held(self._peers, node, addresses, as_of, settle=True, timeout_s=_SETTLE_TIMEOUT_S)
 
     async def _confirm_all(self) -> None:
         while self._expected:

@@ -29,8 +29,8 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Protocol
 
 from dfs_core.catalog.apply import Applier
-from dfs_core.catalog.query import CatalogReader, Verdict
-from dfs_core.clock import Clock, awake
+from dfs_core.catalog.query import CatalogReader, DeletionRecord
+from dfs_core.clock import Clock, awake_timeout
 from dfs_core.encoding.peer_messages import AskVerdicts, VerdictTold
 from dfs_core.errors import DfsError, FenceBehind, NoMajority, RemoteProtocolError, StoreError
 from dfs_core.model.ids import Address, NodeId, split_addresses
@@ -42,7 +42,7 @@ from dfs_core.transport.mesh import Mesh
 _log = logging.getLogger(__name__)
 
 
-REACH_S = 1.5  # below the two seconds after which requesters time out
+FENCE_WAIT_S = 1.5  # below the two seconds after which requesters time out
 
 RETRY_S = 1.0  # after a disk error, or without a majority of the voters
 
@@ -51,7 +51,7 @@ FENCE_NAME = "fence"
 _DELETE_BATCH_CHUNKS = 8
 
 
-class VerdictSource(Protocol):
+class DeletionRecordSource(Protocol):
     """A source of deletion records for a `GcFence`.
 
     `poll_s` is the interval at which to poll for new records, or None if they are announced by calls to
@@ -77,7 +77,7 @@ class VerdictSource(Protocol):
         """The log index up to which deletion records have been dropped."""
         ...
 
-    async def verdict(self, after: int) -> Verdict:
+    async def next_record(self, after: int) -> DeletionRecord:
         """Return the oldest deletion record after the log index `after`.
 
         A record without addresses means that there is nothing to delete up to its index.
@@ -89,7 +89,7 @@ class VerdictSource(Protocol):
         ...
 
 
-class Fence:
+class GcFence:
     """Deletes condemned chunks on this node in log order, and tracks the log index up to which that is done.
 
     `run` does the deleting. Requests that count copies call `wait_for` first.
@@ -99,12 +99,12 @@ class Fence:
         self,
         *,
         store: ChunkStore,
-        kept: NodeState,
+        state: NodeState,
         clock: Clock,
-        source: VerdictSource,
+        source: DeletionRecordSource,
         slowest: Callable[[], int],
-        carried_out: Callable[[int, int], None],
-        forget: Callable[[Sequence[Address]], Awaitable[None]] | None = None,
+        on_advanced: Callable[[int, int], None],
+        before_delete: Callable[[Sequence[Address]], Awaitable[None]] | None = None,
     ) -> None:
         """Load the saved fence from `state`. Does blocking I/O.
 
@@ -113,9 +113,9 @@ class Fence:
           node.
         - `before_delete(addresses)` is called before chunks are deleted, so that repair does not restore them.
         """
-        self._store, self._state, self._clock, self._source = store, kept, clock, source
-        self._slowest, self._on_advanced, self._before_delete = slowest, carried_out, forget
-        self._up_to = int.from_bytes(kept.get(FENCE_NAME) or b"", "big")
+        self._store, self._state, self._clock, self._source = store, state, clock, source
+        self._slowest, self._on_advanced, self._before_delete = slowest, on_advanced, before_delete
+        self._up_to = int.from_bytes(state.get(FENCE_NAME) or b"", "big")
         self._wake = asyncio.Event()
         self._changed = asyncio.Event()
 
@@ -149,7 +149,7 @@ class Fence:
 
     # -- waiting
 
-    async def reach(self, as_of: int) -> None:
+    async def wait_for(self, as_of: int) -> None:
         """Wait until all deletion records up to the log index `as_of` have been durably carried out on this node.
 
         Raises FenceBehind if that takes longer than `FENCE_WAIT_S`.
@@ -157,7 +157,7 @@ class Fence:
         if self._is_reached(as_of):
             return
         try:
-            async with awake(REACH_S):
+            async with awake_timeout(FENCE_WAIT_S):
                 while not self._is_reached(as_of):
                     self._wake.set()
                     await self._changed.wait()
@@ -209,7 +209,7 @@ class Fence:
 
         Raises StoreError if deleting or saving fails; the next call then repeats the whole record.
         """
-        record = await self._source.verdict(self._up_to)
+        record = await self._source.next_record(self._up_to)
         if record.index <= self._up_to:
             return False
         deleted = await self._delete([Address(address) for address in record.addresses])
@@ -240,7 +240,7 @@ ASK_TIMEOUT_S = 2.0
 POLL_S = 1.0
 
 
-class OwnVerdicts:
+class CatalogRecordSource:
     """The source of deletion records on a full node, which reads them from its own catalog."""
 
     poll_s: float | None = None  # no polling: `GcFence.source_changed` is called when log entries are applied
@@ -263,7 +263,7 @@ class OwnVerdicts:
     def horizon(self) -> int:
         return self._applier.horizon
 
-    async def verdict(self, after: int) -> Verdict:
+    async def next_record(self, after: int) -> DeletionRecord:
         """Return the catalog's oldest deletion record after the log index `after`.
 
         `after` is 0 if the node has lost its fence. The catalog must then catch up before anything is deleted, because
@@ -274,7 +274,7 @@ class OwnVerdicts:
             raise StoreError(
                 "this node's catalog is still catching up, and condemned chunks may have been stored again"
             )
-        return await asyncio.to_thread(self._catalog.verdict, after)
+        return await asyncio.to_thread(self._catalog.next_deletion_record, after)
 
     async def condemned(self, addresses: Sequence[Address]) -> dict[bytes, int]:
         """Return those of `addresses` that the catalog lists as condemned, each with the log index of its deletion
@@ -285,7 +285,7 @@ class OwnVerdicts:
         return await asyncio.to_thread(self._catalog.condemned, [address.digest for address in addresses])
 
 
-class VoterVerdicts:
+class VoterRecordSource:
     """The source of deletion records on a vault, which accepts a record only if a majority of the voters returns it.
 
     A vault trusts no single node. Voters that have applied the same entries return the same record, and the vault keeps
@@ -299,14 +299,14 @@ class VoterVerdicts:
     def __init__(self, peers: Mesh, members: MemberList) -> None:
         self._peers, self._members = peers, members
 
-    async def verdict(self, after: int) -> Verdict:
+    async def next_record(self, after: int) -> DeletionRecord:
         """Return the next deletion record on which a majority of the voters agrees, or an empty one if they disagree.
 
         Raises NoMajority if no majority of the voters responds.
         """
         voters = self._members.voters
         if not voters:
-            return Verdict(after, ())
+            return DeletionRecord(after, ())
         alive = self._peers.alive()
         reachable = [voter for voter in voters if voter in alive]
         responses = await asyncio.gather(*(self._query_voter(voter, after) for voter in reachable))
@@ -314,9 +314,9 @@ class VoterVerdicts:
         if 2 * votes.total() <= len(voters):
             raise NoMajority([str(voter) for voter in voters if voter not in alive])
         record, agreeing = votes.most_common(1)[0]
-        return record if 2 * agreeing > len(voters) else Verdict(after, ())
+        return record if 2 * agreeing > len(voters) else DeletionRecord(after, ())
 
-    async def _query_voter(self, voter: NodeId, after: int) -> Verdict | None:
+    async def _query_voter(self, voter: NodeId, after: int) -> DeletionRecord | None:
         try:
             response = await self._peers.call(voter, AskVerdicts(after), timeout_s=ASK_TIMEOUT_S)
             assert isinstance(response, VerdictTold)
@@ -324,7 +324,7 @@ class VoterVerdicts:
                 raise RemoteProtocolError("the addresses in a deletion record must be 32 bytes each")
         except DfsError:
             return None
-        return Verdict(response.index, tuple(split_addresses(response.addresses)))
+        return DeletionRecord(response.index, tuple(split_addresses(response.addresses)))
 
     async def condemned(self, addresses: Sequence[Address]) -> dict[bytes, int]:
         """Return an empty mapping: a vault does not know which chunks are condemned, and uses its own fence as

@@ -26,16 +26,16 @@ from typing import TypeVar
 
 from dfs_core.clock import Clock
 from dfs_core.encoding.peer_messages import (
-    BUCKET_SUM,
     CHUNK_HELD,
+    PARTITION_SUM,
     AskBucket,
     AskInventory,
     BucketListed,
     InventoryKnown,
 )
 from dfs_core.errors import ChunkNotFound, DfsError, RemoteProtocolError, StoreError
-from dfs_core.limits import BUCKET_PAGE_MAX, SEALED_BYTES_MAX
-from dfs_core.model.ids import BUCKET_COUNT, DIGEST_BYTES, EMPTY, Address, BucketSum, NodeId
+from dfs_core.limits import PARTITION_PAGE_MAX, SEALED_BYTES_MAX
+from dfs_core.model.ids import DIGEST_BYTES, EMPTY_SUM, PARTITION_COUNT, Address, NodeId, PartitionSum
 from dfs_core.store.base import Buffer, ChunkStore, Usage
 from dfs_core.transport.mesh import Mesh
 
@@ -44,16 +44,16 @@ Counted = TypeVar("Counted", Address, int)
 
 PAGE = 1024  # chunks per page of a listing
 
-DOUBT_S = 0.25  # between recounts of suspect partitions
+RECOUNT_INTERVAL_S = 0.25  # between recounts of suspect partitions
 
-TOUR_S = 5.0  # between routine recounts, which cover all partitions in less than six hours
+SWEEP_INTERVAL_S = 5.0  # between routine recounts, which cover all partitions in less than six hours
 
 
 class _Change:
     """The effect of a chunk store operation in progress, which `InventoriedStore` fills in when it completes."""
 
-    by = 0  # +1 if the chunk was added, -1 if it was deleted
-    sure = False
+    delta = 0  # +1 if the chunk was added, -1 if it was deleted
+    certain = False
 
 
 class Inventory:
@@ -62,10 +62,10 @@ class Inventory:
     def __init__(self, nonce: bytes) -> None:
         """Create an inventory in which nothing is counted yet. `nonce` must be different each time the node starts."""
         self._nonce = nonce
-        self._sums: dict[int, BucketSum] = {}  # empty partitions are omitted
+        self._sums: dict[int, PartitionSum] = {}  # empty partitions are omitted
         self._changed: dict[int, int] = {}  # partition → sequence number of its last change, oldest first
         self._sequence = 0
-        self._uncounted = set(range(BUCKET_COUNT))
+        self._uncounted = set(range(PARTITION_COUNT))
         self._suspect: dict[int, None] = {}
         self._changing: dict[Address, int] = {}  # the number of changes in progress, by chunk
         self._busy: dict[int, int] = {}  # the same, by partition
@@ -81,11 +81,11 @@ class Inventory:
         """Whether every partition has been counted since the node started."""
         return not self._uncounted
 
-    def sum_of(self, partition: int) -> BucketSum:
+    def sum_of(self, partition: int) -> PartitionSum:
         """Return the checksum of `partition`, or the empty checksum if it has not been counted yet."""
-        return self._sums.get(partition, EMPTY)
+        return self._sums.get(partition, EMPTY_SUM)
 
-    def known(self, nonce: bytes, since: int) -> InventoryKnown:
+    def changes_since(self, nonce: bytes, since: int) -> InventoryKnown:
         """Return the checksums that changed after the sequence number `since`.
 
         If `nonce` is not this inventory's, the requester's data predates a restart, and all checksums are returned.
@@ -97,20 +97,20 @@ class Inventory:
             if sequence <= since:
                 break
             found = self.sum_of(partition)
-            changed.append(BUCKET_SUM.pack(partition, found.digest.to_bytes(DIGEST_BYTES, "big"), found.chunks))
+            changed.append(PARTITION_SUM.pack(partition, found.digest.to_bytes(DIGEST_BYTES, "big"), found.chunks))
         return InventoryKnown(self._nonce, self._sequence, self.counted, b"".join(changed))
 
-    async def list_bucket(self, store: ChunkStore, request: AskBucket) -> BucketListed:
+    async def list_partition(self, store: ChunkStore, request: AskBucket) -> BucketListed:
         """Return one page of the chunks in the partition `request.bucket`, with their sizes.
 
         Raises RemoteProtocolError if there is no such partition, and InvalidInput if `request.after` is not an address.
         """
-        if not 0 <= request.bucket < BUCKET_COUNT:
-            raise RemoteProtocolError(f"partitions are numbered 0 to {BUCKET_COUNT - 1}, not {request.bucket}")
+        if not 0 <= request.bucket < PARTITION_COUNT:
+            raise RemoteProtocolError(f"partitions are numbered 0 to {PARTITION_COUNT - 1}, not {request.bucket}")
         after = Address(request.after) if request.after else None
-        page = await store.list_bucket(request.bucket, after, BUCKET_PAGE_MAX)
+        page = await store.list_bucket(request.bucket, after, PARTITION_PAGE_MAX)
         packed = b"".join(CHUNK_HELD.pack(address.digest, size) for address, size in page)
-        return BucketListed(packed, more=len(page) == BUCKET_PAGE_MAX)
+        return BucketListed(packed, more=len(page) == PARTITION_PAGE_MAX)
 
     # -- changes
 
@@ -120,7 +120,7 @@ class Inventory:
 
         Afterwards, the partition's checksum is updated. If the effect is uncertain, a recount is scheduled.
         """
-        partition = address.bucket
+        partition = address.partition
         overlaps = address in self._changing
         self._changing[address] = self._changing.get(address, 0) + 1
         self._busy[partition] = self._busy.get(partition, 0) + 1
@@ -134,11 +134,13 @@ class Inventory:
             _decrement(self._busy, partition)
             self._touched.add(partition)
             if partition not in self._uncounted:
-                if change.by:
+                if change.delta:
                     before = self.sum_of(partition)
-                    self._set(partition, before.plus(address.digest) if change.by > 0 else before.minus(address.digest))
-                if overlaps or not change.sure:
-                    self.doubt(partition)
+                    self._set(
+                        partition, before.plus(address.digest) if change.delta > 0 else before.minus(address.digest)
+                    )
+                if overlaps or not change.certain:
+                    self.schedule_recount(partition)
             self._change_ended.set()
 
     @contextmanager
@@ -147,14 +149,14 @@ class Inventory:
         with ExitStack() as stack:
             yield [stack.enter_context(self.changing(address)) for address in addresses]
 
-    def compare(self, partition: int, found: BucketSum, end: int) -> None:
+    def compare(self, partition: int, found: PartitionSum, end: int) -> None:
         """Compare the inventory with another task's listing, and schedule a recount of each partition that differs.
 
         The listing found the checksum `found` for `partition`, and no chunks in the partitions between it and `end`.
         """
         for passed in [partition, *self._nonempty_between(partition, end)]:
-            if passed not in self._uncounted and self.sum_of(passed) != (found if passed == partition else EMPTY):
-                self.doubt(passed)
+            if passed not in self._uncounted and self.sum_of(passed) != (found if passed == partition else EMPTY_SUM):
+                self.schedule_recount(passed)
 
     def _nonempty_between(self, partition: int, end: int) -> list[int]:
         """Return the partitions strictly between `partition` and `end` that the inventory records as not empty."""
@@ -163,16 +165,16 @@ class Inventory:
             return sorted(nonempty for nonempty in self._sums if nonempty in between)
         return [passed for passed in between if passed in self._sums]
 
-    def doubt(self, partition: int) -> None:
+    def schedule_recount(self, partition: int) -> None:
         """Schedule `partition` to be recounted soon, because its checksum may be wrong."""
         self._suspect[partition] = None
         self._recount_requested.set()
 
-    def _set(self, partition: int, found: BucketSum) -> None:
+    def _set(self, partition: int, found: PartitionSum) -> None:
         if found == self.sum_of(partition):
             return
         if found.chunks < 0:  # more chunks were deleted than counted, and messages cannot carry a negative count
-            self.doubt(partition)
+            self.schedule_recount(partition)
             return
         if found.chunks or found.digest:
             self._sums[partition] = found
@@ -198,7 +200,7 @@ class Inventory:
                 for partition in sorted(self._uncounted):
                     await self.count(store, partition)
             except StoreError:  # the disk may work again later
-                await clock.sleep(TOUR_S)
+                await clock.sleep(SWEEP_INTERVAL_S)
         sweep = 0
         while True:
             while self._bad_sizes:
@@ -209,10 +211,10 @@ class Inventory:
             self._recount_requested.clear()
             if not self._suspect:
                 try:
-                    async with asyncio.timeout(TOUR_S):
+                    async with asyncio.timeout(SWEEP_INTERVAL_S):
                         await self._recount_requested.wait()
                 except TimeoutError:
-                    sweep = (sweep + 1) % BUCKET_COUNT
+                    sweep = (sweep + 1) % PARTITION_COUNT
                     self._suspect[sweep] = None
             partition = next(iter(self._suspect))
             del self._suspect[partition]
@@ -220,14 +222,14 @@ class Inventory:
                 await self.count(store, partition)
             except StoreError:
                 self._suspect[partition] = None
-            await clock.sleep(DOUBT_S)
+            await clock.sleep(RECOUNT_INTERVAL_S)
 
     async def _count_all(self, store: ChunkStore) -> None:
         """Count all partitions in one listing of the chunk store. Those that change during the listing stay
         uncounted.
         """
         after: Address | None = None
-        partition, found = 0, EMPTY
+        partition, found = 0, EMPTY_SUM
         self._touched.clear()
         while True:
             self._touched = {touched for touched in self._touched if touched <= partition}
@@ -235,29 +237,29 @@ class Inventory:
             page = await store.list(after, PAGE)
             self._record_bad_sizes(page)
             for address, _ in page:
-                if address.bucket != partition:
-                    self._accept_all(partition, address.bucket, found)
-                    partition, found = address.bucket, EMPTY
+                if address.partition != partition:
+                    self._accept_all(partition, address.partition, found)
+                    partition, found = address.partition, EMPTY_SUM
                 found = found.plus(address.digest)
             if not page:
-                self._accept_all(partition, BUCKET_COUNT, found)
+                self._accept_all(partition, PARTITION_COUNT, found)
                 return
             after = page[-1][0]
 
     def _record_bad_sizes(self, page: Sequence[tuple[Address, int]]) -> None:
         self._bad_sizes += [address for address, size_bytes in page if not 0 < size_bytes <= SEALED_BYTES_MAX]
 
-    def _accept_all(self, partition: int, end: int, found: BucketSum) -> None:
+    def _accept_all(self, partition: int, end: int, found: PartitionSum) -> None:
         """Record that the listing found the checksum `found` for `partition`, and no chunks between it and `end`."""
         passed = self._uncounted.intersection(range(partition, end)) - self._touched
         for nonempty in [partition, *self._nonempty_between(partition, end)]:
             if nonempty in passed:
-                self._set(nonempty, found if nonempty == partition else EMPTY)
+                self._set(nonempty, found if nonempty == partition else EMPTY_SUM)
         if passed:
             self._uncounted -= passed
             self._sequence += self.counted  # finishing the count is a change to report, too
 
-    def _accept(self, partition: int, found: BucketSum) -> None:
+    def _accept(self, partition: int, found: PartitionSum) -> None:
         self._set(partition, found)
         if partition in self._uncounted:
             self._uncounted.remove(partition)
@@ -273,7 +275,7 @@ class Inventory:
                 self._change_ended.clear()
                 await self._change_ended.wait()
             self._touched.discard(partition)
-            found, after = EMPTY, None
+            found, after = EMPTY_SUM, None
             while page := await store.list_bucket(partition, after, PAGE):
                 self._record_bad_sizes(page)
                 for address, _ in page:
@@ -300,7 +302,7 @@ class InventoriedStore(ChunkStore):
         with self._inventory.changing(address) as change:
             had = await self._store.has(address)  # needed because `put` also returns True if it replaces a damaged copy
             new = await self._store.put(address, data, verify=verify)
-            change.by, change.sure = int(new and not had), True
+            change.delta, change.certain = int(new and not had), True
         return new
 
     async def put_many(self, chunks: Sequence[tuple[Address, Buffer]], *, verify: bool = True) -> list[bool]:
@@ -309,14 +311,14 @@ class InventoriedStore(ChunkStore):
             had = await self._store.which(addresses)
             new = await self._store.put_many(chunks, verify=verify)
             for change, is_new, was_here in zip(changes, new, had, strict=True):
-                change.by, change.sure = int(is_new and not was_here), True
+                change.delta, change.certain = int(is_new and not was_here), True
         return new
 
     async def put_unsynced(self, address: Address, data: Buffer) -> bool:
         with self._inventory.changing(address) as change:
             had = await self._store.has(address)
             new = await self._store.put_unsynced(address, data)  # a small chunk may be durable immediately
-            change.by, change.sure = int(await self._store.has(address)) - int(had), True
+            change.delta, change.certain = int(await self._store.has(address)) - int(had), True
         return new
 
     async def settle(self, addresses: Sequence[Address]) -> None:
@@ -324,7 +326,7 @@ class InventoriedStore(ChunkStore):
             with self._inventory.changing(address) as change:
                 had = await self._store.has(address)
                 await self._store.settle([address])
-                change.by, change.sure = int(await self._store.has(address) and not had), True
+                change.delta, change.certain = int(await self._store.has(address) and not had), True
 
     async def which_packed(self, addresses: Sequence[Address]) -> list[bool]:
         return await self._store.which_packed(addresses)
@@ -340,20 +342,20 @@ class InventoriedStore(ChunkStore):
             had = await self._store.which(addresses)  # a copy that was never flushed was not counted
             were_here = await self._store.delete_many(addresses)
             for change, was_here, was_counted in zip(changes, were_here, had, strict=True):
-                change.by, change.sure = -int(was_here and was_counted), True
+                change.delta, change.certain = -int(was_here and was_counted), True
         return were_here
 
     async def quarantine(self, address: Address) -> bool:
         with self._inventory.changing(address) as change:
             quarantined = await self._store.quarantine(address)
-            change.by, change.sure = -int(quarantined), True
+            change.delta, change.certain = -int(quarantined), True
         return quarantined
 
     async def get(self, address: Address, *, verify: bool = True) -> bytes:
         try:
             return await self._store.get(address, verify=verify)
         except ChunkNotFound:
-            self._inventory.doubt(address.bucket)  # the caller expected the chunk to be here
+            self._inventory.schedule_recount(address.partition)  # the caller expected the chunk to be here
             raise
 
     async def get_many(self, addresses: Sequence[Address], size_max: int = sys.maxsize) -> list[bytes | None]:
@@ -406,59 +408,59 @@ _EMPTY_SUM = bytes(_SUM_BYTES)
 _UNKNOWN = bytes([1]) + bytes(255)
 
 
-class Report:
+class InventoryReport:
     """The partition checksums that one node last reported, packed into 20 bytes per partition."""
 
     def __init__(self) -> None:
         self.nonce, self.sequence, self.counted = b"", 0, False
         self.chunks = 0  # the total over all partitions
-        self.filled: set[int] = set()  # partitions that are not empty
-        self._sums = bytearray(BUCKET_COUNT * _SUM_BYTES)
-        self._known = bytearray(BUCKET_COUNT)
+        self.nonempty: set[int] = set()  # partitions that are not empty
+        self._sums = bytearray(PARTITION_COUNT * _SUM_BYTES)
+        self._known = bytearray(PARTITION_COUNT)
 
     def knows(self, partition: int) -> bool:
         """Return whether the node has counted and reported `partition`."""
         return self.counted or self._known[partition] == 1
 
-    def sum_of(self, partition: int) -> BucketSum:
+    def sum_of(self, partition: int) -> PartitionSum:
         """Return the reported checksum of `partition`, or the empty checksum if none was reported."""
         at = partition * _SUM_BYTES
         digest = self._sums[at : at + DIGEST_BYTES]
         chunks = self._sums[at + DIGEST_BYTES : at + _SUM_BYTES]
-        return BucketSum(int.from_bytes(digest, "big"), int.from_bytes(chunks, "big"))
+        return PartitionSum(int.from_bytes(digest, "big"), int.from_bytes(chunks, "big"))
 
-    def take(self, response: InventoryKnown) -> Sequence[int]:
+    def merge(self, response: InventoryKnown) -> Sequence[int]:
         """Merge the node's `response` into this report, and return the partitions that changed."""
         changed: set[int] = set()
         if response.counted and not self.counted:
-            changed.update(compress(range(BUCKET_COUNT), self._known.translate(_UNKNOWN)))
-        for partition, digest, chunks in BUCKET_SUM.iter_unpack(response.buckets):
+            changed.update(compress(range(PARTITION_COUNT), self._known.translate(_UNKNOWN)))
+        for partition, digest, chunks in PARTITION_SUM.iter_unpack(response.buckets):
             self.chunks += chunks - self.sum_of(partition).chunks
             at = partition * _SUM_BYTES
             packed_sum = digest + chunks.to_bytes(_CHUNKS_BYTES, "big")
             self._sums[at : at + _SUM_BYTES] = packed_sum
             if packed_sum == _EMPTY_SUM:
-                self.filled.discard(partition)
+                self.nonempty.discard(partition)
             else:
-                self.filled.add(partition)
+                self.nonempty.add(partition)
             self._known[partition] = 1
             changed.add(partition)
         self.nonce, self.sequence, self.counted = response.nonce, response.sequence, response.counted
         return sorted(changed)
 
 
-class Reports:
+class InventoryReports:
     """The latest inventory report of every node, including this one. The leader pulls changes once per second."""
 
     def __init__(self, *, node: NodeId, inventory: Inventory, store: ChunkStore, peers: Mesh) -> None:
         self._node, self._inventory, self._store, self._peers = node, inventory, store, peers
-        self._reports: dict[NodeId, Report] = {}
+        self._reports: dict[NodeId, InventoryReport] = {}
 
-    def forget(self) -> None:
+    def clear(self) -> None:
         """Discard all reports, for example when this node becomes the leader."""
         self._reports.clear()
 
-    def of(self, node: NodeId) -> Report | None:
+    def of(self, node: NodeId) -> InventoryReport | None:
         """Return the latest report of `node`, or None if it has not responded yet."""
         return self._reports.get(node)
 
@@ -471,9 +473,9 @@ class Reports:
         """Return whether each of `nodes` has counted and reported all its partitions."""
         return all((report := self._reports.get(node)) is not None and report.counted for node in nodes)
 
-    def filled(self, nodes: Collection[NodeId]) -> set[int]:
+    def nonempty(self, nodes: Collection[NodeId]) -> set[int]:
         """Return the partitions in which at least one of `nodes` has chunks."""
-        return set().union(*(report.filled for node in nodes if (report := self._reports.get(node)) is not None))
+        return set().union(*(report.nonempty for node in nodes if (report := self._reports.get(node)) is not None))
 
     def knows(self, node: NodeId, partition: int) -> bool:
         """Return whether `node` has reported its checksum for `partition`."""
@@ -496,24 +498,24 @@ class Reports:
     def _merge(self, node: NodeId, response: InventoryKnown) -> Sequence[int]:
         report = self._reports.get(node)
         if report is not None and report.nonce == response.nonce:
-            return report.take(response)
-        report = self._reports[node] = Report()
-        report.take(response)
-        return range(BUCKET_COUNT)
+            return report.merge(response)
+        report = self._reports[node] = InventoryReport()
+        report.merge(response)
+        return range(PARTITION_COUNT)
 
     async def _query_node(self, node: NodeId) -> InventoryKnown | None:
         report = self._reports.get(node)
         nonce, since = (report.nonce, report.sequence) if report else (b"", 0)
         if node == self._node:
-            return self._inventory.known(nonce, since)
+            return self._inventory.changes_since(nonce, since)
         try:
             response = await self._peers.call(node, AskInventory(nonce, since), timeout_s=ASK_TIMEOUT_S)
         except DfsError:
             return None
         assert isinstance(response, InventoryKnown)
-        return response if len(response.buckets) % BUCKET_SUM.size == 0 else None
+        return response if len(response.buckets) % PARTITION_SUM.size == 0 else None
 
-    async def list_bucket(self, node: NodeId, partition: int) -> dict[bytes, int]:
+    async def list_partition(self, node: NodeId, partition: int) -> dict[bytes, int]:
         """Return the size by address of each chunk that `node` currently has in `partition`.
 
         Raises DfsError if the node does not respond.
@@ -523,7 +525,7 @@ class Reports:
         while True:
             request = AskBucket(partition, after)
             if node == self._node:
-                page = await self._inventory.list_bucket(self._store, request)
+                page = await self._inventory.list_partition(self._store, request)
             else:
                 reply = await self._peers.call(node, request, timeout_s=LIST_TIMEOUT_S)
                 assert isinstance(reply, BucketListed)

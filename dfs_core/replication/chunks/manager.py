@@ -45,42 +45,42 @@ from dfs_core.errors import (
     PeerUnreachable,
     StoreFull,
 )
-from dfs_core.limits import ASK_CHUNKS_MAX, KIB, RETURN_S, SEALED_BYTES_MAX
+from dfs_core.limits import ASK_CHUNKS_MAX, KIB, RECONNECT_WAIT_S, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.placement import holders, ranked
 from dfs_core.model.round_trips import FAR_S
 from dfs_core.model.write_quorum import WriteQuorum
-from dfs_core.replication.chunks.deferred_fsync import LateCopies, ask_held
-from dfs_core.replication.chunks.gc_fence import Fence
+from dfs_core.replication.chunks.deferred_fsync import DeferredCopyTracker, query_held
+from dfs_core.replication.chunks.gc_fence import GcFence
 from dfs_core.replication.chunks.pins import ChunkPins
-from dfs_core.replication.chunks.target_copies import WantedCopies
+from dfs_core.replication.chunks.target_copies import TargetCopies
 from dfs_core.store.base import Buffer, ChunkStore, intact
-from dfs_core.store.blocking_io import finished
+from dfs_core.store.blocking_io import finish_future
 from dfs_core.transport.mesh import Mesh
 
 Item = TypeVar("Item")
 
-CHUNKS_TOGETHER = 5  # the first protocol version with StoreChunks and FetchChunks
+PROTOCOL_CHUNK_BATCHES = 5  # the first protocol version with StoreChunks and FetchChunks
 
-PASSED_ON = 6  # the first protocol version in which holders forward chunks to each other
+PROTOCOL_CHUNK_FORWARDING = 6  # the first protocol version in which holders forward chunks to each other
 
 # Up to this size, chunks that are new to this node are sent without first querying a high-latency holder, because the
 # round trip costs more than sending the data twice.
-SENT_UNASKED_BYTES = 64 * KIB
+SKIP_QUERY_BYTES = 64 * KIB
 
 ASK_TIMEOUT_S = 2.0  # short, so that a hung node does not delay an upload
 
 SEND_TIMEOUT_S = 60.0  # for the response after sending: network buffers must drain, and the holder must fsync
 
 # Hedged reads: how long to wait for a holder before requesting the chunk from the next holder as well.
-NEAR_PATIENCE_S = 1.0  # if both have low latency
+HEDGE_NEAR_S = 1.0  # if both have low latency
 
-FARTHER_PATIENCE_S = 5.0  # if only the next one has high latency: a busy node nearby still beats a slow network link
+HEDGE_NEAR_TO_FAR_S = 5.0  # if only the next one has high latency: a busy node nearby still beats a slow network link
 
-FAR_PATIENCE_S = 10.0  # if the first one has high latency: a slow network link should not carry a chunk twice
+HEDGE_FAR_S = 10.0  # if the first one has high latency: a slow network link should not carry a chunk twice
 
-AVOIDED_S = 60.0  # for this long, a holder that lost a hedged read is tried after the other holders
+AVOID_SLOW_HOLDER_S = 60.0  # for this long, a holder that lost a hedged read is tried after the other holders
 
 FETCH_TIMEOUT_S = 30.0  # for the response; the link detects an unresponsive node much earlier
 
@@ -88,12 +88,12 @@ CHECK_TIMEOUT_S = 10.0
 
 # If a chunk still lacks its write quorum and no send has finished for this long, holders that deferred its fsync are
 # requested to flush it now. A slow disk needs about a second to write a full window.
-SETTLE_AFTER_S = 2.0
+FORCE_FSYNC_AFTER_S = 2.0
 
-RETURN_LOOK_S = 0.2  # between checks whether a node has reconnected
+RECONNECT_POLL_S = 0.2  # between checks whether a node has reconnected
 
 
-Damaged = Callable[[NodeId, Address, str], None]
+DamagedCallback = Callable[[NodeId, Address, str], None]
 
 
 class ReconnectWait:
@@ -102,15 +102,15 @@ class ReconnectWait:
     def __init__(self, peers: Mesh) -> None:
         self._peers, self._until = peers, 0.0
 
-    async def pays(self, lost: frozenset[NodeId]) -> bool:
+    async def wait_for_any(self, lost: frozenset[NodeId]) -> bool:
         """Wait until one of the nodes in `lost` is reachable again, and return True.
 
         Returns False if none of them is expected to reconnect, or if the time limit has passed.
         """
         now = asyncio.get_running_loop().time()
-        self._until = self._until or now + RETURN_S
+        self._until = self._until or now + RECONNECT_WAIT_S
         while now < self._until and lost & (self._peers.returning() | self._peers.alive()):
-            await asyncio.sleep(RETURN_LOOK_S)
+            await asyncio.sleep(RECONNECT_POLL_S)
             if lost & self._peers.alive():
                 return True
             now = asyncio.get_running_loop().time()
@@ -125,16 +125,16 @@ def _may_receive(quorum: WriteQuorum, node: NodeId) -> bool:
 
 
 @dataclass(slots=True)
-class Placed:
+class ChunkPlacement:
     """The copies that exist so far of one chunk of an upload. `holders` are the nodes with a durable copy."""
 
     address: Address
     size: int
     holders: set[NodeId] = field(default_factory=set)
-    sent: int = 0
+    sent_bytes: int = 0
     as_of: int = 0  # the log index as of which the holders confirmed their copies
-    late: frozenset[NodeId] = frozenset()  # nodes that have a copy but deferred its fsync
-    everywhere: bool = False  # whether the target number of copies is reached
+    deferred: frozenset[NodeId] = frozenset()  # nodes that have a copy but deferred its fsync
+    fully_replicated: bool = False  # whether the target number of copies is reached
 
 
 def _message_batches(items: Sequence[Item], size: Callable[[Item], int]) -> Iterator[Sequence[Item]]:
@@ -154,7 +154,7 @@ class OutgoingChunk(NamedTuple):
 
     address: Address
     data: memoryview | bytes
-    enough: asyncio.Future[Placed]
+    durable: asyncio.Future[ChunkPlacement]
 
 
 class ChunkManager:
@@ -167,9 +167,9 @@ class ChunkManager:
         store: ChunkStore,
         peers: Mesh,
         layout: Callable[[], Layout],
-        fence: Fence,
-        damaged: Damaged,
-        missed: Callable[[Address, NodeId], None],
+        fence: GcFence,
+        on_damaged: DamagedCallback,
+        on_missing: Callable[[Address, NodeId], None],
     ) -> None:
         """Create the chunk manager of `node`.
 
@@ -177,8 +177,12 @@ class ChunkManager:
         holder)` for each copy that a holder should have but lacks.
         """
         self.node, self.store, self.peers, self.fence = node, store, peers, fence
-        self.layout, self.missed, self._on_damaged = layout, missed, damaged
-        self.late, self.relied, self.wanted = LateCopies(peers, missed), ChunkPins(), WantedCopies(layout)
+        self.layout, self.on_missing, self._on_damaged = layout, on_missing, on_damaged
+        self.deferred, self.pins, self.target_copies = (
+            DeferredCopyTracker(peers, on_missing),
+            ChunkPins(),
+            TargetCopies(layout),
+        )
         self._checks: set[asyncio.Task[None]] = set()
         self._slow_until: dict[NodeId, float] = {}  # holders that lost a hedged read, and until when to avoid them
 
@@ -206,19 +210,19 @@ class ChunkManager:
         held: set[Address] = set()
         try:
             if node == self.node:
-                await self.fence.reach(as_of)
+                await self.fence.wait_for(as_of)
             for start in range(0, len(addresses), ASK_CHUNKS_MAX):
                 part = addresses[start : start + ASK_CHUNKS_MAX]
                 if node == self.node:
                     response = await self.store.which(part)
                 else:
-                    response = await ask_held(self.peers, node, part, as_of, settle=settle, timeout_s=ASK_TIMEOUT_S)
+                    response = await query_held(self.peers, node, part, as_of, settle=settle, timeout_s=ASK_TIMEOUT_S)
                 held.update(address for address, has in zip(part, response, strict=False) if has)
         except DfsError:
             return None
         return held
 
-    async def held_by_next(
+    async def held_by_targets(
         self, addresses: Sequence[Address], needed: int, as_of: int, size_bytes: int, *, copies: int = 0
     ) -> dict[NodeId, set[Address]]:
         """Query the nodes to which `replicate` would send these chunks, and return which of the chunks each already
@@ -228,9 +232,9 @@ class ChunkManager:
         are unlikely to have any, so the query is skipped and the result is empty. The exception is a large batch for a
         high-latency node, which would be expensive to send twice.
         """
-        plans = self.plans(addresses, needed, copies)
+        plans = self.send_plans(addresses, needed, copies)
         targets = {node for order, count in plans.values() for node in order[:count]}
-        if self.node in targets and (size_bytes <= SENT_UNASKED_BYTES or not any(map(self.distance, targets))):
+        if self.node in targets and (size_bytes <= SKIP_QUERY_BYTES or not any(map(self.distance, targets))):
             local = await self._query_node(self.node, addresses, as_of, settle=True)
             if local is not None and not local:
                 return {}
@@ -252,7 +256,7 @@ class ChunkManager:
         """
         return 0 if node == self.node else int(self.peers.distance_s(node) / FAR_S).bit_length()
 
-    def plans(
+    def send_plans(
         self, addresses: Iterable[Address], needed: int, copies: int = 0
     ) -> dict[Address, tuple[list[NodeId], int]]:
         """Return for each chunk the candidate nodes in order of preference, and how many copies this node sends.
@@ -263,8 +267,8 @@ class ChunkManager:
         So if such a copy belongs on a high-latency node, this node sends only to the `needed` nearest holders, and one
         of them forwards the chunk to the rest.
         """
-        orders = self.orders(addresses, copies)
-        copies = max(needed, self.layout().wanted_copies(copies))
+        orders = self.candidates_by_chunk(addresses, copies)
+        copies = max(needed, self.layout().target_copies(copies))
         distances = {node: self.distance(node) for node in {node for order in orders.values() for node in order}}
         if not any(distances.values()):
             return {address: (order, copies) for address, order in orders.items()}
@@ -277,9 +281,9 @@ class ChunkManager:
 
     def candidates(self, address: Address) -> list[NodeId]:
         """Return the reachable nodes in the chunk's placement order, most preferred holder first."""
-        return self.orders([address])[address]
+        return self.candidates_by_chunk([address])[address]
 
-    def orders(self, addresses: Iterable[Address], copies: int = 0) -> dict[Address, list[NodeId]]:
+    def candidates_by_chunk(self, addresses: Iterable[Address], copies: int = 0) -> dict[Address, list[NodeId]]:
         """Return for each chunk the reachable nodes in its placement order, most preferred holder first.
 
         `copies` is the target number of copies, or 0 for the cluster's setting.
@@ -290,15 +294,15 @@ class ChunkManager:
             for address in addresses
         }
 
-    def check_room_for(self, copies: int) -> None:
+    def check_enough_nodes(self, copies: int) -> None:
         """Raise NotEnoughCopies if fewer than `copies` storing nodes are reachable."""
         quorum = WriteQuorum(self.candidates(Address(bytes(Address.size))), copies=copies, needed=copies)
         for node in quorum.take():
             quorum.succeed(node)
-        if not quorum.is_enough:
-            raise self.not_enough(quorum, self.layout())
+        if not quorum.is_reached:
+            raise self.quorum_error(quorum, self.layout())
 
-    async def spread(
+    async def replicate(
         self,
         outgoing: Sequence[OutgoingChunk],
         known: Mapping[NodeId, set[Address]],
@@ -306,8 +310,8 @@ class ChunkManager:
         as_of: int,
         *,
         copies: int = 0,
-        whole: memoryview | None = None,
-        hurry: bool = True,
+        contiguous: memoryview | None = None,
+        fsync_all: bool = True,
     ) -> None:
         """Send distinct chunks to their holders in parallel, and return when all sends have ended.
 
@@ -325,21 +329,21 @@ class ChunkManager:
         - If `fsync_all` is false, holders may defer the fsync of copies beyond `needed`. `ChunkPlacement.deferred`
           names these holders, and the caller must pass them to `self.deferred.expect`.
         """
-        await _Replication(self, outgoing, known, needed, as_of, copies, whole).run(hurry=hurry)
+        await _Replication(self, outgoing, known, needed, as_of, copies, contiguous).run(fsync_all=fsync_all)
 
-    async def spread_one(
+    async def replicate_one(
         self, address: Address, data: memoryview | bytes, needed: int, as_of: int, *, copies: int = 0
-    ) -> Placed:
+    ) -> ChunkPlacement:
         """Send one chunk to its holders without querying them first, and return its placement when all sends have
         ended.
 
         Raises NotEnoughCopies if fewer than `needed` copies are durable.
         """
         chunk = OutgoingChunk(address, data, asyncio.get_running_loop().create_future())
-        await self.spread([chunk], {}, needed, as_of, copies=copies)
-        return await chunk.enough
+        await self.replicate([chunk], {}, needed, as_of, copies=copies)
+        return await chunk.durable
 
-    def not_enough(self, quorum: WriteQuorum, layout: Layout) -> NotEnoughCopies:
+    def quorum_error(self, quorum: WriteQuorum, layout: Layout) -> NotEnoughCopies:
         """Build the NotEnoughCopies error for a missed write quorum, with the reason why each node has no copy."""
         failures = {
             str(node): NO_ROOM if isinstance(error, StoreFull) else getattr(error, "reason", "") or str(error)
@@ -352,7 +356,7 @@ class ChunkManager:
 
     # -- read path
 
-    async def fetch(self, address: Address, *, elsewhere: bool = False, verify: bool = True) -> bytes | bytearray:
+    async def fetch(self, address: Address, *, remote_only: bool = False, verify: bool = True) -> bytes | bytearray:
         """Return an encrypted chunk, from the local chunk store if possible and otherwise from another node.
 
         The chunk's holders are tried first, then all other nodes. Damaged copies are skipped, and holders with a
@@ -367,9 +371,9 @@ class ChunkManager:
         while True:
             lost: set[NodeId] = set()
             try:
-                return await self._fetch(address, elsewhere, verify, lost)
+                return await self._fetch(address, remote_only, verify, lost)
             except (PeerError, ChunkCorrupt):  # a holder that is about to reconnect may have a good copy
-                if not await reconnect.pays(frozenset(lost)):
+                if not await reconnect.wait_for_any(frozenset(lost)):
                     raise
 
     async def fetch_many(self, sizes: Mapping[Address, int]) -> dict[Address, bytes | memoryview]:
@@ -424,12 +428,12 @@ class ChunkManager:
         """Group `addresses` by their nearest reachable holder, omitting those whose holder is too old for batch
         requests.
         """
-        alive, target_copies = self.peers.alive(), await self.wanted.of(addresses)
+        alive, target_copies = self.peers.alive(), await self.target_copies.for_chunks(addresses)
         by_holder: dict[NodeId, list[Address]] = {}
         for address in addresses:
             order = self._read_order(address, target_copies.get(address, 0))
             holder = next((node for node in order if node in alive), None)
-            if holder is not None and self.peers.protocol(holder) >= CHUNKS_TOGETHER:
+            if holder is not None and self.peers.protocol(holder) >= PROTOCOL_CHUNK_BATCHES:
                 by_holder.setdefault(holder, []).append(address)
         return by_holder
 
@@ -447,24 +451,24 @@ class ChunkManager:
             if length
         }
 
-    async def _fetch(self, address: Address, elsewhere: bool, verify: bool, lost: set[NodeId]) -> bytes | bytearray:
+    async def _fetch(self, address: Address, remote_only: bool, verify: bool, lost: set[NodeId]) -> bytes | bytearray:
         """Try each reachable node once for the chunk, on behalf of `fetch`. Adds the unreachable nodes to `lost`."""
         unreachable: dict[NodeId, str] = {}
         lacking: list[NodeId] = []
         corrupt: list[NodeId] = []
-        copies = (await self.wanted.of([address])).get(address, 0)
+        copies = (await self.target_copies.for_chunks([address])).get(address, 0)
         order, reachable = self._read_order(address, copies), self.reachable()
         for node in order:
             if node not in reachable:
                 unreachable[node] = self.peers.why_down(node)
                 lost.add(node)
-        to_try = [node for node in order if node in reachable and not (elsewhere and node == self.node)]
+        to_try = [node for node in order if node in reachable and not (remote_only and node == self.node)]
         async with aclosing(self._hedged_requests(to_try, address, verify)) as responses:
             async for node, response in responses:
                 try:
                     data = await response
                 except ChunkNotFound:
-                    if not elsewhere and node in holders(address.digest, self.layout(), copies):
+                    if not remote_only and node in holders(address.digest, self.layout(), copies):
                         lacking.append(node)
                 except ChunkCorrupt as error:
                     corrupt.append(node)
@@ -511,7 +515,7 @@ class ChunkManager:
                 for response in done:
                     node = pending.pop(response)
                     if response.exception() is None:
-                        avoided_until = asyncio.get_running_loop().time() + AVOIDED_S
+                        avoided_until = asyncio.get_running_loop().time() + AVOID_SLOW_HOLDER_S
                         self._slow_until |= {pending[slow]: avoided_until for slow in pending.keys() - done}
                     yield node, response
         finally:
@@ -522,8 +526,8 @@ class ChunkManager:
     def _hedge_delay_s(self, pending: Iterable[NodeId], next_node: NodeId) -> float:
         """Return how many seconds to wait for the `pending` nodes before also requesting the chunk from `next_node`."""
         if any(map(self.distance, pending)):
-            return FAR_PATIENCE_S
-        return FARTHER_PATIENCE_S if self.distance(next_node) else NEAR_PATIENCE_S
+            return HEDGE_FAR_S
+        return HEDGE_NEAR_TO_FAR_S if self.distance(next_node) else HEDGE_NEAR_S
 
     def _read_order(self, address: Address, copies: int) -> list[NodeId]:
         """Return the nodes from which to try reading a chunk, best first.
@@ -532,11 +536,11 @@ class ChunkManager:
         placement order; and all other nodes that may have a copy.
         """
         layout, now = self.layout(), asyncio.get_running_loop().time()
-        order, count = ranked(address.digest, layout, copies), layout.wanted_copies(copies)
+        order, count = ranked(address.digest, layout, copies), layout.target_copies(copies)
         near_first = sorted(
             order[:count], key=lambda node: (self._slow_until.get(node, now) > now, self.distance(node))
         )
-        others = sorted(self.peers.alive() | layout.keeping)
+        others = sorted(self.peers.alive() | layout.possible_holders)
         return list(dict.fromkeys((self.node, *near_first, *order[count:], *others)))
 
     async def _get(self, node: NodeId, address: Address, verify: bool) -> bytes | bytearray:
@@ -559,7 +563,7 @@ class ChunkManager:
                 self._checks.add(task)
                 task.add_done_callback(self._checks.discard)
             elif repair:
-                self.missed(address, node)
+                self.on_missing(address, node)
 
     async def _request_check(self, node: NodeId, address: Address, repair: bool) -> None:
         try:
@@ -570,11 +574,11 @@ class ChunkManager:
         if response.damaged:
             self._on_damaged(node, address, "a damaged copy was found and quarantined")
         if repair and not response.held:
-            self.missed(address, node)
+            self.on_missing(address, node)
 
     async def close(self) -> None:
         """Cancel the background requests for copy checks and deferred fsyncs."""
-        await self.late.close()
+        await self.deferred.close()
         for task in list(self._checks):
             task.cancel()
         await asyncio.gather(*self._checks, return_exceptions=True)
@@ -583,22 +587,22 @@ class ChunkManager:
 class _ChunkTransfer:
     """The state of one chunk while it is being sent to its holders."""
 
-    def __init__(self, chunk: OutgoingChunk, tally: WriteQuorum, as_of: int) -> None:
-        self.address, self.data, self.enough = chunk
-        self.tally = tally
-        self.placed = Placed(self.address, len(self.data), as_of=as_of)
-        self.unsynced: set[NodeId] = set()  # holders that deferred the fsync of their copy
-        self.passer: NodeId | None = None  # the holder that forwards the chunk to the remaining holders
+    def __init__(self, chunk: OutgoingChunk, quorum: WriteQuorum, as_of: int) -> None:
+        self.address, self.data, self.durable = chunk
+        self.quorum = quorum
+        self.placement = ChunkPlacement(self.address, len(self.data), as_of=as_of)
+        self.deferred: set[NodeId] = set()  # holders that deferred the fsync of their copy
+        self.forwarder: NodeId | None = None  # the holder that forwards the chunk to the remaining holders
 
     @property
-    def is_safe(self) -> bool:
-        return self.tally.is_enough
+    def has_quorum(self) -> bool:
+        return self.quorum.is_reached
 
     def count_copies(self) -> None:
         """Update the set of durable holders, and resolve the chunk's future once the write quorum is reached."""
-        self.placed.holders = set(self.tally.holding)
-        if self.is_safe and not self.enough.done():
-            self.enough.set_result(self.placed)
+        self.placement.holders = set(self.quorum.holding)
+        if self.has_quorum and not self.durable.done():
+            self.durable.set_result(self.placement)
 
 
 class _Replication:
@@ -612,79 +616,79 @@ class _Replication:
         needed: int,
         as_of: int,
         copies: int,
-        whole: memoryview | None,
+        contiguous: memoryview | None,
     ) -> None:
         self._chunks, self._known, self._needed, self._as_of = chunks, known, needed, as_of
-        self._contiguous, self._requested_copies = whole, copies
+        self._contiguous, self._requested_copies = contiguous, copies
         self._layout = chunks.layout()
-        self._copies = self._layout.wanted_copies(copies)
+        self._copies = self._layout.target_copies(copies)
         self._transfers: list[_ChunkTransfer] = []
-        plans = chunks.plans((chunk.address for chunk in outgoing), needed, copies)
+        plans = chunks.send_plans((chunk.address for chunk in outgoing), needed, copies)
         for chunk in outgoing:
             order, copies = plans[chunk.address]
             self._transfers.append(_ChunkTransfer(chunk, WriteQuorum(order, copies=copies, needed=needed), as_of))
         self._sends: dict[asyncio.Task[bool], tuple[NodeId, Sequence[_ChunkTransfer]]] = {}
 
-    async def run(self, *, hurry: bool) -> None:
+    async def run(self, *, fsync_all: bool) -> None:
         """Send the chunks until all sends have ended and each chunk has its write quorum or no node is left to try."""
         chunks = self._chunks
         reconnect = ReconnectWait(chunks.peers)
         try:
             while True:
-                self._send(hurry=hurry)
-                hurry = True  # later sends replace failed ones, so they may be needed for the quorum
+                self._send(fsync_all=fsync_all)
+                fsync_all = True  # later sends replace failed ones, so they may be needed for the quorum
                 for each in self._transfers:
                     each.count_copies()
                 if self._sends:
                     await self._process_responses()
-                elif not (below_quorum := [each for each in self._transfers if not each.is_safe]):
+                elif not (below_quorum := [each for each in self._transfers if not each.has_quorum]):
                     break
-                elif any(each.unsynced for each in below_quorum):
+                elif any(each.deferred for each in below_quorum):
                     self._force_fsync(below_quorum)
-                elif await reconnect.pays(frozenset().union(*map(self._retry_candidates, below_quorum))):
+                elif await reconnect.wait_for_any(frozenset().union(*map(self._retry_candidates, below_quorum))):
                     for each in below_quorum:
-                        order = chunks.orders([each.address], self._requested_copies)[each.address]
-                        again = [node for node in order if _may_receive(each.tally, node)]
-                        each.tally.again(again)
+                        order = chunks.candidates_by_chunk([each.address], self._requested_copies)[each.address]
+                        again = [node for node in order if _may_receive(each.quorum, node)]
+                        each.quorum.retry(again)
                 else:
                     break
         finally:
             for task in self._sends:
                 task.cancel()
             # The sends use the caller's buffer until they end.
-            await finished(asyncio.gather(*self._sends, return_exceptions=True))
+            await finish_future(asyncio.gather(*self._sends, return_exceptions=True))
         for each in self._transfers:
             self._finish(each)
 
     def _finish(self, transfer: _ChunkTransfer) -> None:
-        placed = transfer.placed
-        placed.late = frozenset(transfer.unsynced)
-        placed.everywhere = len(placed.holders) >= self._copies
-        if not transfer.enough.done():
-            transfer.enough.set_exception(self._chunks.not_enough(transfer.tally, self._layout))
+        placed = transfer.placement
+        placed.deferred = frozenset(transfer.deferred)
+        placed.fully_replicated = len(placed.holders) >= self._copies
+        if not transfer.durable.done():
+            transfer.durable.set_exception(self._chunks.quorum_error(transfer.quorum, self._layout))
         if placed.holders:
-            forwarded = transfer.passer in placed.holders  # it forwards the chunk to every holder except this node
+            forwarded = transfer.forwarder in placed.holders  # it forwards the chunk to every holder except this node
             for node in holders(transfer.address.digest, self._layout, self._requested_copies):
-                if node not in placed.holders | placed.late and (not forwarded or node == self._chunks.node):
-                    self._chunks.missed(transfer.address, node)
+                if node not in placed.holders | placed.deferred and (not forwarded or node == self._chunks.node):
+                    self._chunks.on_missing(transfer.address, node)
 
-    def _send(self, *, hurry: bool) -> None:
+    def _send(self, *, fsync_all: bool) -> None:
         """Start sending each chunk to the nodes that its `WriteQuorum` selects next.
 
         If `fsync_all` is false, only a write quorum of nodes, preferably including this one, must fsync immediately.
         """
         by_target: dict[tuple[NodeId, bool, bool], list[_ChunkTransfer]] = {}
         for each in self._transfers:
-            taken = each.tally.take()
-            if taken and each.tally.copies < self._copies:
-                each.passer = next((node for node in reversed(taken) if self._can_forward(node, each)), None)
-            later = () if hurry else sorted(taken, key=lambda node: node != self._chunks.node)[self._needed :]
+            taken = each.quorum.take()
+            if taken and each.quorum.copies < self._copies:
+                each.forwarder = next((node for node in reversed(taken) if self._can_forward(node, each)), None)
+            later = () if fsync_all else sorted(taken, key=lambda node: node != self._chunks.node)[self._needed :]
             for node in taken:
                 if each.address in self._known.get(node, ()):
-                    each.tally.succeed(node)
+                    each.quorum.succeed(node)
                 else:
-                    each.placed.sent += len(each.data)
-                    by_target.setdefault((node, node in later, node == each.passer), []).append(each)
+                    each.placement.sent_bytes += len(each.data)
+                    by_target.setdefault((node, node in later, node == each.forwarder), []).append(each)
         for (node, is_later, forwards), transfers in by_target.items():
             for part in self._batches_for(node, transfers, later=is_later):
                 sending = asyncio.create_task(self._put(node, part, later=is_later, pass_on=forwards))
@@ -693,7 +697,7 @@ class _Replication:
     def _can_forward(self, node: NodeId, transfer: _ChunkTransfer) -> bool:
         peers = self._chunks.peers
         has_chunk = node == self._chunks.node or transfer.address in self._known.get(node, ())
-        return not has_chunk and peers.protocol(node) >= PASSED_ON
+        return not has_chunk and peers.protocol(node) >= PROTOCOL_CHUNK_FORWARDING
 
     def _batches_for(
         self, node: NodeId, transfers: Sequence[_ChunkTransfer], *, later: bool
@@ -703,14 +707,14 @@ class _Replication:
         """
         if node == self._chunks.node:
             return [transfers]
-        if later or self._chunks.peers.protocol(node) < CHUNKS_TOGETHER:
+        if later or self._chunks.peers.protocol(node) < PROTOCOL_CHUNK_BATCHES:
             return [[transfer] for transfer in transfers]
         return _message_batches(transfers, lambda transfer: len(transfer.data))
 
     async def _process_responses(self) -> None:
-        needs_more = [each for each in self._transfers if each.unsynced and not each.is_safe]
+        needs_more = [each for each in self._transfers if each.deferred and not each.has_quorum]
         done, _ = await asyncio.wait(
-            self._sends, return_when=asyncio.FIRST_COMPLETED, timeout=SETTLE_AFTER_S if needs_more else None
+            self._sends, return_when=asyncio.FIRST_COMPLETED, timeout=FORCE_FSYNC_AFTER_S if needs_more else None
         )
         if not done:
             self._force_fsync(needs_more)
@@ -721,11 +725,11 @@ class _Replication:
                 raise error
             for transfer in transfers:
                 if isinstance(error, DfsError):
-                    transfer.tally.fail(node, error)
+                    transfer.quorum.fail(node, error)
                 elif task.result():
-                    transfer.tally.succeed(node)
+                    transfer.quorum.succeed(node)
                 else:
-                    transfer.unsynced.add(node)
+                    transfer.deferred.add(node)
 
     async def _put(self, node: NodeId, transfers: Sequence[_ChunkTransfer], *, later: bool, pass_on: bool) -> bool:
         """Store chunks on `node`. Return True if they are durable there, or False if the node deferred the fsync.
@@ -733,7 +737,7 @@ class _Replication:
         Raises PeerError if the node cannot be reached, and StoreError if it cannot write the chunks.
         """
         if node == self._chunks.node:
-            await self._chunks.fence.reach(self._as_of)
+            await self._chunks.fence.wait_for(self._as_of)
             if len(transfers) == 1:  # no verification is needed, since the data was just hashed
                 await self._chunks.store.put(transfers[0].address, transfers[0].data, verify=False)
             else:
@@ -762,17 +766,17 @@ class _Replication:
         """Request the holders that deferred the fsync of these chunks to flush them now, to reach the write quorum."""
 
         async def settle(node: NodeId, transfer: _ChunkTransfer) -> bool:
-            if not await self._chunks.late.settle(node, transfer.address, self._as_of):
+            if not await self._chunks.deferred.settle(node, transfer.address, self._as_of):
                 raise ChunkNotFound(str(transfer.address), f"{node.short} lost its copy before flushing it to disk")
             return True
 
         for transfer in transfers:
-            for node in sorted(transfer.unsynced):
+            for node in sorted(transfer.deferred):
                 self._sends[asyncio.create_task(settle(node, transfer))] = node, [transfer]
-            transfer.unsynced.clear()
+            transfer.deferred.clear()
 
     def _retry_candidates(self, transfer: _ChunkTransfer) -> frozenset[NodeId]:
         """Return the storing nodes that may still accept the chunk: those that were unreachable or disconnected
         mid-send.
         """
-        return frozenset(member.node for member in self._layout.storing() if _may_receive(transfer.tally, member.node))
+        return frozenset(member.node for member in self._layout.storing() if _may_receive(transfer.quorum, member.node))

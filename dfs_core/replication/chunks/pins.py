@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Sequence
 from itertools import compress
 from typing import TYPE_CHECKING
 
-from dfs_core.encoding.space_messages import KNOWS_SPACE, AskRelied, ReliedTold
+from dfs_core.encoding.space_messages import PROTOCOL_SPACE_MESSAGES, AskRelied, ReliedTold
 from dfs_core.errors import DfsError
 from dfs_core.model.ids import Address, NodeId, split_addresses
 
@@ -21,8 +21,8 @@ if TYPE_CHECKING:
 
 # How long uploads wait for an approved deletion: enough for its deletion record to reach the log of every node that
 # accepts uploads, or for a surplus copy to be deleted.
-LEAVE_S = 3.0
-ANSWER_S = 2.0  # shorter than the wait above, so that an approval is still valid when it arrives
+DELETION_WAIT_S = 3.0
+PIN_QUERY_TIMEOUT_S = 2.0  # shorter than the wait above, so that an approval is still valid when it arrives
 
 
 class ChunkPins:
@@ -34,11 +34,11 @@ class ChunkPins:
             Address, float
         ] = {}  # chunks approved for deletion, and until when uploads must wait
 
-    def add(self, owner: object, addresses: Iterable[Address]) -> None:
+    def pin(self, owner: object, addresses: Iterable[Address]) -> None:
         """Pin `addresses` on behalf of `owner`, an upload or one of its batches, until `unpin(owner)` is called."""
         self._pinned.setdefault(owner, set()).update(addresses)
 
-    async def settled(self, addresses: Collection[Address]) -> None:
+    async def wait_for_deletion(self, addresses: Collection[Address]) -> None:
         """Wait until recently approved deletions of these chunks have had time to finish.
 
         An upload calls this before it queries the holders, so that it does not count a copy that is about to be
@@ -47,11 +47,11 @@ class ChunkPins:
         until = max((self._deleting_until.get(address, 0.0) for address in addresses), default=0.0)
         await asyncio.sleep(max(0.0, until - asyncio.get_running_loop().time()))
 
-    def end(self, owner: object) -> None:
+    def unpin(self, owner: object) -> None:
         """Remove all pins of `owner`, because the log now references its chunks or the upload has ended."""
         self._pinned.pop(owner, None)
 
-    def release(self, addresses: Sequence[Address]) -> list[bool]:
+    def approve_deletion(self, addresses: Sequence[Address]) -> list[bool]:
         """Return for each of `addresses` whether it is unpinned and may therefore be deleted.
 
         New uploads of the approved chunks then wait for `DELETION_WAIT_S`, to let the deletion finish.
@@ -59,22 +59,22 @@ class ChunkPins:
         now = asyncio.get_running_loop().time()
         free = [not self._is_pinned(address) for address in addresses]
         self._deleting_until = {address: until for address, until in self._deleting_until.items() if until > now}
-        self._deleting_until |= dict.fromkeys(compress(addresses, free), now + LEAVE_S)
+        self._deleting_until |= dict.fromkeys(compress(addresses, free), now + DELETION_WAIT_S)
         return free
 
     def _is_pinned(self, address: Address) -> bool:
         return any(address in pinned for pinned in self._pinned.values())
 
 
-async def answer(chunks: ChunkManager, request: AskRelied) -> list[bool]:
+async def approve_locally(chunks: ChunkManager, request: AskRelied) -> list[bool]:
     """Return for each chunk in `request` whether this full node approves deleting it, or its surplus copies."""
     addresses = [Address(each) for each in split_addresses(request.addresses)]
-    free = chunks.relied.release(addresses)
+    free = chunks.pins.approve_deletion(addresses)
     if not request.copies:
         return free
     # Read the catalog only after `approve_deletion`: an upload that ended before it is in the catalog by now, and a
     # later upload queries the holders again.
-    targets, default = await chunks.wanted.of(addresses), chunks.layout().copies
+    targets, default = await chunks.target_copies.for_chunks(addresses), chunks.layout().copies
     enough = (
         targets.get(each, default) <= (copies or default)
         for each, copies in zip(addresses, request.copies, strict=True)
@@ -82,8 +82,8 @@ async def answer(chunks: ChunkManager, request: AskRelied) -> list[bool]:
     return [is_free and is_enough for is_free, is_enough in zip(free, enough, strict=True)]
 
 
-async def ask_all(
-    chunks: ChunkManager, request: AskRelied, *, insists: bool = False, only_here: bool = False
+async def approve_on_all_nodes(
+    chunks: ChunkManager, request: AskRelied, *, ignore_errors: bool = False, only_reachable: bool = False
 ) -> list[bool]:
     """Return for each chunk in `request` whether all full nodes approve its deletion.
 
@@ -93,18 +93,18 @@ async def ask_all(
     reachable = chunks.reachable() | chunks.peers.returning()
     members = chunks.layout().members
     full = [each.node for each in members if each.holds_secrets and each.listed and each.state != "out"]
-    full = [node for node in full if node in reachable or not only_here]
-    answers = await asyncio.gather(*(_query_node(chunks, node, request, insists) for node in full))
+    full = [node for node in full if node in reachable or not only_reachable]
+    answers = await asyncio.gather(*(_query_node(chunks, node, request, ignore_errors) for node in full))
     return [all(flags) for flags in zip(*answers, strict=True)]
 
 
 async def _query_node(chunks: ChunkManager, node: NodeId, request: AskRelied, ignore_errors: bool) -> Sequence[int]:
     if node == chunks.node:
-        return await answer(chunks, request)
+        return await approve_locally(chunks, request)
     try:
-        if chunks.peers.protocol(node) < KNOWS_SPACE:
+        if chunks.peers.protocol(node) < PROTOCOL_SPACE_MESSAGES:
             raise DfsError(f"{node.short} is unreachable, or too old to report which chunks its uploads use")
-        reply = await chunks.peers.call(node, request, timeout_s=ANSWER_S)
+        reply = await chunks.peers.call(node, request, timeout_s=PIN_QUERY_TIMEOUT_S)
     except DfsError:
         if ignore_errors:
             return [1] * (len(request.addresses) // Address.size)

@@ -11,7 +11,7 @@ from dfs_core.model.ids import Address
 from dfs_core.model.layout import Layout
 
 
-class WantedCopies:
+class TargetCopies:
     """Looks up the target number of copies for chunks and keys in this node's catalog.
 
     A vault has no catalog, so it uses the cluster's setting unless a message specifies a number.
@@ -21,7 +21,7 @@ class WantedCopies:
         self._layout = layout
         self._source: tuple[Applier, CatalogReader] | None = None
 
-    def follow(self, applier: Applier, catalog: CatalogReader) -> None:
+    def use_catalog(self, applier: Applier, catalog: CatalogReader) -> None:
         """Use `catalog` for all later lookups. Until this is called, every chunk gets the cluster's setting."""
         self._source = applier, catalog
 
@@ -31,7 +31,7 @@ class WantedCopies:
         """
         return self._source[1] if self._source is not None and self._source[0].chooses_copies else None
 
-    async def of(self, addresses: Sequence[Address]) -> Mapping[Address, int]:
+    async def for_chunks(self, addresses: Sequence[Address]) -> Mapping[Address, int]:
         """Return the target number of copies by address. Chunks that are omitted use the cluster's setting."""
         if (catalog := self._catalog()) is None:
             return {}

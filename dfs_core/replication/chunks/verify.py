@@ -25,7 +25,7 @@ from dfs_core.transport.mesh import Mesh
 
 
 async def reread(
-    store: ChunkStore, address: Address, damaged_here: Callable[[Address, str], Awaitable[None]]
+    store: ChunkStore, address: Address, on_damaged: Callable[[Address, str], Awaitable[None]]
 ) -> ChunkChecked:
     """Read the local copy of a chunk from disk, and return whether it is intact, damaged or missing.
 
@@ -38,18 +38,18 @@ async def reread(
     except ChunkNotFound:
         return ChunkChecked(held=False, damaged=False)
     except ChunkCorrupt as error:
-        await damaged_here(address, str(error))
+        await on_damaged(address, str(error))
         return ChunkChecked(held=False, damaged=True)
     return ChunkChecked(held=True, damaged=False)
 
 
-AT_ONCE = 16  # chunks that are verified concurrently, each on all its holders
+VERIFY_CONCURRENCY = 16  # chunks that are verified concurrently, each on all its holders
 
-GROUP = 256  # chunks per query to the holders
+QUERY_BATCH_CHUNKS = 256  # chunks per query to the holders
 
 
 @dataclass(slots=True)
-class Verified:
+class VerifyCounts:
     """The result of a verification. `lost` counts the chunks without any good copy; the other fields count copies."""
 
     good: int = 0
@@ -70,8 +70,8 @@ class Verifier:
         chunks: ChunkManager,
         peers: Mesh,
         members: MemberList,
-        damaged_here: Callable[[Address, str], Awaitable[None]],
-        owe: Callable[[Address, NodeId], None],
+        on_damaged: Callable[[Address, str], Awaitable[None]],
+        on_missing: Callable[[Address, NodeId], None],
     ) -> None:
         """Create the verifier.
 
@@ -80,27 +80,29 @@ class Verifier:
         """
         self._node, self._store, self._chunks = node, store, chunks
         self._peers, self._members = peers, members
-        self._on_damaged, self._on_missing = damaged_here, owe
+        self._on_damaged, self._on_missing = on_damaged, on_missing
 
-    async def verify(self, addresses: Sequence[Address], progress: Callable[[int], Awaitable[None]]) -> Verified:
+    async def verify(self, addresses: Sequence[Address], progress: Callable[[int], Awaitable[None]]) -> VerifyCounts:
         """Verify all copies of these chunks. `progress` is called with the number of chunks checked so far."""
-        counts = Verified()
+        counts = VerifyCounts()
         distinct = list(dict.fromkeys(addresses))
-        for start in range(0, len(distinct), GROUP):
-            batch = distinct[start : start + GROUP]
+        for start in range(0, len(distinct), QUERY_BATCH_CHUNKS):
+            batch = distinct[start : start + QUERY_BATCH_CHUNKS]
             nodes = {member.node for member in self._members.layout.members if member.stores_chunks and member.listed}
             # Any `as_of` will do, because no commit depends on the result.
             held = await self._chunks.held_by(batch, nodes & self._chunks.reachable(), 0)
-            targets = await self._chunks.wanted.of(batch)
-            for first in range(0, len(batch), AT_ONCE):
-                some = batch[first : first + AT_ONCE]
+            targets = await self._chunks.target_copies.for_chunks(batch)
+            for first in range(0, len(batch), VERIFY_CONCURRENCY):
+                some = batch[first : first + VERIFY_CONCURRENCY]
                 await asyncio.gather(
                     *(self._verify(address, targets.get(address, 0), held, counts) for address in some)
                 )
                 await progress(start + first + len(some))
         return counts
 
-    async def _verify(self, address: Address, copies: int, held: dict[NodeId, set[Address]], counts: Verified) -> None:
+    async def _verify(
+        self, address: Address, copies: int, held: dict[NodeId, set[Address]], counts: VerifyCounts
+    ) -> None:
         placed = holders(address.digest, self._members.layout, copies)
         extra = sorted(node for node, addresses in held.items() if address in addresses and node not in placed)
         good = 0

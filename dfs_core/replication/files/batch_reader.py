@@ -29,16 +29,16 @@ class _Part(NamedTuple):
     epoch: int
 
 
-class Whole(NamedTuple):
+class WholeFile(NamedTuple):
     """The complete content of a file, in pieces. The client verifies it against the hash in `head`."""
 
     head: Head
     content: Sequence[Content]
 
 
-def retrieved_together(
+def read_batch(
     reader: FileReader, files: Sequence[tuple[str, int]], size_max: int
-) -> contextlib.AbstractAsyncContextManager[list[Whole | None]]:
+) -> contextlib.AbstractAsyncContextManager[list[WholeFile | None]]:
     """Return a context manager that looks up and reads these versions, each given as (key, version number).
 
     The contents count against the reader's memory window until the block ends.
@@ -49,9 +49,9 @@ def retrieved_together(
     return _read(reader, lambda: _open_versions(reader, files, size_max))
 
 
-def read_together(
+def read_opened_batch(
     reader: FileReader, files: Sequence[OpenVersion | None]
-) -> contextlib.AbstractAsyncContextManager[list[Whole | None]]:
+) -> contextlib.AbstractAsyncContextManager[list[WholeFile | None]]:
     """Return a context manager that reads versions that are already looked up, with None for each that cannot be read.
 
     Unlike `read_batch`, this overdraws the reader's memory window instead of waiting behind large downloads. The
@@ -63,19 +63,19 @@ def read_together(
 @contextlib.asynccontextmanager
 async def _read(
     reader: FileReader, look_up: Callable[[], Sequence[OpenVersion | None]], *, waits: bool = True
-) -> AsyncIterator[list[Whole | None]]:
+) -> AsyncIterator[list[WholeFile | None]]:
     found = await asyncio.to_thread(lambda: _open_manifests(reader, look_up()))
     parts = [part for one in found if one is not None for part in one[1]]
     size = sum(part.ref.length for part in parts)
     if waits:
-        await reader.window.take(size)
+        await reader.window.acquire(size)
     else:
         reader.window.overdraw(size)
     try:
         contents = await _read_chunks(reader, parts) if parts else {}
         yield [None if one is None else _assemble(*one, contents) for one in found]
     finally:
-        reader.window.give_back(size)
+        reader.window.release(size)
 
 
 def _open_versions(reader: FileReader, files: Sequence[tuple[str, int]], size_max: int) -> list[OpenVersion | None]:
@@ -146,8 +146,8 @@ def _decrypt(reader: FileReader, parts: Sequence[_Part], sealed: Mapping[Address
     return contents
 
 
-def _assemble(head: Head, parts: Sequence[_Part], contents: Mapping[ChunkRef, Content]) -> Whole | None:
+def _assemble(head: Head, parts: Sequence[_Part], contents: Mapping[ChunkRef, Content]) -> WholeFile | None:
     if not parts:
-        return Whole(head, [head.inline or b""])
+        return WholeFile(head, [head.inline or b""])
     found = [contents[part.ref] for part in parts if part.ref in contents]
-    return Whole(head, found) if len(found) == len(parts) else None
+    return WholeFile(head, found) if len(found) == len(parts) else None

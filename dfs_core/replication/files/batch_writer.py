@@ -24,16 +24,16 @@ from dfs_core.catalog.apply import CONDEMNED_REASONS
 from dfs_core.encoding.commands import Commit, Outcome
 from dfs_core.encoding.control_messages import FileStored
 from dfs_core.errors import DfsError, OutcomeUnknown
-from dfs_core.limits import GROUP_BYTES_MAX, INLINE_BYTES_MAX, MIB, SMALL_FILES_MAX
+from dfs_core.limits import BATCH_BYTES_MAX, INLINE_BYTES_MAX, MIB, SMALL_FILES_MAX
 from dfs_core.model.chunking import chunk_count, chunk_length
 from dfs_core.model.ids import Address
 from dfs_core.model.manifest import ChunkRef, Head
-from dfs_core.replication.chunks.budget import untouched
-from dfs_core.replication.files.chunk_batch import ChunkBatch, Progress, Sent, sealed_size
-from dfs_core.replication.files.writer import ByteSource, FileWriter, StoreRequest, check_size, refusal
+from dfs_core.replication.chunks.budget import lazy_buffer
+from dfs_core.replication.files.chunk_batch import ChunkBatch, Progress, SendStats, sealed_size
+from dfs_core.replication.files.writer import ByteSource, FileWriter, UploadRequest, check_size, refusal_error
 from dfs_core.store.blocking_io import finish_in_thread
 
-SEALED_AT_ONCE = 16  # up to this many manifests are encrypted in the event loop, because a thread would take longer
+SEAL_ON_LOOP_MAX = 16  # up to this many manifests are encrypted in the event loop, because a thread would take longer
 
 
 class NewFile(NamedTuple):
@@ -47,7 +47,7 @@ class NewFile(NamedTuple):
     chunks.
     """
 
-    request: StoreRequest
+    request: UploadRequest
     memory: memoryview
     progress: Progress
 
@@ -55,7 +55,7 @@ class NewFile(NamedTuple):
 class _SealedFile(NamedTuple):
     """A file whose chunks have been encrypted. If `refs` is empty, its content is inline in `head`."""
 
-    request: StoreRequest
+    request: UploadRequest
     head: Head
     refs: Sequence[ChunkRef]
 
@@ -65,7 +65,7 @@ class _SealedFile(NamedTuple):
         return dict.fromkeys(Address(ref.address) for ref in self.refs)
 
 
-async def store_together(writer: FileWriter, files: Sequence[NewFile]) -> list[FileStored | DfsError]:
+async def write_batch(writer: FileWriter, files: Sequence[NewFile]) -> list[FileStored | DfsError]:
     """Store each of `files` as its own version, and return the result or the error for each.
 
     All files must have the same `min_copies`. All chunks get the highest target number of copies among the files'
@@ -75,10 +75,10 @@ async def store_together(writer: FileWriter, files: Sequence[NewFile]) -> list[F
     """
     file_batch = _FileBatch(writer, files)
     size = sum(file.request.size for file in files)
-    copies = await writer.chunks.wanted.for_keys([file.request.key for file in files])
-    needed = writer.needed(files[0].request, copies)
-    await writer.window.take(size)
-    batch = ChunkBatch(writer, file_batch.room, needed, partial(writer.window.give_back, size), copies=copies)
+    copies = await writer.chunks.target_copies.for_keys([file.request.key for file in files])
+    needed = writer.write_quorum(files[0].request, copies)
+    await writer.window.acquire(size)
+    batch = ChunkBatch(writer, file_batch.sealed_bytes, needed, partial(writer.window.release, size), copies=copies)
     try:
         results = await file_batch.store(batch)
         if errors := [result for result in results if isinstance(result, DfsError)]:
@@ -88,7 +88,7 @@ async def store_together(writer: FileWriter, files: Sequence[NewFile]) -> list[F
         writer.discard(files[0].request, batch.sizes(), error)
         raise
     finally:
-        batch.decide()
+        batch.unpin()
         batch.release()
 
 
@@ -107,13 +107,13 @@ class _FileBatch:
         Raises NotEnoughCopies if a file is empty and fewer nodes than its `min_copies` are reachable.
         """
         self._writer, self._epoch, self._files = writer, writer.epoch, files
-        self._chunk_bytes = [writer.cut(file.request.size) for file in files]
+        self._chunk_bytes = [writer.chunk_size_for(file.request.size) for file in files]
         self._lengths = [
             self._chunk_lengths(file.request, size) for file, size in zip(files, self._chunk_bytes, strict=True)
         ]
-        self.room = sum(map(sealed_size, chain.from_iterable(self._lengths)))  # of all encrypted chunks
+        self.sealed_bytes = sum(map(sealed_size, chain.from_iterable(self._lengths)))  # of all encrypted chunks
 
-    def _chunk_lengths(self, request: StoreRequest, chunk_bytes: int) -> list[int]:
+    def _chunk_lengths(self, request: UploadRequest, chunk_bytes: int) -> list[int]:
         """Return the lengths of a file's chunks, or an empty list if the file is stored inline."""
         if request.size <= INLINE_BYTES_MAX and self._writer.may_inline(request, request.size):
             return []
@@ -125,12 +125,12 @@ class _FileBatch:
         self._batch = batch
         count = sum(map(len, self._lengths))
         self._writer.chunks.prepare(count)
-        if not count and len(self._files) <= SEALED_AT_ONCE:
+        if not count and len(self._files) <= SEAL_ON_LOOP_MAX:
             sealed = self._seal_all()
         else:  # even if cancelled, this waits for the thread, so the buffer is not freed while in use
             sealed = await finish_in_thread(self._seal_all)
         self._batch.send()
-        failed, made = await asyncio.gather(self._batch.settled(), self._make_commits(sealed))
+        failed, made = await asyncio.gather(self._batch.wait_settled(), self._make_commits(sealed))
         errors = [next((failed[address] for address in one.addresses if address in failed), None) for one in sealed]
         if all(errors):
             raise next(error for error in errors if error is not None)
@@ -166,7 +166,7 @@ class _FileBatch:
 
     async def _make_commits(self, sealed: Sequence[_SealedFile]) -> Sequence[Commit]:
         """Build the commit command of each file, leaving `as_of` for the caller to fill in."""
-        if len(sealed) <= SEALED_AT_ONCE:
+        if len(sealed) <= SEAL_ON_LOOP_MAX:
             return [*map(self._make_commit, sealed)]
         return await asyncio.to_thread(lambda: [*map(self._make_commit, sealed)])
 
@@ -174,7 +174,7 @@ class _FileBatch:
         pages = (
             [self._writer.seal_page(sealed_file.refs, 1, sealed_file.request, self._epoch)] if sealed_file.refs else []
         )
-        return self._writer.commit_of(sealed_file.request, self._epoch, sealed_file.head, pages, len(pages), as_of=0)
+        return self._writer.make_commit(sealed_file.request, self._epoch, sealed_file.head, pages, len(pages), as_of=0)
 
     async def _result_of(self, sealed_file: _SealedFile, commit: Commit, outcome: Outcome) -> FileStored | DfsError:
         """Return the result or the error for one file, given the outcome of its commit.
@@ -184,18 +184,20 @@ class _FileBatch:
         """
         try:
             if outcome.reason in CONDEMNED_REASONS:
-                outcome = await self._writer.claim(commit, partial(self._batch.again, sealed_file.addresses))
+                outcome = await self._writer.commit_references(
+                    commit, partial(self._batch.resend, sealed_file.addresses)
+                )
         except DfsError as error:
             return error
         if outcome.reason:
-            return refusal(outcome)
-        stats = Sent()
-        stats.add(len(sealed_file.refs), self._batch.placed(sealed_file.addresses))
-        return self._writer.stored(sealed_file.request, sealed_file.head, outcome, stats)
+            return refusal_error(outcome)
+        stats = SendStats()
+        stats.add(len(sealed_file.refs), self._batch.placements(sealed_file.addresses))
+        return self._writer.make_result(sealed_file.request, sealed_file.head, outcome, stats)
 
 
-COLLECTED_BYTES_MAX = MIB  # larger files gain nothing from batching
-GROUPS_AT_ONCE = 2  # one batch is sent while the other is committed
+BATCHED_FILE_BYTES_MAX = MIB  # larger files gain nothing from batching
+CONCURRENT_BATCHES = 2  # one batch is sent while the other is committed
 
 
 class _QueuedUpload(NamedTuple):
@@ -216,39 +218,41 @@ class UploadBatcher:
         self._waiting: list[_QueuedUpload] = []
         self._running_batches = 0
 
-    async def store(self, request: StoreRequest, source: ByteSource, progress: Progress) -> FileStored:
+    async def store(self, request: UploadRequest, source: ByteSource, progress: Progress) -> FileStored:
         """Store a file like `FileWriter.store`, batching it with concurrent uploads if it is small but not inline."""
         has_chunks = request.size > INLINE_BYTES_MAX or request.min_copies > self._writer.log_copies
-        if not 0 < request.size <= COLLECTED_BYTES_MAX or not has_chunks or request.confirm is not None:
+        if not 0 < request.size <= BATCHED_FILE_BYTES_MAX or not has_chunks or request.confirm is not None:
             return await self._writer.store(request, source, progress)
-        data = untouched(request.size + 1)
+        data = lazy_buffer(request.size + 1)
         check_size(request, await source.read_into(data))
         attributes = request.attributes()  # called now, because an error later would fail the whole batch
         try:
-            return await self.store_whole(NewFile(replace(request, attributes=lambda: attributes), data, progress))
+            return await self.store_from_memory(
+                NewFile(replace(request, attributes=lambda: attributes), data, progress)
+            )
         except asyncio.CancelledError:
-            self._writer.prevent(request.version_id)
+            self._writer.prevent_commit(request.version_id)
             raise
 
-    async def store_whole(self, file: NewFile) -> FileStored:
+    async def store_from_memory(self, file: NewFile) -> FileStored:
         """Queue a small file that is already in memory for the next batch, and return its result.
 
         The file's memory must not change afterwards. If this call is cancelled, the file may still be stored, and the
         call can be repeated with the same version id. Raises the same errors as `FileWriter.store`.
         """
-        copies = await self._writer.chunks.wanted.for_keys([file.request.key])
+        copies = await self._writer.chunks.target_copies.for_keys([file.request.key])
         upload = _QueuedUpload(file, copies, asyncio.get_running_loop().create_future())
         self._waiting.append(upload)
         self._start_batch()
         return await upload.done
 
     def _start_batch(self) -> None:
-        if self._running_batches == GROUPS_AT_ONCE:
+        if self._running_batches == CONCURRENT_BATCHES:
             return
         waiting = [upload for upload in self._waiting if not upload.done.cancelled()]
         self._waiting.clear()
         batch: list[_QueuedUpload] = []
-        bytes_left = GROUP_BYTES_MAX
+        bytes_left = BATCH_BYTES_MAX
         for upload in waiting:
             request = upload.file.request
             if not batch or (
@@ -268,7 +272,7 @@ class UploadBatcher:
     async def _store(self, batch: Sequence[_QueuedUpload]) -> None:
         results: Sequence[FileStored | DfsError]
         try:
-            results = await store_together(self._writer, [upload.file for upload in batch])
+            results = await write_batch(self._writer, [upload.file for upload in batch])
         except OutcomeUnknown:  # the error names only one version id, so each upload gets its own
             results = [OutcomeUnknown(upload.file.request.version_id.digest.hex()) for upload in batch]
         except DfsError as error:

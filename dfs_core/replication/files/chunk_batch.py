@@ -18,8 +18,8 @@ from dfs_core.limits import SEAL_OVERHEAD_BYTES
 from dfs_core.model.chunking import padded_size
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.manifest import ChunkRef
-from dfs_core.replication.chunks.budget import Buffers
-from dfs_core.replication.chunks.manager import ChunkManager, OutgoingChunk, Placed
+from dfs_core.replication.chunks.budget import BufferPool
+from dfs_core.replication.chunks.manager import ChunkManager, ChunkPlacement, OutgoingChunk
 
 # A progress callback. Each call reports what is new since the last one: the bytes that reached their write quorum, the
 # nodes that stored a chunk (once per chunk), and the bytes that reached their target number of copies.
@@ -35,7 +35,7 @@ class ChunkWriter(Protocol):
     """The subset of `FileWriter` that a `ChunkBatch` uses."""
 
     chunks: ChunkManager
-    buffers: Buffers
+    buffers: BufferPool
 
     def seal_chunk(self, buffer: bytearray | memoryview, length: int, epoch: int, into: memoryview) -> Sealed: ...
     def finish_in_background(self, task: asyncio.Task[None]) -> None: ...
@@ -49,11 +49,11 @@ class _ChunkProgress:
     length: int  # without padding
     progress: Progress
     holders: frozenset[NodeId] = frozenset()
-    everywhere: bool = False
+    fully_replicated: bool = False
 
 
 @dataclass(slots=True)
-class Sent:
+class SendStats:
     """Statistics of an upload. `copies` is the lowest number of durable copies among its chunks."""
 
     chunks: int = 0
@@ -61,15 +61,15 @@ class Sent:
     sent_bytes: int = 0
     copies: int = 10**6
 
-    def add(self, chunks: int, placed: Iterable[Placed]) -> None:
+    def add(self, chunks: int, placed: Iterable[ChunkPlacement]) -> None:
         """Add `chunks` to the chunk count, and add the statistics from `placed`.
 
         `placed` must leave out duplicate chunks, so that their bytes are counted only once.
         """
         self.chunks += chunks
         for each in placed:
-            self.new_chunks += each.sent > 0
-            self.sent_bytes += each.sent
+            self.new_chunks += each.sent_bytes > 0
+            self.sent_bytes += each.sent_bytes
             self.copies = min(self.copies, len(each.holders))
 
 
@@ -84,10 +84,10 @@ class ChunkBatch:
     def __init__(
         self,
         writer: ChunkWriter,
-        room: int,
+        size_bytes: int,
         needed: int,
-        freed: Callable[[], None],
-        under_way: dict[Address, ChunkBatch] | None = None,
+        on_freed: Callable[[], None],
+        in_flight: dict[Address, ChunkBatch] | None = None,
         *,
         copies: int = 0,
     ) -> None:
@@ -101,21 +101,21 @@ class ChunkBatch:
         - `copies` is the target number of copies, or 0 for the cluster's setting.
         """
         self._writer, self._needed, self._copies = writer, needed, copies
-        self._in_flight = {} if under_way is None else under_way
+        self._in_flight = {} if in_flight is None else in_flight
         self._memory = ExitStack()
-        self._memory.callback(freed)
-        self._buffer = self._memory.enter_context(writer.buffers.lent(room))
+        self._memory.callback(on_freed)
+        self._buffer = self._memory.enter_context(writer.buffers.borrow(size_bytes))
         self._used = 0
         self._data: dict[Address, memoryview] = {}  # the distinct chunks, in their order in the buffer
         self._reported: list[_ChunkProgress] = []
-        self._placements: dict[Address, asyncio.Future[Placed]] = {}
+        self._placements: dict[Address, asyncio.Future[ChunkPlacement]] = {}
         self._followers: list[ChunkBatch] = []  # other batches that wait for a chunk that this batch sends
         self._sending: set[asyncio.Task[None]] = set()
         self._is_released = False
         self.refs: list[ChunkRef] = []  # one for each call of `seal`, in order
-        self.own: list[Address] = []  # the chunks that this batch sends itself; set by `send`
+        self.own_addresses: list[Address] = []  # the chunks that this batch sends itself; set by `send`
 
-    def has_room(self, length: int) -> bool:
+    def can_fit(self, length: int) -> bool:
         """Return whether the buffer has space for another chunk of `length` plaintext bytes."""
         return self._used + sealed_size(length) <= len(self._buffer)
 
@@ -133,7 +133,7 @@ class ChunkBatch:
         self.refs.append(ref)
         return ref
 
-    def send(self, *, hurry: bool = True) -> asyncio.Task[None]:
+    def send(self, *, fsync_all: bool = True) -> asyncio.Task[None]:
         """Start sending all chunks to their holders, and return the task that does so. Cancel it to stop.
 
         If `fsync_all` is false, holders may defer the fsync of copies beyond the write quorum.
@@ -141,16 +141,16 @@ class ChunkBatch:
         for address in self._data:
             sender = self._in_flight.setdefault(address, self)
             if sender is self:
-                self.own.append(address)
+                self.own_addresses.append(address)
                 self._placements[address] = asyncio.get_running_loop().create_future()
             else:
                 self._placements[address] = sender._placements[address]
                 sender._followers.append(self)
         all_settled = asyncio.gather(*self._placements.values(), return_exceptions=True)
         all_settled.add_done_callback(lambda _: self._report_progress())
-        return self._start_sending(self.own, hurry=hurry)
+        return self._start_sending(self.own_addresses, fsync_all=fsync_all)
 
-    async def settled(self) -> dict[Address, DfsError]:
+    async def wait_settled(self) -> dict[Address, DfsError]:
         """Wait until every chunk has reached its write quorum or failed, and return the errors by address."""
         if self._placements:
             await asyncio.wait(self._placements.values())
@@ -166,12 +166,12 @@ class ChunkBatch:
         errors = {address: future.exception() for address, future in done.items()}
         return {address: error for address, error in errors.items() if isinstance(error, DfsError)}
 
-    async def safe(self) -> None:
+    async def wait_durable(self) -> None:
         """Wait until every chunk has reached its write quorum. Raises NotEnoughCopies if one cannot."""
-        for error in (await self.settled()).values():
+        for error in (await self.wait_settled()).values():
             raise error
 
-    async def again(self, addresses: Collection[Address]) -> int:
+    async def resend(self, addresses: Collection[Address]) -> int:
         """Send these chunks again from the buffer, because garbage collection condemned some before the commit.
 
         Returns the new `as_of` log index once they have reached their write quorum again. Raises NotEnoughCopies if one
@@ -191,61 +191,65 @@ class ChunkBatch:
         """Return the encrypted size of each distinct chunk, by address."""
         return {ref.address: sealed_size(ref.length) for ref in self.refs}
 
-    def decide(self) -> None:
+    def unpin(self) -> None:
         """Unpin the batch's chunks. Call this once the log references them or the upload has failed."""
-        self._writer.chunks.relied.end(self)
+        self._writer.chunks.pins.unpin(self)
 
     @property
     def as_of(self) -> int:
         """The oldest log index as of which holders confirmed a durable chunk of this batch (see `gc_fence.py`)."""
-        return min((placed.as_of for placed in self.placed(self._placements)), default=self._writer.chunks.fence.newest)
+        return min(
+            (placed.as_of for placed in self.placements(self._placements)), default=self._writer.chunks.fence.newest
+        )
 
-    def placed(self, addresses: Iterable[Address]) -> list[Placed]:
+    def placements(self, addresses: Iterable[Address]) -> list[ChunkPlacement]:
         """Return the placement of each chunk in `addresses` that has reached its write quorum."""
         found = (_placement_if_durable(self._placements[address]) for address in addresses)
         return [placed for placed in found if placed is not None]
 
     def _start_sending(
-        self, addresses: Iterable[Address], *, hurry: bool = True, newest: bool = False
+        self, addresses: Iterable[Address], *, fsync_all: bool = True, newest: bool = False
     ) -> asyncio.Task[None]:
         outgoing = [OutgoingChunk(address, self._data[address], self._placements[address]) for address in addresses]
-        self._writer.chunks.relied.add(self, addresses)
-        sending = asyncio.create_task(self._replicate(outgoing, hurry=hurry, newest=newest), name="spread")
+        self._writer.chunks.pins.pin(self, addresses)
+        sending = asyncio.create_task(self._replicate(outgoing, fsync_all=fsync_all, newest=newest), name="spread")
         self._sending.add(sending)
         sending.add_done_callback(lambda _: self._on_sent(sending, outgoing))
         self._writer.finish_in_background(sending)
         return sending
 
-    async def _replicate(self, outgoing: Sequence[OutgoingChunk], *, hurry: bool, newest: bool) -> None:
+    async def _replicate(self, outgoing: Sequence[OutgoingChunk], *, fsync_all: bool, newest: bool) -> None:
         if not outgoing:
             return
         chunks, needed = self._writer.chunks, self._needed
         addresses, size = [chunk.address for chunk in outgoing], sum(len(chunk.data) for chunk in outgoing)
         try:
-            await chunks.relied.settled(addresses)
+            await chunks.pins.wait_for_deletion(addresses)
             as_of = chunks.fence.newest if newest else await chunks.fence.as_of(addresses)
-            known = await chunks.held_by_next(addresses, needed, as_of, size, copies=self._copies)
+            known = await chunks.held_by_targets(addresses, needed, as_of, size, copies=self._copies)
             whole = self._buffer[:size] if size == self._used else None
-            await chunks.spread(outgoing, known, needed, as_of, copies=self._copies, whole=whole, hurry=hurry)
+            await chunks.replicate(
+                outgoing, known, needed, as_of, copies=self._copies, contiguous=whole, fsync_all=fsync_all
+            )
         except DfsError as error:
             for chunk in outgoing:
-                if not chunk.enough.done():
-                    chunk.enough.set_exception(error)
+                if not chunk.durable.done():
+                    chunk.durable.set_exception(error)
         for chunk in outgoing:
-            if (placed := _placement_if_durable(chunk.enough)) is not None:
+            if (placed := _placement_if_durable(chunk.durable)) is not None:
                 self._track_deferred(placed)
 
-    def _track_deferred(self, placed: Placed) -> None:
+    def _track_deferred(self, placed: ChunkPlacement) -> None:
         """Track the copies in `placed` whose fsync was deferred, and report progress when each becomes durable."""
         chunks = self._writer.chunks
 
         def on_durable(node: NodeId) -> None:
             placed.holders.add(node)
-            placed.everywhere = len(placed.holders) >= chunks.layout().wanted_copies(self._copies)
+            placed.fully_replicated = len(placed.holders) >= chunks.layout().target_copies(self._copies)
             self._report_with_followers()
 
-        for node in placed.late:
-            chunks.late.expect(node, placed.address, placed.as_of, on_durable)
+        for node in placed.deferred:
+            chunks.deferred.expect(node, placed.address, placed.as_of, on_durable)
 
     def _on_sent(self, sending: asyncio.Task[None], outgoing: Iterable[OutgoingChunk]) -> None:
         self._sending.discard(sending)
@@ -275,15 +279,15 @@ class ChunkBatch:
                 continue
             durable, holders, copied = totals.get(chunk.progress, (0, [], 0))
             durable += 0 if chunk.holders else chunk.length
-            copied += chunk.length if placed.everywhere and not chunk.everywhere else 0
+            copied += chunk.length if placed.fully_replicated and not chunk.fully_replicated else 0
             totals[chunk.progress] = durable, [*holders, *(placed.holders - chunk.holders)], copied
             chunk.holders |= placed.holders
-            chunk.everywhere |= placed.everywhere
+            chunk.fully_replicated |= placed.fully_replicated
         for progress, changes in totals.items():
             if any(changes):
                 progress(*changes)
 
 
-def _placement_if_durable(future: asyncio.Future[Placed]) -> Placed | None:
+def _placement_if_durable(future: asyncio.Future[ChunkPlacement]) -> ChunkPlacement | None:
     """Return the chunk's placement if it has reached its write quorum, or None if it is pending or has failed."""
     return future.result() if future.done() and not future.cancelled() and future.exception() is None else None

@@ -29,7 +29,7 @@ from dfs_core.model.chunking import check_range
 from dfs_core.model.ids import Address, ClusterId, VersionId, split_addresses
 from dfs_core.model.manifest import ChunkRef, Head, Page, check_lengths, decode_head, decode_page
 from dfs_core.model.version import Version
-from dfs_core.replication.chunks.budget import Budget, Windows
+from dfs_core.replication.chunks.budget import Budget, WindowSizes
 from dfs_core.store.blocking_io import InlineRunner
 
 
@@ -45,7 +45,7 @@ class ChunkSource(Protocol):
         ...
 
 
-HEADS_KEPT, _CACHED_HEAD_BYTES_MAX = 2048, 2048  # the cache holds at most 4 MiB
+CACHED_HEADS_MAX, _CACHED_HEAD_BYTES_MAX = 2048, 2048  # the cache holds at most 4 MiB
 
 FetchMany = Callable[[Mapping[Address, int]], Awaitable[Mapping[Address, bytes | memoryview]]]
 
@@ -81,14 +81,14 @@ class FileReader:
         secrets: Callable[[], ClusterSecrets],
         chunks: ChunkSource,
         catalog: CatalogReader,
-        windows: Windows | None = None,
+        windows: WindowSizes | None = None,
         fetch_many: FetchMany | None = None,
     ) -> None:
         """Create a reader. `fetch_many` is `ChunkManager.fetch_many`, or None if `chunks` cannot fetch in batches."""
         self.catalog, self.fetch_many = catalog, fetch_many
         self._cluster, self._secrets, self._chunks = cluster, secrets, chunks
-        self._windows = windows or Windows()
-        self.window = Budget(self._windows.retrieves)  # memory for the read-ahead of all downloads together
+        self._windows = windows or WindowSizes()
+        self.window = Budget(self._windows.downloads)  # memory for the read-ahead of all downloads together
         self._runner = InlineRunner()
         self._heads: dict[bytes, Head] = {}  # a cache of small heads by version id; heads are immutable
 
@@ -109,7 +109,7 @@ class FileReader:
                 raise KeyNotFound(key, MAYBE_STALE) if stale else KeyNotFound(key)
         return await self.open(version, stale=stale)
 
-    async def currents(self, keys: Sequence[str]) -> Sequence[Version | None]:
+    async def current_versions(self, keys: Sequence[str]) -> Sequence[Version | None]:
         """Return the current version of each of `keys`, with None for a key that does not exist."""
         return await self._runner.run(self.catalog.currents, keys)
 
@@ -129,7 +129,7 @@ class FileReader:
         if head is None:
             head = self.head_of(version)
             if len(version.head) <= _CACHED_HEAD_BYTES_MAX:
-                if len(self._heads) >= HEADS_KEPT:
+                if len(self._heads) >= CACHED_HEADS_MAX:
                     self._heads.clear()
                 self._heads[version.version_id] = head
         return OpenVersion(version, head, stale)
@@ -206,11 +206,11 @@ class FileReader:
                 task, length = ahead.popleft()
                 yield await task
                 held -= length
-                self.window.give_back(length)
+                self.window.release(length)
         finally:
             for task, _ in ahead:
                 task.cancel()
-            self.window.give_back(held)
+            self.window.release(held)
             await asyncio.gather(*(task for task, _ in ahead), return_exceptions=True)
 
     def _try_reserve(self, length: int, held: int) -> bool:
@@ -222,7 +222,7 @@ class FileReader:
         if not held:
             self.window.overdraw(length)
             return True
-        return held < self._windows.retrieve and self.window.try_take(length)
+        return held < self._windows.download and self.window.try_acquire(length)
 
     async def _chunk_ranges(self, opened: OpenVersion, start: int, end: int) -> AsyncIterator[_ChunkRange]:
         """Yield in order the chunk ranges that cover the bytes `start` to `end`, loading one manifest page at a

@@ -7,19 +7,19 @@ from collections.abc import Collection, Mapping
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.encoding.admin_messages import HealthItem, ItemsListed
 
-LOOK_VERSIONS = 2048  # the most versions that are scanned for one response
+SCAN_VERSIONS_MAX = 2048  # the most versions that are scanned for one response
 
-LOOK_CHUNKS = 262_144  # the same limit in chunks; a version is always scanned completely
+SCAN_CHUNKS_MAX = 262_144  # the same limit in chunks; a version is always scanned completely
 
 _QUERY_VERSIONS = 128
 
 
-def short_versions(
+def under_replicated_versions(
     catalog: CatalogReader,
-    short: Mapping[bytes, int],
+    copy_counts: Mapping[bytes, int],
     *,
     lost: Collection[bytes] = (),
-    wanted: int,
+    target_copies: int,
     key: str,
     version: int,
     limit: int,
@@ -34,19 +34,19 @@ def short_versions(
     """
     items: list[HealthItem] = []
     scanned = chunks = 0
-    while short:
-        found = catalog.chunked(key, version, _QUERY_VERSIONS)
+    while copy_counts:
+        found = catalog.chunked_versions(key, version, _QUERY_VERSIONS)
         if not found:
             break
         for each in found:
-            if len(items) >= limit or scanned >= LOOK_VERSIONS or chunks >= LOOK_CHUNKS:
-                return ItemsListed(items, key, version, wanted)
+            if len(items) >= limit or scanned >= SCAN_VERSIONS_MAX or chunks >= SCAN_CHUNKS_MAX:
+                return ItemsListed(items, key, version, target_copies)
             key, version = each.key, each.number
             scanned, chunks = scanned + 1, chunks + each.chunks
             addresses = (address for address, _ in catalog.chunks_of(each.version_id))
-            affected = [address for address in addresses if address in short]
+            affected = [address for address in addresses if address in copy_counts]
             if affected:
-                fewest = min(short[address] for address in affected)
+                fewest = min(copy_counts[address] for address in affected)
                 gone = sum(address in lost for address in affected)
                 items.append(HealthItem(key, version, each.size, each.chunks, len(affected), fewest, gone))
-    return ItemsListed(items, "", 0, wanted)
+    return ItemsListed(items, "", 0, target_copies)

@@ -28,13 +28,13 @@ from dfs_core.errors import NotFound, Refused
 from dfs_core.limits import ENTRY_COMMANDS_MAX, EXPIRE_VERSIONS_MAX, INLINE_BYTES_MAX, LIST_PAGE_MAX
 from dfs_core.model.ids import Address, VersionId, is_hidden
 from dfs_core.model.manifest import ChunkRef, Head, Part, check_parts, encode_page
-from dfs_core.replication.chunks.copy_recount import renew
+from dfs_core.replication.chunks.copy_recount import recount_copies
 from dfs_core.replication.files.chunk_batch import Progress
 from dfs_core.replication.files.reader import FileReader, OpenVersion
-from dfs_core.replication.files.writer import ByteSource, FileWriter, StoreRequest, refusal
+from dfs_core.replication.files.writer import ByteSource, FileWriter, UploadRequest, refusal_error
 from dfs_core.replication.log.context import FullContext
 
-CLAIMS_AT_ONCE = 32  # manifest pages per log entry, which then has at most 6 MB
+REFER_BATCH_PAGES = 32  # manifest pages per log entry, which then has at most 6 MB
 
 
 class _PendingPage(NamedTuple):
@@ -45,7 +45,7 @@ class _PendingPage(NamedTuple):
 
     page: ManifestPage
     as_of: int
-    renew: Callable[[], Awaitable[int]]
+    recount: Callable[[], Awaitable[int]]
 
 
 class FileCopier:
@@ -66,7 +66,7 @@ class FileCopier:
         those of `FileWriter.store`.
         """
         version = source.version
-        request = StoreRequest(target, version_id, version.size, version.mtime_ns, version.mode)
+        request = UploadRequest(target, version_id, version.size, version.mtime_ns, version.mode)
 
         def with_source(commit: Commit) -> Commit:
             return msgspec.structs.replace(
@@ -75,7 +75,7 @@ class FileCopier:
 
         return await self._commit(request, source.head, [source], with_source)
 
-    async def compose(self, request: StoreRequest, sources: Sequence[OpenVersion], progress: Progress) -> FileStored:
+    async def compose(self, request: UploadRequest, sources: Sequence[OpenVersion], progress: Progress) -> FileStored:
         """Commit a new version whose content is the concatenation of `sources`.
 
         `progress` is called with the number of bytes read for hashing. Raises InvalidInput if there are too many parts,
@@ -84,7 +84,7 @@ class FileCopier:
         head = await self._head(request, sources, progress)
         return await self._commit(request, head, sources, lambda commit: commit)
 
-    async def _head(self, request: StoreRequest, sources: Sequence[OpenVersion], progress: Progress) -> Head:
+    async def _head(self, request: UploadRequest, sources: Sequence[OpenVersion], progress: Progress) -> Head:
         nonempty = [source for source in sources if source.head.size] or sources[:1]
         heads = [source.head for source in nonempty]
         size, chunk_bytes = sum(head.size for head in heads), max(head.chunk_bytes for head in heads)
@@ -114,7 +114,7 @@ class FileCopier:
         return whole.digest()
 
     async def _commit(
-        self, request: StoreRequest, head: Head, sources: Sequence[OpenVersion], change: Callable[[Commit], Commit]
+        self, request: UploadRequest, head: Head, sources: Sequence[OpenVersion], change: Callable[[Commit], Commit]
     ) -> FileStored:
         """Reference the chunks of all `sources` and commit the new version. `change` can modify the commit command
         first.
@@ -128,14 +128,16 @@ class FileCopier:
                     chunks += len(pending.page.addresses) // Address.size
                     waiting += [last] if last else []
                     last = pending
-                    if len(waiting) == CLAIMS_AT_ONCE:
+                    if len(waiting) == REFER_BATCH_PAGES:
                         await self._refer(request, waiting)
                         waiting = []
                 await self._refer(request, waiting)
             pages = [last.page] if last else []
             as_of = last.as_of if last else self._writer.chunks.fence.newest
-            commit = self._writer.commit_of(request, epoch, head, pages, head.pages, as_of)
-            outcome = await self._writer.claim(change(commit), last.renew if last else partial(self._as_of, sources[0]))
+            commit = self._writer.make_commit(request, epoch, head, pages, head.pages, as_of)
+            outcome = await self._writer.commit_references(
+                change(commit), last.recount if last else partial(self._as_of, sources[0])
+            )
         except BaseException:
             if head.pages > 1:
                 self._writer.abandon(request.version_id)
@@ -151,22 +153,22 @@ class FileCopier:
             copies=0,
         )
 
-    async def _refer(self, request: StoreRequest, pages: Sequence[_PendingPage]) -> None:
+    async def _refer(self, request: UploadRequest, pages: Sequence[_PendingPage]) -> None:
         """Record these manifest pages in the log, which protects their chunks from garbage collection until the
         commit.
         """
-        id_, copies = request.version_id.digest, await self._writer.chunks.wanted.for_keys([request.key])
+        id_, copies = request.version_id.digest, await self._writer.chunks.target_copies.for_keys([request.key])
         commands = (
-            (Refer(self._writer.command_id(), id_, pending.page, pending.as_of, copies), pending.renew)
+            (Refer(self._writer.command_id(), id_, pending.page, pending.as_of, copies), pending.recount)
             for pending in pages
         )
-        done = await asyncio.gather(*(self._writer.claim(*one) for one in commands), return_exceptions=True)
+        done = await asyncio.gather(*(self._writer.commit_references(*one) for one in commands), return_exceptions=True)
         for outcome in done:
             if isinstance(outcome, BaseException):
                 raise outcome
 
     async def _pending_pages(
-        self, request: StoreRequest, sources: Sequence[OpenVersion], epoch: int
+        self, request: UploadRequest, sources: Sequence[OpenVersion], epoch: int
     ) -> AsyncIterator[_PendingPage]:
         """Yield the manifest pages of all `sources` in order, renumbered and encrypted for the new version."""
         number = 0
@@ -198,17 +200,17 @@ class FileCopier:
             raise Refused("source", f"{version.key!r} has no version {version.number} any more") from error
         return as_of
 
-    async def _store_inline_part(self, request: StoreRequest, content: bytes, number: int, epoch: int) -> _PendingPage:
+    async def _store_inline_part(self, request: UploadRequest, content: bytes, number: int, epoch: int) -> _PendingPage:
         """Store the `content` of an inline source as a new chunk, and return manifest page `number` with just that
         chunk.
         """
         chunks = self._writer.chunks
-        copies = await chunks.wanted.for_keys([request.key])
-        needed = self._writer.needed(request, copies)
+        copies = await chunks.target_copies.for_keys([request.key])
+        needed = self._writer.write_quorum(request, copies)
         sealed = await asyncio.to_thread(self._writer.seal_chunk, memoryview(content), len(content), epoch)
-        placed = await chunks.spread_one(sealed.address, sealed.data, needed, chunks.fence.newest, copies=copies)
+        placed = await chunks.replicate_one(sealed.address, sealed.data, needed, chunks.fence.newest, copies=copies)
         ref = ChunkRef(sealed.address.digest, sealed.secret, len(content))
-        recount = partial(renew, [sealed.address], needed, chunks=chunks, window=self._writer.window)
+        recount = partial(recount_copies, [sealed.address], needed, chunks=chunks, window=self._writer.window)
         return _PendingPage(self._writer.seal_page([ref], number, request, epoch), placed.as_of, recount)
 
 
@@ -221,7 +223,7 @@ class KeyRemover:
     def __init__(self, context: FullContext, writer: FileWriter) -> None:
         self._catalog, self._clock, self._writer = context.catalog, context.clock, writer
 
-    async def below(self, folder: str, *, purge: bool = False) -> list[str]:
+    async def keys_below(self, folder: str, *, purge: bool = False) -> list[str]:
         """Return all existing keys below `folder` from this node's catalog, in sorted order.
 
         With `purge`, also return removed keys that still have a history.
@@ -236,7 +238,7 @@ class KeyRemover:
 
     def _page(self, prefix: str, after: str, purge: bool) -> Sequence[str]:
         if purge:
-            return self._catalog.remembered(prefix, after, LIST_PAGE_MAX)
+            return self._catalog.names_with_history(prefix, after, LIST_PAGE_MAX)
         return [version.key for version in self._catalog.list(prefix, after, LIST_PAGE_MAX)]
 
     async def remove(self, keys: Sequence[str], *, purge: bool = False) -> tuple[list[str], list[str]]:
@@ -255,7 +257,7 @@ class KeyRemover:
             commands = [Remove(self._writer.command_id(), key, wall_ms, purge) for key in part]
             for key, outcome in zip(part, await self._writer.consensus.propose_all(commands), strict=True):
                 if outcome.reason not in ("", "missing"):
-                    raise refusal(outcome)
+                    raise refusal_error(outcome)
                 (missing if outcome.reason else removed).append(key)
         self._writer.discard_unreferenced(part_chunks)  # so that an aborted multipart upload leaves no chunks behind
         return removed, missing
@@ -266,7 +268,7 @@ class KeyRemover:
         return {address: size for each in versions for address, size in self._catalog.chunks_of(each.version_id)}
 
 
-KEEPS_CURRENT = {"history_versions": 1, "history_ms": 0, "removed_ms": 1000}  # keeps only current versions
+SHORTEST_RETENTION = {"history_versions": 1, "history_ms": 0, "removed_ms": 1000}  # keeps only current versions
 
 TOMBSTONE_AGE_S = 1.1  # the age at which `removed_ms` above allows a removed key's last version to be deleted
 
@@ -278,7 +280,7 @@ class FileRepairer:
         self._consensus, self._catalog, self._clock = context.consensus, context.catalog, context.clock
         self._reader, self._writer, self._chunks = reader, writer, writer.chunks
 
-    async def mend(self, opened: OpenVersion, source: ByteSource) -> FileMended:
+    async def repair(self, opened: OpenVersion, source: ByteSource) -> FileMended:
         """Restore the chunks of a version that no reachable node has, from an intact copy of the file in `source`.
 
         Always reads `source` to its end. Raises NotEnoughCopies if a chunk cannot reach its write quorum; chunks that
@@ -311,12 +313,12 @@ class FileRepairer:
         sealed = await asyncio.to_thread(self._writer.seal_chunk, buffer, ref.length, epoch)
         if sealed.address.digest != ref.address:
             return False
-        copies = (await self._chunks.wanted.of([sealed.address])).get(sealed.address, 0)
-        needed = self._writer.needed(copies=copies)
-        await self._chunks.spread_one(sealed.address, sealed.data, needed, as_of, copies=copies)
+        copies = (await self._chunks.target_copies.for_chunks([sealed.address])).get(sealed.address, 0)
+        needed = self._writer.write_quorum(copies=copies)
+        await self._chunks.replicate_one(sealed.address, sealed.data, needed, as_of, copies=copies)
         return True
 
-    async def give_up(self, key: str, numbers: Sequence[int]) -> list[int]:
+    async def delete_versions(self, key: str, numbers: Sequence[int]) -> list[int]:
         """Permanently delete these versions of `key`, and return the numbers of those that no longer exist.
 
         The current version is never deleted, nor is the newest version of a key that was removed only a moment ago.
@@ -343,8 +345,8 @@ class FileRepairer:
         now = cluster.settings if cluster is not None else {}
         return await self._consensus.propose(
             Expire(self._writer.command_id(), key, numbers),
-            before=self._setting_commands(KEEPS_CURRENT),
-            behind=self._setting_commands({name: now[name] for name in KEEPS_CURRENT}),
+            before=self._setting_commands(SHORTEST_RETENTION),
+            after=self._setting_commands({name: now[name] for name in SHORTEST_RETENTION}),
         )
 
     def _setting_commands(self, settings: Mapping[str, int]) -> list[AnyCommand]:

@@ -52,18 +52,18 @@ from dfs_core.limits import (
     MIB,
     PAGE_CHUNKS_MAX,
     SEALED_BYTES_MAX,
-    STORE_WINDOW_BYTES,
-    STORES_WINDOW_BYTES,
+    UPLOAD_WINDOW_BYTES,
+    UPLOADS_WINDOW_BYTES,
 )
 from dfs_core.model.chunking import pad
 from dfs_core.model.ids import Address, VersionId, split_addresses
 from dfs_core.model.manifest import Attributes, ChunkRef, Head, Page, encode_head, encode_page
-from dfs_core.replication.chunks.budget import Budget, Buffers, Share, Windows, untouched
-from dfs_core.replication.chunks.copy_recount import renew
+from dfs_core.replication.chunks.budget import Budget, BudgetShare, BufferPool, WindowSizes, lazy_buffer
+from dfs_core.replication.chunks.copy_recount import recount_copies
 from dfs_core.replication.chunks.manager import ChunkManager
-from dfs_core.replication.files.chunk_batch import ChunkBatch, Progress, Sent, sealed_size
+from dfs_core.replication.files.chunk_batch import ChunkBatch, Progress, SendStats, sealed_size
 from dfs_core.replication.log.context import FullContext
-from dfs_core.store.blocking_io import finish_in_thread, finished
+from dfs_core.store.blocking_io import finish_future, finish_in_thread
 
 _DISCARD = "discard"  # the name of the background tasks that delete the chunks of a failed upload
 # Small chunks are sent in batches of up to this size, or of a third of the upload's window if that is less. A larger
@@ -98,7 +98,7 @@ Confirm = Callable[[bytes], Awaitable[None]]
 
 
 @dataclass(frozen=True, slots=True)
-class StoreRequest:
+class UploadRequest:
     """The parameters of one upload: the key, id and metadata of the new version.
 
     - `size` is the announced size in bytes, or -1 if it is unknown.
@@ -128,13 +128,13 @@ class DiscardChunks(Protocol):
     not have to send them again.
     """
 
-    def __call__(self, chunks: Mapping[bytes, int], *, at_once: bool) -> Awaitable[None]: ...
+    def __call__(self, chunks: Mapping[bytes, int], *, immediately: bool) -> Awaitable[None]: ...
 
 
-Claim = Refer | Commit | KeepSnapshot
+ReferencingCommand = Refer | Commit | KeepSnapshot
 
 
-def check_size(request: StoreRequest, size: int) -> None:
+def check_size(request: UploadRequest, size: int) -> None:
     """Raise FileChanged if `size`, the number of bytes read, exceeds the maximum file size or differs from the
     announced size.
     """
@@ -158,7 +158,7 @@ class Upload:
     def __init__(
         self,
         writer: FileWriter,
-        request: StoreRequest,
+        request: UploadRequest,
         epoch: int,
         chunk_bytes: int,
         progress: Progress,
@@ -166,9 +166,9 @@ class Upload:
     ) -> None:
         """Prepare the upload. `copies` is the target number of copies per chunk, or 0 for the cluster's setting."""
         self._writer, self._request, self._epoch, self._progress = writer, request, epoch, progress
-        self._chunk_bytes, self._copies, self._needed = chunk_bytes, copies, writer.needed(request, copies)
+        self._chunk_bytes, self._copies, self._needed = chunk_bytes, copies, writer.write_quorum(request, copies)
         self._hash = blake3()
-        self._memory = Share(writer.windows.store, writer.window)  # limits the chunks that are still being sent
+        self._memory = BudgetShare(writer.windows.upload, writer.window)  # limits the chunks that are still being sent
         self._open_batch: ChunkBatch | None = None
         self._page: list[ChunkBatch] = []
         self._unreferenced: list[ChunkBatch] = []  # batches whose chunks the log does not reference yet
@@ -180,12 +180,12 @@ class Upload:
         self._failure: DfsError | None = None
         self._referred = False
         self.size = 0
-        self.sent = Sent()
+        self.stats = SendStats()
 
     def content_hash(self) -> bytes:
         return self._hash.digest()
 
-    async def take(self, buffer: bytearray | memoryview, length: int, source: ByteSource) -> None:
+    async def read_stream(self, buffer: bytearray | memoryview, length: int, source: ByteSource) -> None:
         """Read `source` to its end, encrypting each chunk and starting to send it.
 
         `buffer` holds the first `length` bytes, which the caller has already read. Sends may still be running on
@@ -194,16 +194,16 @@ class Upload:
         """
         if 0 < length == len(buffer) < self._chunk_bytes:
             raise FileChanged(f"{self._request.key!r} grew while it was read; nothing was stored, try again")
-        spare: bytearray | memoryview = untouched(self._chunk_bytes)
+        spare: bytearray | memoryview = lazy_buffer(self._chunk_bytes)
         while length:
             batch = await self._next_batch(length)
             sealing = asyncio.create_task(finish_in_thread(self._seal, batch, buffer, length))
             try:
                 next_length = await source.read_into(memoryview(spare)) if length == self._chunk_bytes else 0
             finally:
-                await finished(sealing)  # the thread uses `buffer` and the batch's memory until it finishes
+                await finish_future(sealing)  # the thread uses `buffer` and the batch's memory until it finishes
             self.size += length
-            if not batch.has_room(self._chunk_bytes):
+            if not batch.can_fit(self._chunk_bytes):
                 self._send()
             buffer, spare, length = spare, buffer, next_length
         check_size(self._request, self.size)
@@ -233,12 +233,12 @@ class Upload:
                 1,
                 min(
                     BATCH_BYTES // batch_bytes,
-                    self._writer.windows.store // 3 // batch_bytes,
+                    self._writer.windows.upload // 3 // batch_bytes,
                     PAGE_CHUNKS_MAX - in_page,
                 ),
             )
-        await self._memory.take(batch_bytes)
-        on_freed = partial(self._memory.give_back, batch_bytes)
+        await self._memory.acquire(batch_bytes)
+        on_freed = partial(self._memory.release, batch_bytes)
         self._open_batch = ChunkBatch(
             self._writer, batch_bytes, self._needed, on_freed, self._in_flight, copies=self._copies
         )
@@ -250,7 +250,7 @@ class Upload:
         batch, self._open_batch = self._open_batch, None
         self._page.append(batch)
         self._unreferenced.append(batch)
-        sending = batch.send(hurry=self.size <= self._writer.windows.hurried)
+        sending = batch.send(fsync_all=self.size <= self._writer.windows.defer_fsync_after)
         self._sending.add(sending)
         sending.add_done_callback(lambda _: self._on_sent(sending, batch))
         batch.release()
@@ -272,19 +272,19 @@ class Upload:
 
     async def _refer_page(self, batches: Sequence[ChunkBatch], number: int) -> None:
         page = await self._durable_page(batches, number)
-        self._preexisting |= await asyncio.to_thread(self._writer.known, split_addresses(page.addresses))
+        self._preexisting |= await asyncio.to_thread(self._writer.known_chunks, split_addresses(page.addresses))
         self._referred = True
         id_ = self._request.version_id.digest
         command = Refer(self._writer.command_id(), id_, page, _as_of(batches), self._copies)
-        await self._writer.claim(command, lambda: self._recount(batches))
+        await self._writer.commit_references(command, lambda: self._recount(batches))
         self._unpin(batches)
 
     def _unpin(self, batches: Sequence[ChunkBatch]) -> None:
         for batch in batches:
-            batch.decide()
+            batch.unpin()
         self._unreferenced = [batch for batch in self._unreferenced if batch not in batches]
 
-    def end(self) -> None:
+    def finish(self) -> None:
         """Unpin the remaining chunks. Call this after the version has been committed."""
         self._unpin(self._unreferenced)
 
@@ -299,9 +299,9 @@ class Upload:
         return await self._durable_page(self._page, self._pages)
 
     async def _durable_page(self, batches: Sequence[ChunkBatch], number: int) -> ManifestPage:
-        await asyncio.gather(*(batch.safe() for batch in batches))
+        await asyncio.gather(*(batch.wait_durable() for batch in batches))
         for batch in batches:
-            self.sent.add(len(batch.refs), batch.placed(batch.own))
+            self.stats.add(len(batch.refs), batch.placements(batch.own_addresses))
         refs = [ref for batch in batches for ref in batch.refs]
         return await asyncio.to_thread(self._writer.seal_page, refs, number, self._request, self._epoch)
 
@@ -310,15 +310,15 @@ class Upload:
         """The log index as of which the holders confirmed the chunks of the last manifest page."""
         return _as_of(self._page)
 
-    async def renew_last(self) -> int:
+    async def recount_last_page(self) -> int:
         """Recount the copies of the last page's chunks with `recount_copies`, and return the new `as_of` index."""
         return await self._recount(self._page)
 
     async def _recount(self, batches: Sequence[ChunkBatch]) -> int:
         addresses = list(dict.fromkeys(Address(ref.address) for batch in batches for ref in batch.refs))
-        return await renew(addresses, self._needed, chunks=self._writer.chunks, window=self._writer.window)
+        return await recount_copies(addresses, self._needed, chunks=self._writer.chunks, window=self._writer.window)
 
-    async def give_up(self, error: BaseException) -> None:
+    async def abort(self, error: BaseException) -> None:
         """Stop sending after the upload failed with `error`.
 
         Chunks that were already sent are deleted in the background, so that the caller can report the error
@@ -339,7 +339,7 @@ def _as_of(batches: Sequence[ChunkBatch]) -> int:
     return min(batch.as_of for batch in batches)
 
 
-assert SEALED_BYTES_MAX <= STORE_WINDOW_BYTES <= STORES_WINDOW_BYTES
+assert SEALED_BYTES_MAX <= UPLOAD_WINDOW_BYTES <= UPLOADS_WINDOW_BYTES
 
 
 _log = logging.getLogger(__name__)
@@ -347,7 +347,7 @@ _log = logging.getLogger(__name__)
 
 # Attempts to commit a command that references chunks. Each failed attempt means that another log entry condemned one of
 # the chunks.
-CLAIMS_MAX = 4
+REFERENCE_ATTEMPTS_MAX = 4
 
 
 class FileWriter:
@@ -365,8 +365,8 @@ class FileWriter:
         chunks: ChunkManager,
         durable_copies: Callable[[int], int],
         chunk_bytes: Callable[[], int],
-        windows: Windows | None = None,
-        throw_away: DiscardChunks | None = None,
+        windows: WindowSizes | None = None,
+        discard_chunks: DiscardChunks | None = None,
     ) -> None:
         """Create the writer of a full node.
 
@@ -375,15 +375,15 @@ class FileWriter:
         - `chunk_bytes()` returns the configured chunk size for new files.
         - `discard_chunks` deletes chunks of failed uploads, which were never part of a file.
         """
-        self._discard_chunks = throw_away
+        self._discard_chunks = discard_chunks
         self._context, self._secrets, self._durable_copies = context, secrets, durable_copies
         self.consensus, self.chunks, self.chunk_bytes = context.consensus, chunks, chunk_bytes
-        self.windows = windows or Windows()
-        self.window = Budget(self.windows.stores)  # memory for the chunks of all uploads together
-        self.buffers = Buffers()
+        self.windows = windows or WindowSizes()
+        self.window = Budget(self.windows.uploads)  # memory for the chunks of all uploads together
+        self.buffers = BufferPool()
         self.background: set[asyncio.Task[None]] = set()
 
-    async def store(self, request: StoreRequest, source: ByteSource, progress: Progress) -> FileStored:
+    async def store(self, request: UploadRequest, source: ByteSource, progress: Progress) -> FileStored:
         """Store `source` as a new version of `request.key`, and return once this node has applied the commit.
 
         A version id is committed at most once. If the upload fails or is cancelled before the commit, no version
@@ -399,8 +399,8 @@ class FileWriter:
         - Refused if the catalog rejects the commit for another reason.
         """
         epoch = self.epoch
-        chunk_bytes = self.cut(request.size)
-        first = untouched(min(chunk_bytes, request.size + 1) if request.size >= 0 else chunk_bytes)
+        chunk_bytes = self.chunk_size_for(request.size)
+        first = lazy_buffer(min(chunk_bytes, request.size + 1) if request.size >= 0 else chunk_bytes)
         length = await source.read_into(first)
         if length <= INLINE_BYTES_MAX and length < len(first) and self.may_inline(request, length):
             check_size(request, length)
@@ -408,20 +408,20 @@ class FileWriter:
             progress(length, frozenset(), 0)
             head = Head(chunk_bytes, length, blake3(content).digest(), content, request.attributes())
             return await self._commit(request, epoch, head, [], 0, None)
-        copies = await self.chunks.wanted.for_keys([request.key])
+        copies = await self.chunks.target_copies.for_keys([request.key])
         upload = Upload(self, request, epoch, chunk_bytes, progress, copies)
         try:
-            await upload.take(first, length, source)
+            await upload.read_stream(first, length, source)
             head = Head(chunk_bytes, upload.size, upload.content_hash(), None, request.attributes())
             last_page = await upload.last_page()
             stored = await self._commit(request, epoch, head, [last_page], last_page.number, upload)
         except BaseException as error:
-            await upload.give_up(error)
+            await upload.abort(error)
             raise
-        upload.end()
+        upload.finish()
         return stored
 
-    def cut(self, size: int) -> int:
+    def chunk_size_for(self, size: int) -> int:
         """Return the chunk size for a new file of `size` bytes (-1 if unknown).
 
         A file that fits into a chunk of the maximum size is not split, because a second chunk would only add overhead.
@@ -430,7 +430,7 @@ class FileWriter:
         chunk_bytes = self.chunk_bytes()
         return CHUNK_BYTES_MAX if CHUNK_BYTES_DEFAULT <= chunk_bytes < size <= CHUNK_BYTES_MAX else chunk_bytes
 
-    def may_inline(self, request: StoreRequest, length: int) -> bool:
+    def may_inline(self, request: UploadRequest, length: int) -> bool:
         """Return whether a small file of `length` bytes may be stored inline in the log instead of as a chunk.
 
         That is the case if the log keeps at least `request.min_copies` copies of an entry. An empty file has no chunks
@@ -439,12 +439,12 @@ class FileWriter:
         if request.min_copies <= self.log_copies:
             return True
         if not length:
-            self.chunks.check_room_for(request.min_copies)
+            self.chunks.check_enough_nodes(request.min_copies)
         return not length
 
     async def _commit(
         self,
-        request: StoreRequest,
+        request: UploadRequest,
         epoch: int,
         head: Head,
         pages: list[ManifestPage],
@@ -454,11 +454,11 @@ class FileWriter:
         if request.confirm is not None:
             await request.confirm(head.content_hash)
         as_of = upload.as_of if upload else self.chunks.fence.newest
-        command = self.commit_of(request, epoch, head, pages, page_count, as_of)
-        outcome = await (self.claim(command, upload.renew_last) if upload else self.decide(command))
-        return self.stored(request, head, outcome, upload.sent if upload else Sent())
+        command = self.make_commit(request, epoch, head, pages, page_count, as_of)
+        outcome = await (self.commit_references(command, upload.recount_last_page) if upload else self.propose(command))
+        return self.make_result(request, head, outcome, upload.stats if upload else SendStats())
 
-    def stored(self, request: StoreRequest, head: Head, outcome: Outcome, stats: Sent) -> FileStored:
+    def make_result(self, request: UploadRequest, head: Head, outcome: Outcome, stats: SendStats) -> FileStored:
         """Build the response for a committed upload. For an inline file, it reports the log's number of copies."""
         return FileStored(
             key=request.key,
@@ -471,8 +471,8 @@ class FileWriter:
             copies=stats.copies if stats.chunks else self.log_copies,
         )
 
-    def commit_of(
-        self, request: StoreRequest, epoch: int, head: Head, pages: list[ManifestPage], page_count: int, as_of: int
+    def make_commit(
+        self, request: UploadRequest, epoch: int, head: Head, pages: list[ManifestPage], page_count: int, as_of: int
     ) -> Commit:
         return Commit(
             id=request.version_id.digest,
@@ -491,7 +491,7 @@ class FileWriter:
             expects=request.expects,
         )
 
-    async def decide(self, command: AnyCommand) -> Outcome:
+    async def propose(self, command: AnyCommand) -> Outcome:
         """Propose `command` to the log, wait until it is applied, and return its outcome.
 
         Raises Refused if the catalog rejects it, or its subclass VersionChanged if the key has another version than
@@ -499,10 +499,10 @@ class FileWriter:
         """
         outcome = await self.consensus.propose(command)
         if outcome.reason:
-            raise refusal(outcome)
+            raise refusal_error(outcome)
         return outcome
 
-    async def claim(self, command: Claim, recount: Callable[[], Awaitable[int]]) -> Outcome:
+    async def commit_references(self, command: ReferencingCommand, recount: Callable[[], Awaitable[int]]) -> Outcome:
         """Commit a command that references chunks whose copies were counted as of the log index `command.as_of`.
 
         The catalog rejects the command if garbage collection has condemned one of the chunks since then. In that case,
@@ -511,12 +511,12 @@ class FileWriter:
         If this raises Refused, ChunksCondemned or an error from `recount`, the command is not committed and never will
         be.
         """
-        for attempt in range(1, CLAIMS_MAX + 1):
+        for attempt in range(1, REFERENCE_ATTEMPTS_MAX + 1):
             try:
-                return await self.decide(command)
+                return await self.propose(command)
             except ChunksCondemned as refused:
                 try:
-                    if attempt == CLAIMS_MAX:
+                    if attempt == REFERENCE_ATTEMPTS_MAX:
                         raise
                     command = msgspec.structs.replace(command, as_of=await recount())
                 except DfsError as error:
@@ -537,7 +537,7 @@ class FileWriter:
             raise OutcomeUnknown(commit.id.hex()) from error
         return None if outcome.reason else outcome
 
-    def prevent(self, version_id: VersionId) -> None:
+    def prevent_commit(self, version_id: VersionId) -> None:
         """Make sure, in the background, that the cancelled upload `version_id` is not committed later."""
         self.finish_in_background(asyncio.create_task(self._prevent_commit(version_id), name="prevent"))
 
@@ -545,13 +545,13 @@ class FileWriter:
         with contextlib.suppress(DfsError):
             await self.consensus.propose(Settle(self.command_id(), version_id.digest))
 
-    def known(self, addresses: Collection[bytes]) -> set[bytes]:
+    def known_chunks(self, addresses: Collection[bytes]) -> set[bytes]:
         """Return those of `addresses` that a file or an upload references or recently referenced. Does blocking I/O."""
         return self._context.catalog.known_chunks(addresses)
 
     def discard(
         self,
-        request: StoreRequest,
+        request: UploadRequest,
         chunks: Mapping[bytes, int],
         error: BaseException,
         preexisting: Collection[bytes] | None = None,
@@ -567,7 +567,7 @@ class FileWriter:
             all_reachable = all(member.node in reachable for member in self.chunks.layout().storing())
             # If all nodes are reachable, a missed quorum probably means full disks, so the space is needed now.
             out_of_space = isinstance(error, NotEnoughCopies) and all_reachable
-            work = self._discard(request.version_id, chunks, preexisting, at_once=out_of_space)
+            work = self._discard(request.version_id, chunks, preexisting, immediately=out_of_space)
             self.finish_in_background(asyncio.create_task(work, name=_DISCARD))
 
     @property
@@ -583,16 +583,16 @@ class FileWriter:
         chunks: Mapping[bytes, int],
         preexisting: Collection[bytes] | None,
         *,
-        at_once: bool,
+        immediately: bool,
     ) -> None:
-        known = await asyncio.to_thread(self.known, list(chunks)) if chunks else set()
+        known = await asyncio.to_thread(self.known_chunks, list(chunks)) if chunks else set()
         unused = {address: size for address, size in chunks.items() if address not in known}
         if preexisting is not None:
             referred = await asyncio.to_thread(lambda: dict(self._context.catalog.chunks_of(version_id.digest)))
             await self._abandon(version_id)
             unused |= {address: size for address, size in referred.items() if address not in preexisting}
         if unused and self._discard_chunks is not None:
-            await self._discard_chunks(unused, at_once=at_once)
+            await self._discard_chunks(unused, immediately=immediately)
 
     def discard_unreferenced(self, chunks: Mapping[bytes, int]) -> None:
         """Delete, in the background, those of `chunks` (address to size) that nothing references any more.
@@ -606,7 +606,7 @@ class FileWriter:
         counts = await asyncio.to_thread(self._context.catalog.references, list(chunks))
         unused = {address: size for address, size in chunks.items() if not counts[address]}
         if unused and self._discard_chunks is not None:
-            await self._discard_chunks(unused, at_once=False)
+            await self._discard_chunks(unused, immediately=False)
 
     def abandon(self, version_id: VersionId) -> None:
         """Drop, in the background, the chunk references that the failed upload `version_id` recorded in the log."""
@@ -614,7 +614,7 @@ class FileWriter:
 
     async def _abandon(self, version_id: VersionId) -> None:
         try:
-            await self.decide(Abandon(self.command_id(), version_id.digest))
+            await self.propose(Abandon(self.command_id(), version_id.digest))
         except DfsError as error:  # harmless: the upload's references expire eventually
             _log.info("could not abandon failed upload %s; it will expire later: %s", version_id, error)
 
@@ -622,7 +622,7 @@ class FileWriter:
         """Return a new random id for a log command."""
         return self._context.token(16)
 
-    def seal_page(self, refs: Sequence[ChunkRef], number: int, request: StoreRequest, epoch: int) -> ManifestPage:
+    def seal_page(self, refs: Sequence[ChunkRef], number: int, request: UploadRequest, epoch: int) -> ManifestPage:
         """Build page `number` of the upload's manifest from `refs`, in the encrypted form that the catalog stores."""
         page = Page(epoch, tuple(refs))
         return ManifestPage(
@@ -662,7 +662,7 @@ class FileWriter:
         """
 
         def addresses() -> list[bytes]:
-            first = [content[: self.cut(len(content))] for content in contents]
+            first = [content[: self.chunk_size_for(len(content))] for content in contents]
             return [self.seal_chunk(chunk, len(chunk), self.epoch).address.digest for chunk in first]
 
         counts = await asyncio.to_thread(lambda: self._context.catalog.references(addresses()))
@@ -689,7 +689,7 @@ class FileWriter:
         """The minimum number of nodes that store a committed log entry: a majority of the voters."""
         return len(self.consensus.configuration.voters) // 2 + 1
 
-    def needed(self, request: StoreRequest | None = None, copies: int = 0) -> int:
+    def write_quorum(self, request: UploadRequest | None = None, copies: int = 0) -> int:
         """Return the write quorum: the number of durable copies that each chunk needs before the commit.
 
         This is `request.min_copies` if it is set, and otherwise the default quorum for a target of `copies` copies (0
@@ -698,7 +698,7 @@ class FileWriter:
         return (request.min_copies if request is not None else 0) or self._durable_copies(copies)
 
 
-def refusal(outcome: Outcome) -> Refused:
+def refusal_error(outcome: Outcome) -> Refused:
     """Return the exception for a command that the catalog rejected with `outcome`."""
     if outcome.reason in CONDEMNED_REASONS:
         addresses = [address.hex() for address in split_addresses(outcome.addresses)]

@@ -8,7 +8,7 @@ import threading
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple, Self
 
-from dfs_core.advice import ASK_AGAIN, advised
+from dfs_core.advice import GET_NEW_INVITATION, with_advice
 from dfs_core.clock import Clock
 from dfs_core.crypto.identity import Identity, node_id_of_certificate
 from dfs_core.crypto.invitation import INVITATION_SECRET_BYTES, Invitation, secret_hash, verify_redeem_proof
@@ -18,10 +18,10 @@ from dfs_core.encoding.peer_messages import Admitted, MemberRecord, Redeem
 from dfs_core.errors import InvalidInput, NotAllowed, Refused, StoreFull
 from dfs_core.limits import INVITATION_EXPIRES_S_MAX, UPTIME_LOST_PART, UPTIME_SAVE_PERIOD_S
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import COMES_AND_GOES
-from dfs_core.model.member import Member, Role, check_right, check_role
+from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES
+from dfs_core.model.member import Member, Role, check_permission, check_role
 from dfs_core.replication.log.context import FullContext
-from dfs_core.replication.log.feature_level import Levels
+from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.members import members_in, record_of
 from dfs_core.store.node_state import NodeState
 
@@ -64,7 +64,7 @@ class TimedInvitations:
         """Return the role that the invitation with this secret grants, or None if it is unknown or expired."""
         return self._state.invitation_role(secret_hash, self._elapsed())
 
-    def used(self, secret_hash: bytes) -> None:
+    def mark_used(self, secret_hash: bytes) -> None:
         """Record that an invitation was redeemed, so that its expiry no longer needs to be tracked."""
         self._used.add(secret_hash)
 
@@ -90,7 +90,7 @@ class TimedInvitations:
 
     def _add_running_time(self) -> None:
         now = self._now  # `tick` may be called during the write
-        self._state.pass_time(max(0.0, now - self._saved_at))
+        self._state.add_running_time(max(0.0, now - self._saved_at))
         self._saved_at, self._open = now, self._state.invitations()
 
 
@@ -140,7 +140,7 @@ class Admission:
         issued: TimedInvitations,
         addresses: Callable[[], tuple[str, ...]],
         reload: Callable[[], Awaitable[None]],
-        levels: Levels,
+        levels: FeatureLevels,
     ) -> None:
         """`reload` refreshes this node's member list. It is awaited after each change, so that callers see the
         change.
@@ -173,7 +173,7 @@ class Admission:
             role=_node_role(role),
             secret=self._token(INVITATION_SECRET_BYTES),
         )
-        issued = _InvitationTerms(role, "" if can == "manage" else check_right(can) if can else "", asked_by)
+        issued = _InvitationTerms(role, "" if can == "manage" else check_permission(can) if can else "", asked_by)
         self._issued.issue_invitation(invitation.secret_hash, issued.encode(), expires_s)
         return invitation.to_line()
 
@@ -187,7 +187,7 @@ class Admission:
         text = self._issued.invitation_role(spent)
         issued = _InvitationTerms.decode(text) if text is not None else None
         if issued is None or (issued.asked_by is not None and not self._is_listed(issued.asked_by)):
-            raise NotAllowed(advised("this invitation is not valid (any more)", ASK_AGAIN()))
+            raise NotAllowed(with_advice("this invitation is not valid (any more)", GET_NEW_INVITATION()))
         checked_role = _node_role(issued.role)
         try:
             node = verify_redeem_proof(
@@ -209,7 +209,7 @@ class Admission:
             state="joined",
             addresses=tuple(request.addresses),
             joined_at=0,
-            can=check_right(issued.can or "manage"),
+            can=check_permission(issued.can or "manage"),
             invited_by=issued.asked_by,
             away_ms=0 if checked_role == "operator" else request.away_ms,
             witness=issued.role == WITNESS,
@@ -229,7 +229,7 @@ class Admission:
         has_presence = record.away_ms > 0 or record.witness
         if has_presence:
             try:
-                await self._levels.reach(COMES_AND_GOES)
+                await self._levels.require(LEVEL_INTERMITTENT_NODES)
             except Refused as error:
                 raise NotAllowed(f"{error}{'' if record.witness else '. Or join without --away'}") from None
         outcome = await self._consensus.propose(
@@ -239,7 +239,7 @@ class Admission:
             raise NotAllowed(outcome.text)
         if has_presence:
             await self._consensus.propose(SetPresence(self._token(16), record.node, record.away_ms, record.witness))
-        self._issued.used(spent)
+        self._issued.mark_used(spent)
         await self._reload()
 
     def welcome(self, record: MemberRecord) -> Admitted:

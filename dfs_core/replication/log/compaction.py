@@ -36,7 +36,7 @@ class LogCompactor:
         """Compact the log whenever it has grown too large. Runs until cancelled."""
         while True:
             await self._clock.sleep(PERIOD_S)
-            self._source.forget_idle()
+            self._source.delete_if_idle()
             try:
                 await self.step()
             except StoreError as error:  # most likely a full disk, so keep trying: compaction frees space

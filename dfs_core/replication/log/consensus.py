@@ -23,7 +23,7 @@ from functools import partial
 from random import Random
 from typing import Protocol, TypeVar
 
-from dfs_core.advice import AWAIT_LEADER, FORCE, FORCE_NOW, FREE_DISK, START, advised, it
+from dfs_core.advice import AWAIT_LEADER, FORCE, FORCE_NOW, FREE_DISK, START, it, with_advice
 from dfs_core.catalog.apply_context import Applied
 from dfs_core.catalog.log import LogStore
 from dfs_core.clock import Clock
@@ -38,7 +38,7 @@ from dfs_core.encoding.commands import (
     encode_command,
 )
 from dfs_core.encoding.peer_messages import (
-    TELLS_TERM,
+    PROTOCOL_ASK_TERM,
     CommitIndex,
     LogPlace,
     PassEntries,
@@ -73,19 +73,19 @@ from dfs_core.model.raft_types import (
     SnapshotPlace,
     SnapshotWanted,
 )
-from dfs_core.model.raft_witness import committed_here, shared_place
+from dfs_core.model.raft_witness import committed_here, shared_position
 from dfs_core.model.round_trips import FAR_S
 from dfs_core.replication.log.forwarding import EntryForwarder, Seals
 from dfs_core.replication.log.outbox import RaftOutbox
-from dfs_core.replication.log.proposals import FURTHER_SUBMITTERS, Proposals
+from dfs_core.replication.log.proposals import EXTRA_SUBMITTERS, Proposals
 from dfs_core.replication.log.read_index import ReadConfirmer
-from dfs_core.replication.log.start_counter import waits_for
+from dfs_core.replication.log.start_counter import awaited_voters_message
 from dfs_core.store.blocking_io import InlineRunner
 from dfs_core.transport.mesh import Mesh
 from dfs_core.util.batcher import Batcher
 
 
-def without_removed(commands: Sequence[bytes], current: Configuration) -> Configuration | None:
+def demotion_for_removal(commands: Sequence[bytes], current: Configuration) -> Configuration | None:
     """Return the configuration that demotes a voter which `commands` remove, or None if no change is needed.
 
     A voter must be demoted before it is removed from the cluster, because each node closes its links to a member when
@@ -165,7 +165,7 @@ class Consensus:
         settings: RaftSettings,
         applied: Callable[[Sequence[Applied]], None],
         snapshots: Snapshots,
-        refused: Callable[[], object] = lambda: None,
+        on_disk_full: Callable[[], object] = lambda: None,
         seals: Seals | None = None,
     ) -> None:
         """Load the Raft state from `log`. Nothing happens until `run` is called.
@@ -175,7 +175,7 @@ class Consensus:
         """
         self._seals = seals
         self._node, self._log, self._applier, self._peers = node, log, applier, peers
-        self._clock, self._on_applied, self._snapshots, self._on_disk_full = clock, applied, snapshots, refused
+        self._clock, self._on_applied, self._snapshots, self._on_disk_full = clock, applied, snapshots, on_disk_full
         self._forwarder = EntryForwarder(node, peers, seals, lambda: self.durable_index)
         loaded = log.load(applied=applier.applied_index)
         self._raft = Raft(
@@ -204,7 +204,7 @@ class Consensus:
         self._reads: dict[int, asyncio.Future[int]] = {}
         self._read_context = 0
         self._last_invalid_error = ""
-        self.waits_for_room = False  # the disk is full
+        self.waits_for_space = False  # the disk is full
         self._reset_read_batcher()
         self._last_entry_at, self._last_entry_term = clock.now(), 0
         self._busy_at = clock.now()  # when a command was last appended
@@ -218,9 +218,9 @@ class Consensus:
         return self._raft.term
 
     @property
-    def told_term(self) -> int:
+    def reported_term(self) -> int:
         """The term to report to a leader that confirms a read, or 0 if this node has lost log entries."""
-        return self._raft.told_term
+        return self._raft.reported_term
 
     @property
     def leads(self) -> bool:
@@ -286,12 +286,12 @@ class Consensus:
     def no_majority(self, detail: str = "") -> NoMajority:
         """Build the NoMajority error for a request that cannot be committed, with the unreachable voters and advice."""
         missing = [] if self.majority_alive() else self.missing_voters()
-        return NoMajority(missing, detail, lost=True, why=self.why_undecided())
+        return NoMajority(missing, detail, lost=True, why=self.why_unavailable())
 
-    def why_undecided(self) -> str:
+    def why_unavailable(self) -> str:
         """Return why this node cannot commit changes, with advice for the user, or "" if there is nothing to report."""
-        if self.waits_for_room:
-            return advised("the disk of this node is full, so it cannot write to its log", FREE_DISK())
+        if self.waits_for_space:
+            return with_advice("the disk of this node is full, so it cannot write to its log", FREE_DISK())
         majority, missing = self.majority_alive(), self.missing_voters()
         if missing and not majority:
             names, they = ", ".join(voter[:12] for voter in missing), it(len(missing))
@@ -300,15 +300,15 @@ class Consensus:
                 " files with a reachable copy can be read"
             )
             if all(will_not_return(self._peers.why_down(NodeId.parse(voter))) for voter in missing):
-                return advised(f"{fact}. Restarting {they} will not help; 'dfs-core peers' shows why", FORCE_NOW())
-            return advised(fact, START(it=they), FORCE(it=they))
+                return with_advice(f"{fact}. Restarting {they} will not help; 'dfs-core peers' shows why", FORCE_NOW())
+            return with_advice(fact, START(it=they), FORCE(it=they))
         if self.leader is not None:
             return ""
-        if why := waits_for(self.awaited_voters()):
+        if why := awaited_voters_message(self.awaited_voters()):
             return why
         if not majority:  # no voter is known: this node has just joined and has not received the log yet
             return ""
-        return advised("no leader is known, so nothing can be stored or changed", AWAIT_LEADER())
+        return with_advice("no leader is known, so nothing can be stored or changed", AWAIT_LEADER())
 
     def majority_alive(self, *, without: NodeId | None = None) -> bool:
         """Return whether a majority of the voters is reachable, or would be after the removal of node `without`."""
@@ -319,11 +319,11 @@ class Consensus:
         return 2 * len(reachable.intersection(voters)) > len(voters)
 
     @property
-    def is_far(self) -> bool:
+    def has_distant_voters(self) -> bool:
         """Whether the latency to any voter is high, which suggests another site and possibly a slow network link."""
         return any(self._peers.distance_s(NodeId(voter)) >= FAR_S for voter in self.configuration.voters)
 
-    def is_under_way(self, place: Proposed | None) -> bool:
+    def is_in_flight(self, place: Proposed | None) -> bool:
         """Return whether the entry at `place` belongs to the current term and is not applied here yet.
 
         Unless the leader changes, such an entry will be applied, so its commands must not be proposed again.
@@ -332,12 +332,12 @@ class Consensus:
 
     # -- requests from other nodes
 
-    def receive(self, sender: NodeId, message: RaftMessage, *, has_room: bool = True) -> None:
+    def receive(self, sender: NodeId, message: RaftMessage, *, has_space: bool = True) -> None:
         """Process a Raft message from an authenticated node. An invalid message is logged and ignored.
 
         If `has_space` is false, the log must not grow, so any entries in the message are dropped.
         """
-        if not has_room:
+        if not has_space:
             message = self._raft.without_entries(message)
         try:
             if self._seals is not None:
@@ -350,14 +350,14 @@ class Consensus:
             return
         self._wake.set()
 
-    def receive_passed(self, passed: PassEntries, *, has_room: bool = True) -> None:
+    def receive_forwarded(self, passed: PassEntries, *, has_space: bool = True) -> None:
         """Process a leader's entries that another follower forwarded, and forward them to the next follower, if any."""
         try:
             message = self._forwarder.received(passed)
         except RemoteProtocolError as error:
             _log.warning("ignoring invalid forwarded log entries: %s", error)
             return
-        self.receive(NodeId(passed.leader), message, has_room=has_room)
+        self.receive(NodeId(passed.leader), message, has_space=has_space)
 
     def accept(self, request: Propose, sender: NodeId | None = None) -> Proposed:
         """Append another node's commands to the log as one entry, and return its position.
@@ -374,7 +374,7 @@ class Consensus:
             self._outbox.proposed(sender.digest, place.index)
         return place
 
-    async def answer_read_index(self, asks: NodeId | None = None, term: int = 0) -> CommitIndex:
+    async def answer_read_index(self, requester: NodeId | None = None, term: int = 0) -> CommitIndex:
         """Confirm leadership and return a commit index that covers every acknowledged write (ReadIndex).
 
         `requester` is the node that wants to read, or None for this node, and `term` is the term that it reported.
@@ -382,11 +382,11 @@ class Consensus:
         """
         if not self.leads:
             raise NotLeader(self._raft.leader.hex() if self._raft.leader else "")
-        index = await self._read_confirmer.read_index(asks, term)
+        index = await self._read_confirmer.read_index(requester, term)
         if index is None:
             index = await self._confirmed_by_round()
-        if asks is not None:
-            self._outbox.release(asks.digest)
+        if requester is not None:
+            self._outbox.release(requester.digest)
         return CommitIndex(index)
 
     async def _confirmed_by_round(self) -> int:
@@ -408,7 +408,7 @@ class Consensus:
         """
         if not self.leads:
             raise NotLeader(self._raft.leader.hex() if self._raft.leader else "")
-        place, committed = shared_place(self._raft, full, witness.digest), committed_here(self._raft)
+        place, committed = shared_position(self._raft, full, witness.digest), committed_here(self._raft)
         if place is None:
             return LogPlace(0, leader_index=committed)
         voters, learners = map(list, (place.configuration.voters, place.configuration.learners))
@@ -438,7 +438,7 @@ class Consensus:
         self._raft.learn_committed(index, term)
         self._wake.set()
 
-    def take_snapshot(self, place: SnapshotPlace) -> bool:
+    def offer_snapshot(self, place: SnapshotPlace) -> bool:
         """Offer a completely downloaded snapshot to Raft. Return True if it will be installed, False if it is
         obsolete.
         """
@@ -459,7 +459,7 @@ class Consensus:
         *,
         timeout_s: float = COMMIT_TIMEOUT_S,
         before: Sequence[AnyCommand] = (),
-        behind: Sequence[AnyCommand] = (),
+        after: Sequence[AnyCommand] = (),
     ) -> Outcome:
         """Commit `command`, wait until this node has applied it, and return its outcome. It is applied at most once.
 
@@ -467,7 +467,7 @@ class Consensus:
         Raises NoMajority if the command was not submitted and never will be. Raises OutcomeUnknown if it may still be
         applied, as it also may after a cancellation; `settle` then determines the outcome.
         """
-        return (await self._proposals.propose([command], timeout_s=timeout_s, before=before, behind=behind))[0]
+        return (await self._proposals.propose([command], timeout_s=timeout_s, before=before, after=after))[0]
 
     async def propose_all(self, commands: Sequence[AnyCommand]) -> list[Outcome]:
         """Commit several commands and return their outcomes in order. Raises the same errors as `propose`."""
@@ -490,7 +490,7 @@ class Consensus:
         while True:
             with suppress(DfsError, TimeoutError):  # no read index yet: retry until the deadline
                 async with asyncio.timeout(max(leader_wait_s, 0.05)):
-                    index = await self._read_batcher.ask(None)
+                    index = await self._read_batcher.submit(None)
                 break
             if self._clock.now() >= leader_deadline:
                 return False
@@ -503,7 +503,7 @@ class Consensus:
 
     def _reset_read_batcher(self) -> None:
         """Start a new batcher for reads, so that new reads do not wait for requests to the previous leader."""
-        self._read_batcher: Batcher[None, int] = Batcher(self._fetch_read_index, at_once=READ_INDEX_CONCURRENCY)
+        self._read_batcher: Batcher[None, int] = Batcher(self._fetch_read_index, concurrency=READ_INDEX_CONCURRENCY)
 
     async def _fetch_read_index(self, reads: Sequence[None]) -> Sequence[int]:
         """Get one read index from the leader for a whole batch of reads, and return it once per read.
@@ -515,7 +515,7 @@ class Consensus:
         elif (leader := self.leader) is None:
             raise NotLeader
         else:
-            term = self.told_term if self._peers.protocol(leader) >= TELLS_TERM else 0
+            term = self.reported_term if self._peers.protocol(leader) >= PROTOCOL_ASK_TERM else 0
             answer = await self._peers.call(leader, ReadIndex(term), timeout_s=COMMIT_TIMEOUT_S)
             assert isinstance(answer, CommitIndex)
             index = answer.index
@@ -542,10 +542,10 @@ class Consensus:
                 group.create_task(self._apply(), name="raft-apply")
                 group.create_task(self._forwarder.run(), name="raft-pass")
                 group.create_task(self._proposals.run(), name="raft-submit")
-                for _ in range(FURTHER_SUBMITTERS):
-                    group.create_task(self._proposals.run(further=True), name="raft-submit-far")
+                for _ in range(EXTRA_SUBMITTERS):
+                    group.create_task(self._proposals.run(extra=True), name="raft-submit-far")
         finally:
-            self._outbox.forget()
+            self._outbox.clear()
 
     async def _drive(self) -> None:
         while True:
@@ -561,9 +561,9 @@ class Consensus:
                 for context in ready.reads_failed:
                     self._fail_read(context)
                 if ready.leadership is not None:
-                    self._outbox.forget()
+                    self._outbox.clear()
                     self._reset_read_batcher()
-                    self._proposals.leadership_moved()
+                    self._proposals.leader_changed()
                     if ready.leadership.role is Role.LEADER:
                         self._last_entry_at, self._last_entry_term = now, 0
                         self.removal_index = self._raft.last_index  # earlier entries may remove members
@@ -659,10 +659,10 @@ class Consensus:
         while True:
             try:
                 done = await asyncio.to_thread(work)
-                self.waits_for_room = False
+                self.waits_for_space = False
                 return done
             except StoreFull as error:
-                self.waits_for_room = True
+                self.waits_for_space = True
                 _log.warning("the Raft log is waiting for free disk space: %s", error)
                 with suppress(StoreError):  # the next attempt reports the error
                     await asyncio.to_thread(self._on_disk_full)
@@ -725,9 +725,9 @@ class Consensus:
 
     async def _apply_now(self, entries: Sequence[LogEntry]) -> list[Applied]:
         work = partial(self._applier.apply, entries)
-        if self._inline.may_run and self._applier.is_short(entries):
+        if self._inline.may_run_inline and self._applier.is_short(entries):
             with suppress(StoreFull):  # fall through to the thread, which waits for free space
-                return self._inline.run_here(work)
+                return self._inline.run_inline(work)
         return await self._retry_while_disk_full(work)
 
     def append(self, commands: list[bytes]) -> Proposed:
@@ -736,7 +736,7 @@ class Consensus:
 
         Raises NotLeader if this node is not the leader, or if the caller must retry after a configuration change.
         """
-        if (demotion := without_removed(commands, self.configuration)) is not None:
+        if (demotion := demotion_for_removal(commands, self.configuration)) is not None:
             if not demotion.voters:
                 self._leaving_until = self._clock.now() + COMMIT_TIMEOUT_S
                 raise NotLeader(self._node.digest.hex())  # retry soon: `VoterManager` promotes a successor

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import asyncio
 
-from dfs_core.advice import START, UPGRADE, advised, it
+from dfs_core.advice import START, UPGRADE, it, with_advice
 from dfs_core.encoding.commands import RaiseLevel
 from dfs_core.errors import Refused
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import LEVEL, Layout, members_below
+from dfs_core.model.layout import FEATURE_LEVEL, Layout, members_below
 from dfs_core.replication.log.context import FullContext
 
 REPORT_WAIT_S = 3.0  # for members that have just started; they report once a second
@@ -19,7 +19,7 @@ REPORT_WAIT_S = 3.0  # for members that have just started; they report once a se
 POLL_S = 0.2
 
 
-class Levels:
+class FeatureLevels:
     """Reads and raises the cluster's feature level, and tracks which level each member supports."""
 
     def __init__(self, context: FullContext) -> None:
@@ -31,27 +31,29 @@ class Levels:
         catalog = self._context.catalog
         return await asyncio.to_thread(lambda: (catalog.layout(), catalog.level()))
 
-    def of_members(self) -> dict[NodeId, int]:
+    def member_levels(self) -> dict[NodeId, int]:
         """Return the highest feature level that each member supports. Members that have not reported are omitted."""
-        return {node: report.level for node, report in self._context.reports.items()} | {self._context.node: LEVEL}
+        return {node: report.level for node, report in self._context.reports.items()} | {
+            self._context.node: FEATURE_LEVEL
+        }
 
-    def raising(self, layout: Layout, level: int) -> RaiseLevel:
+    def raise_command(self, layout: Layout, level: int) -> RaiseLevel:
         """Return the log command that raises the cluster's feature level to `level`."""
         return RaiseLevel(self._context.token(16), level, layout.revision)
 
-    def missing(self, layout: Layout, level: int) -> str:
+    def why_blocked(self, layout: Layout, level: int) -> str:
         """Return why the feature level cannot be raised to `level` yet, with advice for the user, or "" if it can."""
-        levels = self.of_members()
+        levels = self.member_levels()
         behind = members_below(layout, level, levels)
         if not behind:
             return ""
         older = [node for node in behind if node in levels]
         names, they = ", ".join(node.short for node in older or behind), it(len(older or behind))
         if older:
-            return advised(f"an older dfs, which lacks this feature, runs on {names}", UPGRADE(it=they))
-        return advised(f"the dfs release on {names} is not known yet", START(it=they))
+            return with_advice(f"an older dfs, which lacks this feature, runs on {names}", UPGRADE(it=they))
+        return with_advice(f"the dfs release on {names} is not known yet", START(it=they))
 
-    async def reach(self, level: int) -> None:
+    async def require(self, level: int) -> None:
         """Make sure that the cluster's feature level is at least `level`, raising it if every member supports that.
 
         Raises Refused if a member runs an older release or has not reported its level. Raises NoMajority or
@@ -63,9 +65,9 @@ class Levels:
             layout, self._known_level = await self.read()
             if self._known_level >= level:
                 return
-            levels, why = self.of_members(), self.missing(layout, level)
+            levels, why = self.member_levels(), self.why_blocked(layout, level)
             if not why:
-                await self._context.consensus.propose(self.raising(layout, level))
+                await self._context.consensus.propose(self.raise_command(layout, level))
             elif clock.now() < deadline and not any(node in levels for node in members_below(layout, level, levels)):
                 await clock.sleep(POLL_S)
             else:

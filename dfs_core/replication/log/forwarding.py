@@ -27,7 +27,7 @@ from dfs_core.transport.mesh import Mesh
 PROTOCOL_PASS_ENTRIES = 7  # the first protocol version with PassEntries
 # Send more only while a link's queue is below this: enough to keep a slow uplink busy without delaying heartbeats.
 QUEUED_BYTES = 64 * KIB
-QUEUE_LOOK_S = 0.005
+QUEUE_POLL_S = 0.005
 # Queued messages. On overflow the oldest is dropped, such as one whose entries were replaced before they reached the
 # disk.
 WAITING_MAX = 64
@@ -120,5 +120,5 @@ class EntryForwarder:
         packed = each.packed if message is each.message else b""
         packed = packed or await asyncio.to_thread(lambda: zlib.compress(msgspec.msgpack.encode(message), 1))
         while self._peers.queued_bytes(NodeId(to)) > QUEUED_BYTES:  # noqa: ASYNC110 - a link has no event for this
-            await asyncio.sleep(QUEUE_LOOK_S)
+            await asyncio.sleep(QUEUE_POLL_S)
         self._peers.notify(NodeId(to), PassEntries(each.leader, then, packed))

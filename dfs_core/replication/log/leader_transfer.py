@@ -18,7 +18,7 @@ _RECENT_S = 2.0
 _log = logging.getLogger(__name__)
 
 
-class LeaderChoice:
+class LeaderTransfer:
     """The leader's task that transfers leadership to a better connected voter. Does nothing on other nodes."""
 
     def __init__(self, context: FullContext) -> None:
@@ -31,9 +31,9 @@ class LeaderChoice:
         while True:
             await self._clock.sleep(CHECK_INTERVAL_S)
             if self._consensus.leads:
-                self.look()
+                self.check()
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Transfer leadership if the same voter has been better connected than this node for `BETTER_FOR_S` seconds."""
         now, better = self._clock.now(), self._best()
         if better is None or better != self._better:
@@ -49,7 +49,7 @@ class LeaderChoice:
     def _best(self) -> NodeId | None:
         """Return the up-to-date voter that reaches the most members directly, or None if none beats this node."""
         peers, reports, now = self._context.peers, self._context.reports, self._clock.now()
-        own_indirect = self._count_members({node.digest for node in (*peers.silences(), *peers.detours())})
+        own_indirect = self._count_members({node.digest for node in (*peers.silences(), *peers.relayed_peers())})
         candidates = []
         for follower in self._consensus.followers():
             node = NodeId(follower.node)

@@ -14,7 +14,7 @@ from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown
 from dfs_core.errors import InvalidInput
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
-from dfs_core.model.member import Member, check_right, check_role, check_state
+from dfs_core.model.member import Member, check_permission, check_role, check_state
 
 JUMP_MAX = 100 * GAP  # the largest plausible revision jump; each restore or forced quorum adds GAP
 
@@ -52,7 +52,7 @@ class MemberList:
         self._listeners.append(listener)
         listener(self._known)
 
-    def offer(self, known: MembersKnown, told_by: NodeId | None = None) -> bool:
+    def offer(self, known: MembersKnown, sender: NodeId | None = None) -> bool:
         """Replace the member list if `known` has a newer revision, and return whether it was replaced.
 
         The voters can change without a new revision, so they are taken from any list that is not older. `sender` is the
@@ -60,10 +60,10 @@ class MemberList:
         peer can neither change the voters by itself nor jump so far ahead that all honest lists would look outdated.
         Raises InvalidInput, and keeps the current list, if `known` is malformed or jumps too far.
         """
-        if told_by is not None and self._known.revision and known.revision - self._known.revision > JUMP_MAX:
-            raise InvalidInput(f"{told_by.short} sent a member list with the implausible revision {known.revision}")
+        if sender is not None and self._known.revision and known.revision - self._known.revision > JUMP_MAX:
+            raise InvalidInput(f"{sender.short} sent a member list with the implausible revision {known.revision}")
         if known.voters and known.revision >= self._known.revision:
-            self._update_voters(tuple(sorted(map(NodeId, known.voters))), told_by)
+            self._update_voters(tuple(sorted(map(NodeId, known.voters))), sender)
         if known.revision <= self._known.revision:
             return False
         layout = _layout_of(known)
@@ -72,9 +72,9 @@ class MemberList:
             listener(known)
         return True
 
-    def _update_voters(self, voters: tuple[NodeId, ...], told_by: NodeId | None) -> None:
-        if told_by is not None:
-            self._reported_voters[told_by] = voters
+    def _update_voters(self, voters: tuple[NodeId, ...], sender: NodeId | None) -> None:
+        if sender is not None:
+            self._reported_voters[sender] = voters
             deciding = [each for each in self._voters if (member := self.member(each)) and member.holds_secrets]
             if deciding and 2 * sum(self._reported_voters.get(each) == voters for each in deciding) <= len(deciding):
                 return
@@ -95,7 +95,7 @@ def member_of(record: MemberRecord) -> Member:
         state=check_state(record.state),
         addresses=tuple(record.addresses),
         joined_at=record.joined_at,
-        can=check_right(record.can or "manage"),
+        can=check_permission(record.can or "manage"),
         invited_by=NodeId(record.invited_by) if record.invited_by else None,
         away_ms=record.away_ms,
         witness=record.witness,

@@ -52,7 +52,7 @@ class RaftOutbox:
                     self._proposed.pop(to, None)
             self._send(envelope)
 
-    def forget(self) -> None:
+    def clear(self) -> None:
         """Discard all delayed messages. Call it when the leader changes or the node stops."""
         self._delayed, self._proposed = {}, {}
         if self._timer is not None:

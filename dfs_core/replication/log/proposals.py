@@ -13,7 +13,7 @@ from math import inf
 from typing import Protocol
 
 from dfs_core.catalog.apply_context import Applied
-from dfs_core.clock import Clock, awake
+from dfs_core.clock import Clock, awake_timeout
 from dfs_core.encoding.commands import AnyCommand, Outcome, encode_command
 from dfs_core.encoding.peer_messages import Propose, Proposed
 from dfs_core.errors import DfsError, NoMajority, NotLeader, OutcomeUnknown, PeerError
@@ -21,11 +21,11 @@ from dfs_core.limits import (
     COMMIT_TIMEOUT_S,
     ENTRY_BYTES_MAX,
     ENTRY_COMMANDS_MAX,
-    FAR_ENTRY_BYTES,
     PROPOSALS_PENDING_MAX,
+    WAN_ENTRY_BYTES,
 )
 from dfs_core.model.ids import NodeId
-from dfs_core.replication.log.forwarding import QUEUE_LOOK_S, QUEUED_BYTES
+from dfs_core.replication.log.forwarding import QUEUE_POLL_S, QUEUED_BYTES
 from dfs_core.transport.mesh import Mesh
 
 _log = logging.getLogger(__name__)
@@ -34,7 +34,7 @@ RESUBMIT_S = 2.0  # a lost command is resubmitted after this time; its id preven
 
 TIMEOUTS_MAX = 4  # timeouts that a caller waits in all while other entries commit, as on a slow network
 
-FURTHER_SUBMITTERS = 3  # additional Propose requests that may be in flight to a distant leader
+EXTRA_SUBMITTERS = 3  # additional Propose requests that may be in flight to a distant leader
 
 # The timeout for a distant leader's response. A slow link still delivers a message after its sender has timed out, so
 # resubmitting too early would fill the link with duplicates.
@@ -53,10 +53,10 @@ class Log(Protocol):
     @property
     def leads(self) -> bool: ...
     @property
-    def is_far(self) -> bool: ...
+    def has_distant_voters(self) -> bool: ...
     @property
     def commit_index(self) -> int: ...
-    def is_under_way(self, place: Proposed | None) -> bool: ...
+    def is_in_flight(self, place: Proposed | None) -> bool: ...
     def majority_alive(self) -> bool: ...
     def no_majority(self, detail: str = "") -> NoMajority: ...
     def append(self, commands: list[bytes]) -> Proposed: ...
@@ -98,7 +98,7 @@ class Proposals:
         # The timeout of each request in flight, and the leader that it went to
         self._in_flight: dict[asyncio.Timeout, NodeId] = {}
 
-    def leadership_moved(self) -> None:
+    def leader_changed(self) -> None:
         """Wake the submitters, and abort any request that is still waiting for a previous leader."""
         self._wake.set()
         for timeout, leader in self._in_flight.items():
@@ -118,7 +118,7 @@ class Proposals:
         *,
         timeout_s: float,
         before: Sequence[AnyCommand] = (),
-        behind: Sequence[AnyCommand] = (),
+        after: Sequence[AnyCommand] = (),
     ) -> list[Outcome]:
         """Commit `commands`, wait until this node has applied them all, and return their outcomes.
 
@@ -132,12 +132,12 @@ class Proposals:
             if self._clock.now() >= deadline:
                 raise self._consensus.no_majority(" (too many proposals are pending)")
             await self._clock.sleep(FULL_POLL_S)
-        proposals = [(command.id, self._register(command, before, behind)) for command in commands]
+        proposals = [(command.id, self._register(command, before, after)) for command in commands]
         try:
             for _ in range(TIMEOUTS_MAX):
                 committed = self._consensus.commit_index
                 with suppress(TimeoutError):
-                    async with awake(timeout_s):
+                    async with awake_timeout(timeout_s):
                         return [await asyncio.shield(proposal.future) for _, proposal in proposals]
                 if committed == self._consensus.commit_index or not self._consensus.majority_alive():
                     break
@@ -152,11 +152,11 @@ class Proposals:
                     proposal.future.cancel()
                     del self._waiting[command_id]
 
-    def _register(self, command: AnyCommand, before: Sequence[AnyCommand], behind: Sequence[AnyCommand]) -> _Proposal:
+    def _register(self, command: AnyCommand, before: Sequence[AnyCommand], after: Sequence[AnyCommand]) -> _Proposal:
         """Return the proposal for `command`, queueing a new one if none is in progress, and count one more caller."""
         proposal = self._waiting.get(command.id)
         if proposal is None:
-            encoded = [encode_command(each) for each in (*before, command, *behind)]
+            encoded = [encode_command(each) for each in (*before, command, *after)]
             proposal = _Proposal(encoded, asyncio.get_running_loop().create_future())
             self._waiting[command.id] = proposal
             self._pending.append(proposal)
@@ -164,7 +164,7 @@ class Proposals:
         proposal.waiting += 1
         return proposal
 
-    async def run(self, *, further: bool = False) -> None:
+    async def run(self, *, extra: bool = False) -> None:
         """Submit queued commands to the leader in batches. Runs until cancelled.
 
         An `extra` submitter is active only while some voter has high latency. It lets new commands be sent without
@@ -172,7 +172,7 @@ class Proposals:
         """
         while True:
             self._resubmit_overdue()
-            if not self._pending or (further and not self._consensus.is_far):
+            if not self._pending or (extra and not self._consensus.has_distant_voters):
                 self._wake.clear()
                 try:
                     async with asyncio.timeout(RESUBMIT_S / 2 if self._waiting else None):
@@ -186,7 +186,7 @@ class Proposals:
             if self._link_is_congested():
                 async with self._queue_poll:
                     while self._link_is_congested():
-                        await self._clock.sleep(QUEUE_LOOK_S)
+                        await self._clock.sleep(QUEUE_POLL_S)
                 continue
             if not await self._submit_next_batch():
                 await self._wait_before_retry()
@@ -194,7 +194,11 @@ class Proposals:
     def _link_is_congested(self) -> bool:
         """Return whether the send queue to a distant leader is so long that more proposals would only delay Raft."""
         leader = self._consensus.leader
-        return self._consensus.is_far and leader is not None and self._peers.queued_bytes(leader) > QUEUED_BYTES
+        return (
+            self._consensus.has_distant_voters
+            and leader is not None
+            and self._peers.queued_bytes(leader) > QUEUED_BYTES
+        )
 
     async def _submit_next_batch(self) -> bool:
         """Submit the next batch of queued commands. If that fails, requeue the batch and return False.
@@ -209,7 +213,7 @@ class Proposals:
 
     def _take_batch(self) -> list[_Proposal]:
         batch: list[_Proposal] = []
-        size_max = FAR_ENTRY_BYTES if self._consensus.is_far else ENTRY_BYTES_MAX
+        size_max = WAN_ENTRY_BYTES if self._consensus.has_distant_voters else ENTRY_BYTES_MAX
         size = count = 0
         while self._pending:
             proposal = self._pending[0]
@@ -258,7 +262,7 @@ class Proposals:
         Raises PeerError if the leader does not respond, and TimeoutError if another node becomes leader in the
         meantime.
         """
-        timeout_s = DISTANT_TIMEOUT_S if self._consensus.is_far else RESUBMIT_S
+        timeout_s = DISTANT_TIMEOUT_S if self._consensus.has_distant_voters else RESUBMIT_S
         async with asyncio.timeout(None) as waiting:
             self._in_flight[waiting] = leader
             try:
@@ -272,7 +276,7 @@ class Proposals:
         now = self._clock.now()
         for proposal in self._waiting.values():
             overdue = now - proposal.accepted_at >= RESUBMIT_S
-            if overdue and not self._consensus.is_under_way(proposal.place) and not proposal.future.done():
+            if overdue and not self._consensus.is_in_flight(proposal.place) and not proposal.future.done():
                 proposal.accepted_at = inf
                 self._pending.append(proposal)
 

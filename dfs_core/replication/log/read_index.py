@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Collection
 
 from dfs_core.clock import Clock
-from dfs_core.encoding.peer_messages import TELLS_TERM, AskTerm, TermTold
+from dfs_core.encoding.peer_messages import PROTOCOL_ASK_TERM, AskTerm, TermTold
 from dfs_core.errors import DfsError
 from dfs_core.model.ids import NodeId
 from dfs_core.model.raft import Raft
@@ -28,14 +28,14 @@ class ReadConfirmer:
         self._raft, self._peers, self._clock = raft, peers, clock
         self._backoff_until: dict[bytes, float] = {}  # when each skipped voter may be queried again
 
-    async def read_index(self, asks: NodeId | None, term: int) -> int | None:
+    async def read_index(self, requester: NodeId | None, term: int) -> int | None:
         """Return a commit index that covers every acknowledged write, or None if a heartbeat round is needed.
 
         `requester` is the node that wants to read. It counts towards the majority if it is a voter and the `term` that
         it sent is the leader's.
         """
         current_term = self._raft.term
-        agree = {asks.digest} if asks is not None and term == current_term else set[bytes]()
+        agree = {requester.digest} if requester is not None and term == current_term else set[bytes]()
         if nearest := self._nearest(agree):
             terms = await asyncio.gather(*map(self._term_of, nearest))
             agree |= {voter for voter, reported in zip(nearest, terms, strict=True) if reported == current_term}
@@ -52,7 +52,7 @@ class ReadConfirmer:
         available = [
             voter
             for voter in others
-            if self._backoff_until.get(voter, 0.0) <= now and self._peers.protocol(NodeId(voter)) >= TELLS_TERM
+            if self._backoff_until.get(voter, 0.0) <= now and self._peers.protocol(NodeId(voter)) >= PROTOCOL_ASK_TERM
         ]
         if not 0 < needed <= len(available):
             return []

@@ -23,9 +23,9 @@ from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.snapshot import check_snapshot, snapshot_place, write_snapshot
 from dfs_core.clock import Clock
-from dfs_core.db.connection import sync_folder
-from dfs_core.disk.errors import our_errors
-from dfs_core.disk.fsync import sync_file
+from dfs_core.db.connection import fsync_directory
+from dfs_core.disk.errors import translate_os_errors
+from dfs_core.disk.fsync import fsync_file
 from dfs_core.encoding.peer_messages import FetchSnapshot, SnapshotPage
 from dfs_core.errors import DfsError, InvalidInput, RemoteProtocolError, StoreError, StoreFull
 from dfs_core.limits import MIB, SNAPSHOT_PAGE_BYTES
@@ -50,9 +50,9 @@ class SnapshotSource:
     `page` raises StoreError if the snapshot file cannot be written or read.
     """
 
-    def __init__(self, catalog: Path, folder: Path, clock: Clock) -> None:
+    def __init__(self, catalog: Path, tmp_dir: Path, clock: Clock) -> None:
         """`catalog` is the catalog's database file, and `tmp_dir` is the directory for snapshot files."""
-        self._catalog, self._tmp_dir, self._clock = catalog, folder, clock
+        self._catalog, self._tmp_dir, self._clock = catalog, tmp_dir, clock
         self._file: _SnapshotFile | None = None
         self._making: asyncio.Task[_SnapshotFile] | None = None
         self._requested_at = clock.now()
@@ -91,7 +91,7 @@ class SnapshotSource:
         new.replace(path)
         return _SnapshotFile(path, name, info.index, info.size_bytes)
 
-    def forget_idle(self) -> None:
+    def delete_if_idle(self) -> None:
         """Delete the snapshot file if no node has requested it for `KEPT_S` seconds."""
         if self._file is not None and self._clock.now() - self._requested_at >= KEPT_S:
             self._file.path.unlink(missing_ok=True)
@@ -137,8 +137,8 @@ NEEDED_FOR_S = 10.0  # a snapshot counts as needed for this long; the leader rep
 class SnapshotTransfer:
     """Downloads a catalog snapshot from another node into this node's data directory."""
 
-    def __init__(self, folder: Path, peers: Mesh) -> None:
-        self._data_dir, self._peers = folder, peers
+    def __init__(self, data_dir: Path, peers: Mesh) -> None:
+        self._data_dir, self._peers = data_dir, peers
         self._source: NodeId | None = None  # the node that sent the partial file
         self._total = 0  # the size of the last snapshot, if it may not fit on the disk
 
@@ -201,7 +201,7 @@ class SnapshotFetcher:
     def __init__(
         self,
         *,
-        folder: Path,
+        data_dir: Path,
         log: LogStore,
         applier: Applier,
         peers: Mesh,
@@ -209,9 +209,9 @@ class SnapshotFetcher:
         installed: Callable[[], None],
     ) -> None:
         """`installed` is called in the event loop after a snapshot has replaced the catalog."""
-        self._data_dir, self._log, self._applier = folder, log, applier
+        self._data_dir, self._log, self._applier = data_dir, log, applier
         self._clock, self._on_installed = clock, installed
-        self._transfer = SnapshotTransfer(folder, peers)
+        self._transfer = SnapshotTransfer(data_dir, peers)
         self._wanted: SnapshotWanted | None = None
         self._wake = asyncio.Event()
         self._error, self._wanted_at = "", 0.0
@@ -262,25 +262,25 @@ class SnapshotFetcher:
         self._on_installed()
 
 
-def finish_incoming(folder: Path, log: LogStore, applier: Applier) -> None:
+def finish_incoming(data_dir: Path, log: LogStore, applier: Applier) -> None:
     """Finish installing a snapshot that was downloaded before a crash, if there is one. Call it at startup.
 
     Raises StoreError if the catalog or the log cannot be written.
     """
-    place = install_incoming(folder, applier)
+    place = install_incoming(data_dir, applier)
     if place is not None:
         if place.index == applier.applied_index:
             log.install(place)
-        (folder / INCOMING_NAME).unlink()
+        (data_dir / INCOMING_NAME).unlink()
 
 
-def install_incoming(folder: Path, applier: Applier) -> SnapshotPlace | None:
+def install_incoming(data_dir: Path, applier: Applier) -> SnapshotPlace | None:
     """Install `snapshot.incoming` into the catalog if it is newer, and return its log position.
 
     The file is kept, because the log must still be updated. Returns None if the file is missing, or is damaged and was
     deleted. Raises StoreError if the catalog cannot be written.
     """
-    incoming = folder / INCOMING_NAME
+    incoming = data_dir / INCOMING_NAME
     if not incoming.exists():
         return None
     try:
@@ -314,7 +314,7 @@ def _resume(part: Path) -> tuple[bytes, int]:
 
 
 def _append(part: Path, name: bytes, offset: int, data: bytes | bytearray) -> None:
-    with our_errors(part), part.open("r+b" if offset else "wb") as file:
+    with translate_os_errors(part), part.open("r+b" if offset else "wb") as file:
         if not offset:
             file.write(name)
         file.seek(NAME_BYTES + offset)
@@ -329,7 +329,7 @@ def _complete(part: Path, incoming: Path, name: bytes) -> SnapshotPlace:
     """
     whole = part.with_suffix(".whole")
     try:
-        with our_errors(whole):
+        with translate_os_errors(whole):
             _copy_checked(part, whole, name)
             check_snapshot(whole)
             whole.replace(incoming)
@@ -341,7 +341,7 @@ def _complete(part: Path, incoming: Path, name: bytes) -> SnapshotPlace:
     finally:
         whole.unlink(missing_ok=True)
     part.unlink(missing_ok=True)
-    sync_folder(incoming.parent)
+    fsync_directory(incoming.parent)
     return snapshot_place(incoming)
 
 
@@ -353,6 +353,6 @@ def _copy_checked(part: Path, whole: Path, name: bytes) -> None:
             hasher.update(block)
             target.write(block)
         target.flush()
-        sync_file(target.fileno())
+        fsync_file(target.fileno())
     if hasher.digest() != name:
         raise RemoteProtocolError("the downloaded snapshot does not match its hash")

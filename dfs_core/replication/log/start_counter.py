@@ -27,10 +27,10 @@ from pathlib import Path
 import msgspec
 from blake3 import blake3
 
-from dfs_core.advice import START, advised, it
+from dfs_core.advice import START, it, with_advice
 from dfs_core.catalog.log import LogStore
-from dfs_core.catalog.log_end_marker import read_note
-from dfs_core.disk.errors import content_of
+from dfs_core.catalog.log_end_marker import read_end_marker
+from dfs_core.disk.errors import read_or_empty
 from dfs_core.disk.mounts import devices_without_ctime
 from dfs_core.model.ids import NodeId
 from dfs_core.store.node_state import NodeState
@@ -65,7 +65,7 @@ class _StartRecord(msgspec.Struct, frozen=True, array_like=True):
     stamp: _Stamp | None = None  # of `node.start`; None if unknown
 
 
-def waits_for(voters: Sequence[NodeId]) -> str:
+def awaited_voters_message(voters: Sequence[NodeId]) -> str:
     """Return a message that this node takes no part in elections until `voters` are reachable, or "" if there are
     none.
     """
@@ -76,7 +76,7 @@ def waits_for(voters: Sequence[NodeId]) -> str:
         "the log of this node may lack entries, since it was damaged or restored from a backup. This node must reach"
         f" all other voters before it helps to elect a leader ({names} missing)"
     )
-    return advised(fact, START(it=it(len(voters))))
+    return with_advice(fact, START(it=it(len(voters))))
 
 
 class StartCounter:
@@ -85,13 +85,13 @@ class StartCounter:
     At startup a node calls `count`, then `check` if it has a log, then `begin`. All methods do blocking I/O.
     """
 
-    def __init__(self, node: NodeId, state: NodeState, folder: Path) -> None:
+    def __init__(self, node: NodeId, state: NodeState, data_dir: Path) -> None:
         """Read the incarnation numbers that the last start recorded. Raises StoreError if `state` cannot be read."""
-        self._node, self._state, self._path = node, state, folder / FILE_NAME
+        self._node, self._state, self._path = node, state, data_dir / FILE_NAME
         self._record = msgspec.msgpack.decode(state.get(DOCUMENT) or b"\x90", type=_StartRecord)
-        self._in_file, self._end_path = _read(self._path), folder / END_NAME
-        self._log_end = read_note(self._end_path)
-        ends = [self._log_end, *(read_note((folder / name).with_suffix(".end")) for name in LOG_NAMES)]
+        self._in_file, self._end_path = _read(self._path), data_dir / END_NAME
+        self._log_end = read_end_marker(self._end_path)
+        ends = [self._log_end, *(read_end_marker((data_dir / name).with_suffix(".end")) for name in LOG_NAMES)]
         self._elsewhere = max(self._in_file, *(end.start for end in ends))  # the last incarnation outside state.sqlite
         self.last = max(self._record.number, self._elsewhere)  # 0 if no incarnation is recorded yet
         self.number = 0  # the current incarnation
@@ -101,11 +101,11 @@ class StartCounter:
         self.number = self._state.next_boot(after=self._elsewhere, may_be_older=self._was_copied())
         return self.number
 
-    def why_older(self, log: LogStore) -> str:
+    def why_rolled_back(self, log: LogStore) -> str:
         """Return the evidence that `log` was restored from a backup, as a message, or "" if there is none."""
         if 0 < log.start < self.last:
             return f"the log was rolled back: it was last used by incarnation {log.start} of this node, not {self.last}"
-        if log.reached.lacks(self._log_end):
+        if log.reached.is_behind(self._log_end):
             return f"the log was rolled back: it ends at entry {log.last_index}, but had reached {self._log_end.entry}"
         return ""
 
@@ -128,7 +128,7 @@ class StartCounter:
         `full_nodes` are all the nodes that may be voters.
         """
         consequence = "This node helps to elect a leader once it has reached all other voters"
-        if why := self.why_older(log):
+        if why := self.why_rolled_back(log):
             _log.warning("%s. %s", why, consequence)
             log.doubt([node.digest for node in full_nodes], self._log_end.term)
         elif log.start == self.last and log.is_whole() and self._was_copied():
@@ -174,7 +174,7 @@ def stamp_of(path: Path) -> _Stamp | None:
 def _read(path: Path) -> int:
     """Return the incarnation number stored in the file, or 0 if the file is missing or damaged."""
     try:
-        data = content_of(path, _CHECK_BYTES + _NUMBER_BYTES)
+        data = read_or_empty(path, _CHECK_BYTES + _NUMBER_BYTES)
     except OSError:
         return 0
     number = data[_CHECK_BYTES:]

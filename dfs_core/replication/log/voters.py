@@ -25,7 +25,7 @@ CAUGHT_UP_ENTRIES = 64  # a learner that lags by at most this many entries may b
 RECENT_S = 2.0
 
 
-def voters_wanted(full_nodes: int) -> int:
+def target_voters(full_nodes: int) -> int:
     """Return the target number of voters: the largest odd number up to `full_nodes` and five, but 2 for two nodes."""
     if full_nodes <= 2:
         return full_nodes
@@ -38,7 +38,7 @@ def voting_members(members: Sequence[Member], voters: Collection[bytes]) -> list
     If exactly two are eligible and both are already `voters`, a witness is added, so that one of them may be offline.
     """
     full = [member for member in members if member.holds_secrets]
-    full = [member for member in full if not member.comes_and_goes] or full
+    full = [member for member in full if not member.is_intermittent] or full
     witnesses = [member for member in members if member.witness and member.listed]
     if len(full) == 2 and witnesses and all(member.node.digest in voters for member in full):
         full.append(
@@ -47,12 +47,12 @@ def voting_members(members: Sequence[Member], voters: Collection[bytes]) -> list
     return full
 
 
-def voters_due(full: Sequence[Member]) -> int:
+def effective_target_voters(full: Sequence[Member]) -> int:
     """Return how many of the eligible members `full` should vote, taking into account those that are marked out.
 
     Five voters shrink to three if at most three members are left, but members that are out never reduce it below three.
     """
-    wanted = voters_wanted(len(full))
+    wanted = target_voters(len(full))
     present = sum(member.state != "out" for member in full)
     return min(wanted, max(3, present if present % 2 else present + 1))
 
@@ -96,7 +96,7 @@ def next_configuration(
 
     if removed := [voter for voter in current.voters if voter not in listed]:
         return without(removed[0]) if len(current.voters) > 1 else None
-    target = voters_due(list(full.values()))
+    target = effective_target_voters(list(full.values()))
     surplus = [voter for voter in current.voters if voter not in full]
     for voter in surplus if len(voters) >= target or len(current.voters) % 2 == 0 else []:
         if can_demote(voter):
@@ -135,7 +135,7 @@ def with_successor(current: Configuration, members: list[Member], ready: frozens
     return Configuration.of([*current.voters, chosen], [node for node in current.learners if node != chosen])
 
 
-class VoterUpkeep:
+class VoterManager:
     """The leader's task that promotes learners and demotes voters. Does nothing on other nodes."""
 
     def __init__(self, context: FullContext, reload: Callable[[], Awaitable[None]]) -> None:
@@ -148,10 +148,10 @@ class VoterUpkeep:
         """Adjust the voters periodically while this node is the leader. Runs until cancelled."""
         while True:
             if self._consensus.leads:
-                await self.look()
+                await self.check()
             await self._clock.sleep(STEP_S)
 
-    async def look(self) -> None:
+    async def check(self) -> None:
         """Reload the member list if a member may have been removed, then propose the next configuration change, if
         any.
         """

@@ -22,7 +22,7 @@ from random import Random
 
 import msgspec
 
-from dfs_core.advice import LET_ANOTHER_VOTE, START, advised
+from dfs_core.advice import LET_ANOTHER_VOTE, START, with_advice
 from dfs_core.catalog.apply_context import Applied
 from dfs_core.catalog.log import LogStore
 from dfs_core.crypto.seal import open_log_entry, seal_log_entry
@@ -44,7 +44,7 @@ from dfs_core.model.raft_types import (
 from dfs_core.model.raft_witness import WitnessCompaction
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.context import NodeContext
-from dfs_core.replication.log.start_counter import StartCounter, waits_for
+from dfs_core.replication.log.start_counter import StartCounter, awaited_voters_message
 from dfs_core.store.node_state import NodeState
 
 LOG_NAME = "witness.sqlite"
@@ -59,9 +59,9 @@ REQUEST_TIMEOUT_S = 3.0
 _log = logging.getLogger(__name__)
 
 
-def does_not_vote(node: NodeId, error: BaseException) -> str:
+def not_voting_message(node: NodeId, error: BaseException) -> str:
     """Return the message, with advice for the user, that the witness `node` has stopped voting because of `error`."""
-    return advised(f"this witness does not vote: {error}. It keeps its chunks", LET_ANOTHER_VOTE(node=node.short))
+    return with_advice(f"this witness does not vote: {error}. It keeps its chunks", LET_ANOTHER_VOTE(node=node.short))
 
 
 class UnusableLog:
@@ -78,9 +78,9 @@ class UnusableLog:
         return False
 
 
-def has_voted(folder: Path, state: NodeState) -> bool:
+def has_voted(data_dir: Path, state: NodeState) -> bool:
     """Return whether this vault has ever had a witness log, even if that log is now lost. Does blocking I/O."""
-    return state.get(DOCUMENT) is not None or (folder / LOG_NAME).exists()
+    return state.get(DOCUMENT) is not None or (data_dir / LOG_NAME).exists()
 
 
 class EntrySealer:
@@ -91,14 +91,14 @@ class EntrySealer:
         *,
         cluster: ClusterId,
         secrets: Callable[[], ClusterSecrets],
-        ahead: Callable[[], Sequence[ClusterSecrets]],
+        newer_secrets: Callable[[], Sequence[ClusterSecrets]],
         is_vault: Callable[[bytes], bool],
     ) -> None:
         """`newer_secrets` returns secrets of epochs that this node's log has not reached yet, which are tried too.
 
         `is_vault` returns whether a node is a vault, and so must not be able to read the log.
         """
-        self._cluster, self._secrets, self._newer_secrets, self.is_vault = cluster, secrets, ahead, is_vault
+        self._cluster, self._secrets, self._newer_secrets, self.is_vault = cluster, secrets, newer_secrets, is_vault
 
     def outgoing(self, to: bytes, message: RaftMessage) -> RaftMessage:
         """Return `message` with its entries encrypted if `to` is a vault, and unchanged otherwise."""
@@ -154,7 +154,7 @@ class Witness:
     def __init__(
         self,
         context: NodeContext,
-        folder: Path,
+        data_dir: Path,
         state: NodeState,
         starts: StartCounter,
         *,
@@ -169,12 +169,12 @@ class Witness:
         self._node, self._members, self._peers = context.node, context.members, context.peers
         self._clock, self._state, self._random = context.clock, state, random
         self._settings = replace(settings, election_delay_s=ELECTION_DELAY_S * settings.election_timeout_s_max)
-        self._data_dir, self._error = folder, ""
+        self._data_dir, self._error = data_dir, ""
         lost = StoreError("its log is lost")
-        is_new = not (folder / LOG_NAME).exists()
-        if is_new and has_voted(folder, state):  # a new log would lack the earlier votes
+        is_new = not (data_dir / LOG_NAME).exists()
+        if is_new and has_voted(data_dir, state):  # a new log would lack the earlier votes
             raise lost
-        self.log = LogStore(folder / LOG_NAME)
+        self.log = LogStore(data_dir / LOG_NAME)
         try:
             if self.log.lost_term:
                 raise lost
@@ -200,12 +200,12 @@ class Witness:
     def receive(self, sender: NodeId, message: RaftMessage) -> None:
         """Process a Raft message from a full node."""
         if self._consensus is not None:
-            self._consensus.receive(sender, message, has_room=not self._is_full)
+            self._consensus.receive(sender, message, has_space=not self._is_full)
 
-    def receive_passed(self, passed: PassEntries) -> None:
+    def receive_forwarded(self, passed: PassEntries) -> None:
         """Process log entries that a full node has forwarded on behalf of the leader."""
         if self._consensus is not None:
-            self._consensus.receive_passed(passed, has_room=not self._is_full)
+            self._consensus.receive_forwarded(passed, has_space=not self._is_full)
 
     @property
     def _is_full(self) -> bool:
@@ -221,13 +221,13 @@ class Witness:
         if self._error:
             return [self._error] if self._node in self._members.layout.witnesses else []
         if self._consensus is not None and self._consensus.leader is None:
-            return [*filter(None, [waits_for(self._consensus.awaited_voters())])]
+            return [*filter(None, [awaited_voters_message(self._consensus.awaited_voters())])]
         if self._is_full or self.log.size_bytes > LOG_BYTES_MAX // 2:
             fact = (
                 f"this witness keeps {self.log.size_bytes >> 20} MiB of log for a full node that is offline. At "
                 f"{LOG_BYTES_MAX >> 20} MiB, or if the disk is full, nothing can be stored until that node is back"
             )
-            return [advised(fact, START(it="it"))]
+            return [with_advice(fact, START(it="it"))]
         return []
 
     async def run(self) -> None:
@@ -241,7 +241,7 @@ class Witness:
             error: BaseException = failed
             while isinstance(error, BaseExceptionGroup):
                 error = error.exceptions[0]
-            self._error = does_not_vote(self._node, error)
+            self._error = not_voting_message(self._node, error)
             _log.error("%s", self._error)
         finally:
             self._consensus = None
@@ -330,9 +330,9 @@ class Witness:
         if wanted is not None and place.index >= wanted.index:
             voting = Configuration.of(place.voters, place.learners)
             self._wanted = None
-            consensus.take_snapshot(SnapshotPlace(place.index, place.term, voting, place.configuration_index))
+            consensus.offer_snapshot(SnapshotPlace(place.index, place.term, voting, place.configuration_index))
             return
-        self._compaction.hear(leader.digest, min(place.leader_index, committed))
+        self._compaction.record(leader.digest, min(place.leader_index, committed))
         full = consensus.possible_voters() - {self._node.digest}
         index = min(self._compaction.last(full, place.index), self._catalog.applied_index)
         if index >= self.log.first_index:

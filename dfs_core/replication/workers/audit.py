@@ -29,18 +29,18 @@ from dfs_core.encoding.peer_messages import OweChunks, ReleaseChunks
 from dfs_core.errors import DfsError, NotLeader
 from dfs_core.limits import OWE_CHUNKS_MAX, UNSYNCED_S
 from dfs_core.model.health import (
-    NOTHING_WANTED,
+    NO_EXPECTED_COPIES,
     ExpectedCopies,
     Finding,
     RepairAdvice,
     Totals,
-    audit_bucket,
+    audit_partition,
     expected_copies,
     reachable_only_on,
 )
-from dfs_core.model.ids import BUCKET_COUNT, Address, NodeId, bucket_bounds, bucket_of
+from dfs_core.model.ids import PARTITION_COUNT, Address, NodeId, partition_bounds, partition_of
 from dfs_core.model.layout import Layout
-from dfs_core.replication.chunks.inventory import Reports
+from dfs_core.replication.chunks.inventory import InventoryReports
 from dfs_core.replication.log.context import FullContext, NodeContext
 from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.util.format import escaped
@@ -73,7 +73,7 @@ class _SentNotice(NamedTuple):
     wait_s: float
 
 
-class Notices:
+class RepairNotices:
     """Notifies nodes of the chunks that they should fetch and of the surplus copies that they may delete.
 
     Nodes save missing chunks on disk, so one notice is usually enough. It is repeated after `AGAIN_S`, then at growing
@@ -88,7 +88,7 @@ class Notices:
         own: Own,
         nonce: Callable[[NodeId], bytes],
         condemned_at: Callable[[], int],
-        chooses_copies: Callable[[], bool] = bool,
+        has_folder_copies: Callable[[], bool] = bool,
     ) -> None:
         """`own` handles the notices addressed to this node. `nonce(node)` returns a value that changes when `node`
         restarts.
@@ -99,22 +99,22 @@ class Notices:
         """
         self._node, self._peers, self._clock = context.node, context.peers, context.clock
         self._own, self._nonce, self._condemned_at = own, nonce, condemned_at
-        self.chooses_copies = chooses_copies
+        self.has_folder_copies = has_folder_copies
         self._sent: OrderedDict[_NoticeKey, _SentNotice] = OrderedDict()
         self._revision = 0
 
-    def forget(self) -> None:
+    def clear(self) -> None:
         """Forget which notices were sent, so that all are sent again. Call it when this node becomes leader."""
         self._sent.clear()
 
-    async def tell(self, advice: Sequence[RepairAdvice], revision: int) -> frozenset[NodeId]:
+    async def send(self, advice: Sequence[RepairAdvice], revision: int) -> frozenset[NodeId]:
         """Send the notices in `advice` that are new or due for a repeat. Return the nodes that did not respond."""
         missing: dict[NodeId, dict[bytes, int]] = {}
         released: dict[NodeId, list[tuple[bytes, int]]] = {}
         for each in advice:
-            for node, chunks in each.owed.items():
+            for node, chunks in each.to_fetch.items():
                 missing.setdefault(node, {}).update(chunks)
-            for node, surplus in each.released.items():
+            for node, surplus in each.to_release.items():
                 released.setdefault(node, []).extend(surplus)
         self._revision = revision
         results = await asyncio.gather(
@@ -140,7 +140,7 @@ class Notices:
         fresh = [chunk for chunk in chunks if self._is_new((node, *chunk))]
         for start in range(0, len(fresh), OWE_CHUNKS_MAX):
             part = fresh[start : start + OWE_CHUNKS_MAX]
-            copies = bytes(each for _, each in part) if self.chooses_copies() else b""
+            copies = bytes(each for _, each in part) if self.has_folder_copies() else b""
             addresses = b"".join(address for address, _ in part)
             if not await self._deliver(node, ReleaseChunks(addresses, self._revision, self._condemned_at(), copies)):
                 return False
@@ -163,10 +163,10 @@ class Notices:
             return True
         return self._clock.now() - known.at >= known.wait_s
 
-    def again_s(self, advice: RepairAdvice) -> float:
+    def next_repeat_s(self, advice: RepairAdvice) -> float:
         """Return the number of seconds until the first of the notices in `advice` is due for a repeat."""
-        keys = [(node, address, _MISSING) for node, chunks in advice.owed.items() for address, _ in chunks]
-        keys += [(node, *chunk) for node, chunks in advice.released.items() for chunk in chunks]
+        keys = [(node, address, _MISSING) for node, chunks in advice.to_fetch.items() for address, _ in chunks]
+        keys += [(node, *chunk) for node, chunks in advice.to_release.items() for chunk in chunks]
         known = [self._sent[each] for each in keys if each in self._sent]
         return min((max(0.0, each.at + each.wait_s - self._clock.now()) for each in known), default=AGAIN_S)
 
@@ -182,7 +182,7 @@ class Notices:
             self._sent.popitem(last=False)
 
 
-_ALL = frozenset(range(BUCKET_COUNT))
+_ALL = frozenset(range(PARTITION_COUNT))
 
 
 PULL_S = 1.0
@@ -215,11 +215,11 @@ class Audit:
         context: FullContext,
         *,
         touched: Callable[[], set[int]],
-        reports: Reports,
-        notices: Notices,
+        reports: InventoryReports,
+        notices: RepairNotices,
         audited: Callable[[Audit], None],
         without_space: Callable[[], Collection[NodeId]] = tuple,
-        spares: Callable[[], frozenset[NodeId]] = frozenset,
+        keeping_surplus: Callable[[], frozenset[NodeId]] = frozenset,
     ) -> None:
         """`touched()` returns the partitions whose references have changed since it was last called.
 
@@ -230,8 +230,8 @@ class Audit:
         self._members, self._peers, self._clock = context.members, context.peers, context.clock
         self._touched, self._reports, self._notices = touched, reports, notices
         self._audited, self._without_space = audited, without_space
-        self._keeping_surplus, self._surplus_keepers = spares, spares()
-        self.figures = WorkerStats()
+        self._keeping_surplus, self._surplus_keepers = keeping_surplus, keeping_surplus()
+        self.stats = WorkerStats()
         self._term = 0  # the Raft term that the results belong to; 0 if there are none
         self._reset()
 
@@ -240,7 +240,7 @@ class Audit:
         self._reported_at: dict[tuple[int, NodeId], int] = {}  # a node's chunk count when it was found lacking
         self._due: dict[int, float] = {}
         self._stored_at: dict[int, float] = {}  # when the references of each partition last changed
-        self._unchecked = set(range(BUCKET_COUNT))
+        self._unchecked = set(range(PARTITION_COUNT))
         self._complete: dict[int, Layout] = {}  # the last layout under which each partition was complete
         self._truncated: set[int] = set()  # partitions whose chunk lists were truncated
         self._items = self._copyless = 0  # chunks listed by address, with and without any copy
@@ -251,8 +251,8 @@ class Audit:
         self._cursor = 0
         self._has_files = False  # whether any file exists; updated only while there are fewer nodes than copies
         self._single_copy_folders: Sequence[str] = ()  # folders that are set to one copy
-        self._reports.forget()
-        self._notices.forget()
+        self._reports.clear()
+        self._notices.clear()
 
     # -- the worker
 
@@ -260,7 +260,7 @@ class Audit:
         """Pull new inventory reports and check the next few partitions. Return whether more are due immediately."""
         if not self._consensus.leads:
             self._term = 0
-            self.figures.waiting, self.figures.detail = 0, "runs on the leader"
+            self.stats.waiting, self.stats.detail = 0, "runs on the leader"
             return False
         if self._term != self._consensus.term:
             self._term = self._consensus.term
@@ -271,17 +271,17 @@ class Audit:
             await self._pull()
         before, self._surplus_keepers = self._surplus_keepers, self._keeping_surplus()
         if before - self._surplus_keepers:
-            self.look_again()
+            self.recheck_all()
         worked = await self._check_due()
         now = self._clock.now()
-        self.figures.waiting = sum(due <= now for due in self._due.values())
-        self.figures.detail = f"{len(self._unchecked):,} partitions not checked yet" if self._unchecked else ""
+        self.stats.waiting = sum(due <= now for due in self._due.values())
+        self.stats.detail = f"{len(self._unchecked):,} partitions not checked yet" if self._unchecked else ""
         self._audited(self)
-        return worked and self.figures.waiting > 0
+        return worked and self.stats.waiting > 0
 
-    def look_again(self) -> None:
+    def recheck_all(self) -> None:
         """Schedule every partition to be checked again now."""
-        self._due = dict.fromkeys(range(BUCKET_COUNT), self._clock.now())
+        self._due = dict.fromkeys(range(PARTITION_COUNT), self._clock.now())
 
     async def wait(self) -> None:
         """Sleep until it is time to pull the next inventory reports."""
@@ -302,13 +302,13 @@ class Audit:
             self._stored_at[partition] = now
             self._schedule(partition, now + SETTLE_S)
         if len(layout.storing()) < layout.copies:
-            self._has_files = await asyncio.to_thread(self._catalog.keeps_files)
-        single = await asyncio.to_thread(self._catalog.with_one_copy) if self._notices.chooses_copies() else ()
+            self._has_files = await asyncio.to_thread(self._catalog.has_files)
+        single = await asyncio.to_thread(self._catalog.with_one_copy) if self._notices.has_folder_copies() else ()
         self._single_copy_folders = [*map(escaped, single)]
         if counting != self._counting or layout.revision != self._layout.revision or self._unchecked == _ALL:
             self._counting, self._layout = counting, layout
             self._stored_at.clear()  # copies that are missing now are not just waiting for a deferred fsync
-            self.look_again()
+            self.recheck_all()
             return
         if self._truncated and self._items < ITEMS_MAX and self._copyless < ITEMS_MAX:
             self._schedule(min(self._truncated), now)
@@ -322,7 +322,7 @@ class Audit:
     def _is_filled(self, partition: int) -> bool:
         """Return whether all missing chunks of `partition` seem to have arrived, judging by the nodes' chunk counts."""
         finding = self._findings.get(partition)
-        return finding is not None and bool(finding.lacks) and not any(left for left, _ in self._left(partition))
+        return finding is not None and bool(finding.missing_on) and not any(left for left, _ in self._left(partition))
 
     # -- checking
 
@@ -343,18 +343,18 @@ class Audit:
         self._due |= later
         self._cursor = done[-1] + 1 if done else self._cursor
         self._unchecked.difference_update(done)
-        self.figures.done += len(done)
+        self.stats.done += len(done)
         not_empty = expected.keys() | held.keys() | self._findings.keys()  # all others are and were empty
         without_space = self._without_space()
         for partition in [partition for partition in done if partition in not_empty]:
             counting = self._counting_in(partition)
             all_count = len(counting) == storing  # no unreachable node can have a copy
-            each = expected.get(partition, NOTHING_WANTED)
-            finding, advice[partition] = audit_bucket(
+            each = expected.get(partition, NO_EXPECTED_COPIES)
+            finding, advice[partition] = audit_partition(
                 each, layout, counting, held.get(partition, {}), all_count=all_count, without_space=without_space
             )
-            for node in self._surplus_keepers.intersection(advice[partition].released):
-                del advice[partition].released[node]
+            for node in self._surplus_keepers.intersection(advice[partition].to_release):
+                del advice[partition].to_release[node]
             if self._awaits_copies(partition, finding):
                 self._schedule(partition, self._stored_at[partition] + LATE_S)
             else:
@@ -368,20 +368,20 @@ class Audit:
         Without this exception, the cluster would be DEGRADED for a few seconds after every large upload.
         """
         stored_at = self._stored_at.get(partition, -LATE_S)
-        missing = sum((wanted - copies) * chunks for (copies, wanted), chunks in finding.few.items())
+        missing = sum((wanted - copies) * chunks for (copies, wanted), chunks in finding.by_shortfall.items())
         return (
             self._clock.now() - stored_at < LATE_S
-            and min(finding.short.values(), default=0) > 1
-            and missing <= sum(lack.copies for lack in finding.lacks.values())  # none is on an unreachable node
+            and min(finding.under_replicated.values(), default=0) > 1
+            and missing <= sum(lack.copies for lack in finding.missing_on.values())  # none is on an unreachable node
         )
 
     async def _notify(self, advice: dict[int, RepairAdvice], layout: Layout) -> None:
         """Send repair notices and schedule another check, because a node with an older layout may ignore them."""
-        unreached = await self._notices.tell(list(advice.values()), layout.revision)
+        unreached = await self._notices.send(list(advice.values()), layout.revision)
         now = self._clock.now()
         for partition, each in advice.items():
-            if each.concerned:
-                again_s = RETRY_S if each.concerned & unreached else max(PULL_S, self._notices.again_s(each))
+            if each.nodes:
+                again_s = RETRY_S if each.nodes & unreached else max(PULL_S, self._notices.next_repeat_s(each))
                 self._schedule(partition, now + again_s)
 
     def _read_references(self, due: Sequence[int], layout: Layout) -> tuple[list[int], dict[int, ExpectedCopies]]:
@@ -394,11 +394,11 @@ class Audit:
         gathered: dict[int, ExpectedCopies] = {}
         budget = STEP_CHUNKS
         for run in islice(_runs(due), STEP_RUNS):
-            rows = self._catalog.referenced(bucket_bounds(run[0])[0], bucket_bounds(run[-1])[1], budget + 1)
+            rows = self._catalog.referenced(partition_bounds(run[0])[0], partition_bounds(run[-1])[1], budget + 1)
             end = run.stop
             if len(rows) > budget:  # the last partition may be incomplete, so it is checked later
-                end = bucket_of(rows[-1][0])
-                rows = [row for row in rows if bucket_of(row[0]) < end]
+                end = partition_of(rows[-1][0])
+                rows = [row for row in rows if partition_of(row[0]) < end]
             batch += range(run.start, end)
             gathered.update(self._expected(rows, layout))
             budget -= len(rows)
@@ -406,15 +406,17 @@ class Audit:
                 break
         if not batch:
             batch = [due[0]]
-            gathered = self._expected(self._catalog.referenced(*bucket_bounds(due[0]), -1), layout)
+            gathered = self._expected(self._catalog.referenced(*partition_bounds(due[0]), -1), layout)
         return batch, gathered
 
     def _expected(self, rows: Sequence[tuple[bytes, int]], layout: Layout) -> dict[int, ExpectedCopies]:
         """Group the references in `rows` by partition, and compute which nodes should hold each chunk."""
-        copies = self._catalog.chunk_copies(rows[0][0], rows[-1][0]) if rows and self._notices.chooses_copies() else {}
+        copies = (
+            self._catalog.chunk_copies(rows[0][0], rows[-1][0]) if rows and self._notices.has_folder_copies() else {}
+        )
         by_partition: dict[int, list[tuple[bytes, int]]] = {}
         for row in rows:
-            by_partition.setdefault(bucket_of(row[0]), []).append(row)
+            by_partition.setdefault(partition_of(row[0]), []).append(row)
         return {partition: expected_copies(rows, layout, copies) for partition, rows in by_partition.items()}
 
     async def _lists(
@@ -430,10 +432,10 @@ class Audit:
         if awaited := [node for node in awaited if not self._reports.all_counted([node])]:
             known = (all(self._reports.knows(node, partition) for node in awaited) for partition in batch)
             later = {partition: now + PULL_S for partition, all_know in zip(batch, known, strict=True) if not all_know}
-        not_empty = expected.keys() | self._reports.filled(self._counting)
+        not_empty = expected.keys() | self._reports.nonempty(self._counting)
         differing: dict[int, list[NodeId]] = {}
         for partition in [partition for partition in batch if partition in not_empty and partition not in later]:
-            each = expected.get(partition, NOTHING_WANTED)
+            each = expected.get(partition, NO_EXPECTED_COPIES)
             if nodes := [node for node in self._counting_in(partition) if self._differs(node, partition, each)]:
                 differing[partition] = nodes
             else:
@@ -489,7 +491,7 @@ class Audit:
 
     async def _list(self, partition: int, node: NodeId) -> dict[bytes, int] | None:
         try:
-            return await self._reports.list_bucket(node, partition)
+            return await self._reports.list_partition(node, partition)
         except DfsError:
             return None
 
@@ -498,45 +500,47 @@ class Audit:
         before = self._findings.pop(partition, None)
         if before is not None:
             self._count_items(before, -1)
-            for node in before.lacks:
+            for node in before.missing_on:
                 self._reported_at.pop((partition, node), None)
         self._truncated.discard(partition)
-        if finding.is_trivial:
+        if finding.is_empty:
             return
         if self._truncate_lists(finding):
             self._truncated.add(partition)
         self._count_items(finding, 1)
         self._findings[partition] = finding
-        for node in finding.lacks:
+        for node in finding.missing_on:
             report = self._reports.of(node)
             self._reported_at[partition, node] = report.sum_of(partition).chunks if report else 0
 
     def _count_items(self, finding: Finding, sign: int) -> None:
-        copyless = sum(not copies for copies in finding.short.values())
+        copyless = sum(not copies for copies in finding.under_replicated.values())
         self._copyless += sign * copyless
-        self._items += sign * (len(finding.short) - copyless + len(finding.unknown))
+        self._items += sign * (len(finding.under_replicated) - copyless + len(finding.orphans))
 
     def _truncate_lists(self, finding: Finding) -> bool:
         """Truncate the chunk lists of `finding` to fit the memory limits. Return whether anything was dropped.
 
         Chunks without any copy have a separate limit, because they matter most when all chunks are under-replicated.
         """
-        copyless = [address for address, copies in finding.short.items() if not copies]
-        short = {address: copies for address, copies in finding.short.items() if copies}
-        before = len(copyless) + len(short) + len(finding.unknown)
+        copyless = [address for address, copies in finding.under_replicated.items() if not copies]
+        short = {address: copies for address, copies in finding.under_replicated.items() if copies}
+        before = len(copyless) + len(short) + len(finding.orphans)
         del copyless[max(0, ITEMS_MAX - self._copyless) :]
-        for items in (short, finding.unknown):
-            while items and self._items + len(short) + len(finding.unknown) > 2 * ITEMS_MAX:
+        for items in (short, finding.orphans):
+            while items and self._items + len(short) + len(finding.orphans) > 2 * ITEMS_MAX:
                 items.popitem()
-        finding.short = dict.fromkeys(copyless, 0) | short
-        return len(finding.short) + len(finding.unknown) < before
+        finding.under_replicated = dict.fromkeys(copyless, 0) | short
+        return len(finding.under_replicated) + len(finding.orphans) < before
 
     # -- results
 
     def totals(self) -> Totals:
         """Return the results of all partitions added up."""
         totals = Totals(
-            uncounted_buckets=len(self._unchecked), stored=self._has_files, single=self._single_copy_folders
+            uncounted_partitions=len(self._unchecked),
+            stored=self._has_files,
+            single_copy_folders=self._single_copy_folders,
         )
         for partition, finding in self._findings.items():
             totals.add(finding)
@@ -549,34 +553,38 @@ class Audit:
         """Yield the copies and bytes of `partition` that each node still lacks, less those that arrived since the
         check.
         """
-        for node, lack in self._findings[partition].lacks.items():
+        for node, lack in self._findings[partition].missing_on.items():
             report = self._reports.of(node)
             arrived = report.sum_of(partition).chunks - self._reported_at[partition, node] if report else 0
             left = min(lack.copies, max(0, lack.copies - arrived))
             yield left, lack.chunk_bytes * left // lack.copies
 
-    def counting(self) -> tuple[NodeId, ...]:
+    def counted_nodes(self) -> tuple[NodeId, ...]:
         """Return the nodes whose copies count: the joined or draining ones that have reported their inventory."""
         return self._counting
 
-    def short(self) -> dict[bytes, int]:
+    def under_replicated(self) -> dict[bytes, int]:
         """Return the number of copies of each under-replicated chunk, by address, for at most 3 × ITEMS_MAX chunks."""
-        return {address: copies for finding in self._findings.values() for address, copies in finding.short.items()}
+        return {
+            address: copies
+            for finding in self._findings.values()
+            for address, copies in finding.under_replicated.items()
+        }
 
     def lost(self) -> frozenset[bytes]:
         """Return the addresses of the chunks that have no copy and cannot have one on an unreachable node either."""
-        lost = [finding.short for finding in self._findings.values() if finding.lost]
+        lost = [finding.under_replicated for finding in self._findings.values() if finding.lost]
         return frozenset(address for short in lost for address, copies in short.items() if not copies)
 
-    def unknown(self, limit: int, after: Address | None = None) -> list[tuple[Address, int]]:
+    def orphans(self, limit: int, after: Address | None = None) -> list[tuple[Address, int]]:
         """Return up to `limit` chunks that nodes hold but nothing references, with their sizes.
 
         They are in address order, starting after `after`, and include the chunks of uploads in progress.
         """
         found: list[tuple[Address, int]] = []
-        first, passed = (after.bucket, after.digest) if after else (0, b"")
+        first, passed = (after.partition, after.digest) if after else (0, b"")
         for partition in sorted(partition for partition in self._findings if partition >= first):
-            for address, size_bytes in sorted(self._findings[partition].unknown.items()):
+            for address, size_bytes in sorted(self._findings[partition].orphans.items()):
                 if address <= passed:
                     continue
                 found.append((Address(address), size_bytes))
@@ -589,7 +597,7 @@ class Audit:
         report = self._reports.of(node)
         if report is None or not report.counted or self._unchecked:
             return -1
-        return report.chunks - sum(finding.unknown_on.get(node, 0) for finding in self._findings.values())
+        return report.chunks - sum(finding.orphans_on.get(node, 0) for finding in self._findings.values())
 
     async def only_on(self, nodes: Collection[NodeId], limit: int) -> list[Address]:
         """Return up to `limit` referenced chunks that are held only by `nodes`, in address order.
@@ -600,14 +608,14 @@ class Audit:
         if not self._consensus.leads or self._term != self._consensus.term or not self._counting:
             raise NotLeader
         found: list[Address] = []
-        due = list(range(BUCKET_COUNT))
+        due = list(range(PARTITION_COUNT))
         while due and len(found) < limit:
             batch, expected = await asyncio.to_thread(self._read_references, due, self._layout)
             due = due[len(batch) :]
             for partition, each in expected.items():
                 counting = self._counting_in(partition)
                 differing = [node for node in counting if node not in nodes and self._differs(node, partition, each)]
-                held = {node: await self._reports.list_bucket(node, partition) for node in differing}
+                held = {node: await self._reports.list_partition(node, partition) for node in differing}
                 found += reachable_only_on(each, counting, held, nodes)
         return found[:limit]
 

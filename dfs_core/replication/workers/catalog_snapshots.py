@@ -29,8 +29,8 @@ from typing import BinaryIO, NamedTuple, Protocol
 import msgspec
 from blake3 import blake3
 
-from dfs_core.catalog.query import ClusterFacts, KeptSnapshot
-from dfs_core.catalog.snapshot import SnapshotFacts, write_snapshot
+from dfs_core.catalog.query import ClusterInfo, KeptSnapshot
+from dfs_core.catalog.snapshot import SnapshotInfo, write_snapshot
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.recovery import ROOT_BYTES_MAX, ROOT_OVERHEAD_BYTES, SnapshotPointer, open_root, seal_root
 from dfs_core.crypto.seal import open_chunk, open_manifest_part
@@ -38,13 +38,13 @@ from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.commands import DropSnapshot, KeepSnapshot, ManifestPage
 from dfs_core.errors import DfsError, IntegrityError, InvalidInput, StoreError
 from dfs_core.limits import CHUNK_BYTES_MAX, KIB, PAGE_CHUNKS_MAX, SNAPSHOT_CHUNK_BYTES, SNAPSHOTS_KEPT
-from dfs_core.model.health import SealedCatalog
+from dfs_core.model.health import LatestSnapshot
 from dfs_core.model.ids import Address, ClusterId, NodeId, VersionId, split_addresses
 from dfs_core.model.manifest import ChunkRef, Page, decode_page
-from dfs_core.replication.chunks.copy_recount import renew
-from dfs_core.replication.files.writer import FileWriter, StoreRequest, Upload
+from dfs_core.replication.chunks.copy_recount import recount_copies
+from dfs_core.replication.files.writer import FileWriter, Upload, UploadRequest
 from dfs_core.replication.log.context import FullContext
-from dfs_core.replication.snapshot_pointers import PointerBook
+from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.replication.workers.worker import WorkerStats
 
 GROUP = 8
@@ -135,14 +135,14 @@ class SnapshotMaker:
         self,
         context: FullContext,
         *,
-        folder: Path,
+        data_dir: Path,
         secrets: Callable[[], ClusterSecrets],
         writer: FileWriter,
     ) -> None:
         """`data_dir` is the node's data directory. Its disk needs space for a copy of the catalog in tmp/."""
         self._cluster, self._catalog = context.cluster, context.catalog
         self._clock, self._token = context.clock, context.token
-        self._data_dir, self._secrets, self._writer = folder, secrets, writer
+        self._data_dir, self._secrets, self._writer = data_dir, secrets, writer
         self._one_at_a_time = asyncio.Lock()
 
     async def take(self) -> KeptSnapshot:
@@ -162,19 +162,19 @@ class SnapshotMaker:
         kept = await asyncio.to_thread(self._catalog.snapshots)
         return next(each for each in kept if each.number == number)
 
-    async def _store(self, info: SnapshotFacts, file: BufferedReader) -> int:
+    async def _store(self, info: SnapshotInfo, file: BufferedReader) -> int:
         epoch, chunk_bytes = self._writer.epoch, min(self._writer.chunk_bytes(), SNAPSHOT_CHUNK_BYTES)
         snapshot_id = VersionId(self._token(VersionId.size))
-        request = StoreRequest(SNAPSHOT_KEY, snapshot_id, info.size_bytes, 0, 0)
+        request = UploadRequest(SNAPSHOT_KEY, snapshot_id, info.size_bytes, 0, 0)
         upload = Upload(self._writer, request, epoch, chunk_bytes, lambda *_: None)
         try:
             source = _FileSource(file)
             first = bytearray(min(chunk_bytes, info.size_bytes + 1))
-            await upload.take(first, await source.read_into(memoryview(first)), source)
+            await upload.read_stream(first, await source.read_into(memoryview(first)), source)
             last = await upload.last_page()
             earlier = await asyncio.to_thread(self._catalog.pages, snapshot_id.digest)
-            needed = self._writer.needed(request)
-            group = group_size(upload.sent.chunks)
+            needed = self._writer.write_quorum(request)
+            group = group_size(upload.stats.chunks)
             parities, parity_as_of = await self._store_parity(file, chunk_bytes, group, epoch, needed)
             number = await asyncio.to_thread(self._next_number)
             root = Root(
@@ -203,8 +203,10 @@ class SnapshotMaker:
             extra_addresses = list(dict.fromkeys([address, *(parity.address for parity in parities)]))
 
             async def again() -> int:
-                once_more = await renew(extra_addresses, needed, chunks=self._writer.chunks, window=self._writer.window)
-                return min(once_more, await upload.renew_last())
+                once_more = await recount_copies(
+                    extra_addresses, needed, chunks=self._writer.chunks, window=self._writer.window
+                )
+                return min(once_more, await upload.recount_last_page())
 
             command = KeepSnapshot(
                 id=snapshot_id.digest,
@@ -217,11 +219,11 @@ class SnapshotMaker:
                 page_count=root_page.number,
                 as_of=min(as_of, upload.as_of),
             )
-            await self._writer.claim(command, again)
+            await self._writer.commit_references(command, again)
         except BaseException as error:
-            await upload.give_up(error)
+            await upload.abort(error)
             raise
-        upload.end()
+        upload.finish()
         return number
 
     async def _store_parity(
@@ -260,7 +262,7 @@ class SnapshotMaker:
         """Store one chunk on `needed` nodes. Return the GC fence index (`as_of`) at which its holders confirmed it."""
         chunks = self._writer.chunks
         as_of = await chunks.fence.as_of([address])
-        await chunks.spread_one(address, data, needed, as_of)
+        await chunks.replicate_one(address, data, needed, as_of)
         return as_of
 
 
@@ -358,7 +360,7 @@ INTERVAL_MS_MIN = 60_000
 BYTES_S = 4 * KIB  # the target average write rate; it is low because replaced snapshots use space for another day
 
 
-def pause_ms(size: int, changed: int = 0, versions: int = 1) -> int:
+def snapshot_interval_ms(size: int, changed: int = 0, versions: int = 1) -> int:
     """Return how long to wait before replacing a snapshot of `size` bytes that lacks `changed` of all `versions`.
 
     The more versions it lacks, the shorter the interval, so a snapshot taken early in a large import is soon replaced.
@@ -367,7 +369,7 @@ def pause_ms(size: int, changed: int = 0, versions: int = 1) -> int:
     return max(INTERVAL_MS_MIN, int(size * 1000 / BYTES_S * max(1 / 16, (1 - missing) ** 2)))
 
 
-class SnapshotUpkeep:
+class SnapshotWorker:
     """The leader's worker that creates catalog snapshots periodically and deletes old ones.
 
     The first snapshot is created soon after the first file is stored. Another is due when something has changed and the
@@ -389,7 +391,7 @@ class SnapshotUpkeep:
         *,
         identity: Identity,
         maker: SnapshotMaker,
-        book: PointerBook,
+        pointers: PointerRegistry,
         known: Callable[[NodeId], int],
     ) -> None:
         """`known(node)` returns the number of the newest snapshot that `node` has a durable pointer to, or 0 if
@@ -397,11 +399,11 @@ class SnapshotUpkeep:
         """
         self._consensus, self._catalog, self._members = context.consensus, context.catalog, context.members
         self._cluster, self._clock, self._token = context.cluster, context.clock, context.token
-        self._identity, self.maker, self._pointers, self._known = identity, maker, book, known
+        self._identity, self.maker, self._pointers, self._known = identity, maker, pointers, known
         self._first_seen_at: float | None = None  # when a file was first seen while there was no snapshot
         self._taken_ms: dict[int, int] = {}  # creation times by snapshot number, by this node's clock
-        self.sealed = SealedCatalog()  # the newest snapshot that the vaults can restore, as of the last check
-        self.figures = WorkerStats()
+        self.latest = LatestSnapshot()  # the newest snapshot that the vaults can restore, as of the last check
+        self.stats = WorkerStats()
 
     async def step(self) -> bool:
         """Sign missing pointers, then create a snapshot if one is due, or else drop an old one.
@@ -418,8 +420,8 @@ class SnapshotUpkeep:
         if await self._due(kept, cluster):
             taken = await self.maker.take()
             await self._sign([taken])
-            self.figures.done += 1
-            self.figures.done_bytes += taken.size
+            self.stats.done += 1
+            self.stats.done_bytes += taken.size
             return True
         old = self.droppable(kept)
         if old is None:
@@ -438,7 +440,7 @@ class SnapshotUpkeep:
         taken = await self.maker.take()
         await self._sign([taken])
 
-    async def _due(self, kept: Sequence[KeptSnapshot], cluster: ClusterFacts) -> bool:
+    async def _due(self, kept: Sequence[KeptSnapshot], cluster: ClusterInfo) -> bool:
         period_ms = cluster.settings["snapshot_ms"]
         if not kept:
             return await self._has_files_for_long() or cluster.log_ms >= min(period_ms, FIRST_AFTER_MS)
@@ -452,9 +454,11 @@ class SnapshotUpkeep:
             return False
         changed = await self._stored_since(last)
         counts = await asyncio.to_thread(self._catalog.counts)
-        return (changed > 0 or len(kept) == 1) and passed_ms >= pause_ms(last.size, changed, counts.versions)
+        return (changed > 0 or len(kept) == 1) and passed_ms >= snapshot_interval_ms(
+            last.size, changed, counts.versions
+        )
 
-    async def update_sealed(self) -> None:
+    async def update_latest(self) -> None:
         """Update `latest` with the newest snapshot that a vault has a pointer to, and the number of changes since.
 
         Does nothing unless this node is the leader. It is called even while the worker is paused.
@@ -468,13 +472,13 @@ class SnapshotUpkeep:
         counts = await asyncio.to_thread(self._catalog.counts)
         newest = [snapshot for snapshot in kept if snapshot.number <= known][-1:]
         if not newest:
-            self.sealed = SealedCatalog(files=counts.files)
+            self.latest = LatestSnapshot(files=counts.files)
             return
         (last,) = newest
         if last.number not in self._taken_ms:
             self._taken_ms = {last.number: int(self._clock.wall() * 1000) - (cluster.log_ms - last.log_ms)}
         newer = await self._stored_since(last)
-        self.sealed = SealedCatalog(self._taken_ms[last.number], newer, counts.files)
+        self.latest = LatestSnapshot(self._taken_ms[last.number], newer, counts.files)
 
     async def _has_files_for_long(self) -> bool:
         if not await asyncio.to_thread(self._catalog.newest_version):

@@ -9,12 +9,12 @@ import asyncio
 import logging
 from dataclasses import replace
 
-from dfs_core.advice import UPGRADE, advised, it
+from dfs_core.advice import UPGRADE, it, with_advice
 from dfs_core.encoding.commands import PlaceOnVaults, RaiseLevel, Recount
-from dfs_core.model.capacity import capacities, fit
-from dfs_core.model.layout import CHOOSES_COPIES, KEEPS_ON_VAULTS, Layout, members_below, needed_level
+from dfs_core.model.capacity import capacities, estimate_capacity
+from dfs_core.model.layout import LEVEL_FOLDER_COPIES, LEVEL_VAULT_COPIES, Layout, members_below, needed_level
 from dfs_core.replication.log.context import FullContext
-from dfs_core.replication.log.feature_level import Levels
+from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.workers.worker import WorkerStats
 
 _log = logging.getLogger(__name__)
@@ -28,7 +28,7 @@ VAULT_COPIES = 2
 _TIGHT, _ROOMY = 0.95, 0.75
 
 
-class LevelUpkeep:
+class FeatureLevelWorker:
     """The worker that raises the feature level, adjusts the copies on vaults and drives recounts.
 
     Does nothing unless this node is the leader.
@@ -36,9 +36,9 @@ class LevelUpkeep:
 
     name = "level"
 
-    def __init__(self, context: FullContext, levels: Levels) -> None:
+    def __init__(self, context: FullContext, levels: FeatureLevels) -> None:
         self._context, self._consensus, self._levels = context, context.consensus, levels
-        self.figures = WorkerStats()
+        self.stats = WorkerStats()
 
     async def wait(self) -> None:
         """Sleep until the next check is due."""
@@ -46,7 +46,7 @@ class LevelUpkeep:
 
     async def step(self) -> bool:
         """Propose the next change that is due, if there is one. Return whether a change was committed."""
-        self.figures.detail = ""
+        self.stats.detail = ""
         if not self._consensus.leads:
             return False
         layout, level = await self._levels.read()
@@ -54,34 +54,34 @@ class LevelUpkeep:
         if command is None:
             return False
         outcome = await self._consensus.propose(command)
-        self.figures.done += not outcome.reason
+        self.stats.done += not outcome.reason
         return not outcome.reason
 
     def _raise(self, layout: Layout, level: int) -> RaiseLevel | None:
         target = needed_level(layout)
-        levels = self._levels.of_members()
+        levels = self._levels.member_levels()
         if target <= level:
             older = [node for node in members_below(layout, level, levels) if node in levels]
             if older:
                 names = ", ".join(node.short for node in older)
-                self.figures.detail = advised(
+                self.stats.detail = with_advice(
                     f"{names}: an older dfs than this cluster requires", UPGRADE(it=it(len(older)))
                 )
             return None
-        if why := self._levels.missing(layout, target):
-            self.figures.detail = why
+        if why := self._levels.why_blocked(layout, target):
+            self.stats.detail = why
             return None
-        return self._levels.raising(layout, target)
+        return self._levels.raise_command(layout, target)
 
     async def _place(self, layout: Layout, level: int) -> PlaceOnVaults | None:
-        if level < KEEPS_ON_VAULTS or not (layout.vault_copies or needed_level(layout) >= KEEPS_ON_VAULTS):
+        if level < LEVEL_VAULT_COPIES or not (layout.vault_copies or needed_level(layout) >= LEVEL_VAULT_COPIES):
             return None
         counts = await asyncio.to_thread(self._context.catalog.counts)
         target = copies_on_vaults(layout, counts.chunk_bytes + counts.unreferenced_bytes)
         return PlaceOnVaults(self._context.token(16), target) if target != layout.vault_copies else None
 
     async def _recount(self, level: int) -> Recount | None:
-        if level < CHOOSES_COPIES or not await asyncio.to_thread(self._context.catalog.is_recounting):
+        if level < LEVEL_FOLDER_COPIES or not await asyncio.to_thread(self._context.catalog.is_recounting):
             return None
         return Recount(self._context.token(16))
 
@@ -92,6 +92,6 @@ def copies_on_vaults(layout: Layout, stored_bytes: int) -> int:
     if replace(layout, vault_copies=VAULT_COPIES).copies_by_kind()[0] < VAULT_COPIES:
         return VAULT_COPIES  # at most one copy goes to vaults anyway, so space does not matter
     vaults_only = replace(layout, members=tuple(vaults), copies=VAULT_COPIES, vault_copies=0)
-    capacity = fit(vaults_only, capacities(vaults_only)).stored_bytes
+    capacity = estimate_capacity(vaults_only, capacities(vaults_only)).stored_bytes
     share = _TIGHT if layout.vault_copies == VAULT_COPIES else _ROOMY
     return VAULT_COPIES if stored_bytes <= share * capacity else 1

@@ -18,12 +18,12 @@ import asyncio
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 
-from dfs_core.catalog.query import ClusterFacts
+from dfs_core.catalog.query import ClusterInfo
 from dfs_core.encoding.commands import Abandon, AnyCommand, Condemn, Expire, Forget, Outcome, Remove, Tick
 from dfs_core.errors import DfsError, Refused
 from dfs_core.limits import CONDEMN_CHUNKS_MAX, EXPIRE_VERSIONS_MAX, PARTS_KEPT_MS, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
-from dfs_core.model.version_retention import Aged, Policy, deletable
+from dfs_core.model.version_retention import Policy, VersionAge, deletable
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.context import FullContext
 from dfs_core.replication.workers.orphans import OrphanTracker
@@ -34,7 +34,7 @@ STEP_S = 1.0
 
 STORING_MS = 3000  # the minimum grace period of an orphan, which may belong to an upload that is about to commit
 
-CONDEMNED_AT_ONCE = 256  # per log entry, so that holders delete them in a fraction of a second
+CONDEMN_BATCH_CHUNKS = 256  # per log entry, so that holders delete them in a fraction of a second
 
 STEP_ORPHANS = 4096  # the next step continues after them
 
@@ -44,7 +44,7 @@ ID_BYTES = 16
 
 
 @dataclass(frozen=True, slots=True)
-class Due:
+class DueChunks:
     """The chunks that may be condemned now, as (address, size) in address order, and when the next ones are due."""
 
     chunks: tuple[tuple[bytes, int], ...] = ()
@@ -60,8 +60,8 @@ class GcWorker:
         self,
         context: FullContext,
         *,
-        unknown: Callable[[int, Address | None], Sequence[tuple[Address, int]]],
-        strays: OrphanTracker,
+        list_orphans: Callable[[int, Address | None], Sequence[tuple[Address, int]]],
+        orphans: OrphanTracker,
         slowest: Callable[[], int],
         forbidden: Callable[[], str],
     ) -> None:
@@ -73,9 +73,9 @@ class GcWorker:
         """
         self.consensus, self._catalog, self._events = context.consensus, context.catalog, context.events
         self._clock, self._token = context.clock, context.token
-        self.unknown, self._slowest, self._forbidden = unknown, slowest, forbidden
-        self.figures = WorkerStats()
-        self._orphans = strays
+        self.list_orphans, self._slowest, self._forbidden = list_orphans, slowest, forbidden
+        self.stats = WorkerStats()
+        self._orphans = orphans
         self._after: Address | None = None  # the last orphan that was examined
         self._log_ms, self._log_ms_at = -1, 0.0
         self._pending_horizon: tuple[int, float] | None = None  # the next horizon for `Forget`, and when to propose it
@@ -92,10 +92,10 @@ class GcWorker:
         if not self.consensus.leads:
             await self._orphans.save(now=True)
             self._pending_horizon = None
-            self.figures.waiting, self.figures.detail = 0, "runs on the leader"
+            self.stats.waiting, self.stats.detail = 0, "runs on the leader"
             return False
-        self.figures.detail = self._forbidden()
-        if self.figures.detail:
+        self.stats.detail = self._forbidden()
+        if self.stats.detail:
             return False
         condemned = await self.round()
         return await self._prune_records() or condemned > 0
@@ -120,18 +120,18 @@ class GcWorker:
                 raise
             condemned = await self._condemn(due)
             await self._orphans.save()
-            self.figures.waiting = len(due.chunks) - condemned
-            self.figures.done += condemned
+            self.stats.waiting = len(due.chunks) - condemned
+            self.stats.done += condemned
             if not due.chunks:
                 await self._advance_log_time(cluster, due.wait_ms)
             return condemned
 
     # -- the parts of a step
 
-    async def _find_due(self, cluster: ClusterFacts) -> Due:
+    async def _find_due(self, cluster: ClusterInfo) -> DueChunks:
         """Find up to `CONDEMN_BATCH_CHUNKS` chunks whose grace period has passed, without proposing anything."""
         latest_ms = cluster.log_ms - cluster.settings["grace_ms"]
-        rows = await asyncio.to_thread(self._catalog.unreferenced, CONDEMNED_AT_ONCE + 1)
+        rows = await asyncio.to_thread(self._catalog.unreferenced, CONDEMN_BATCH_CHUNKS + 1)
         found = {address: size for address, size, since_ms in rows if since_ms <= latest_ms}
         waiting = [since_ms - latest_ms for _, _, since_ms in rows if since_ms > latest_ms]
         candidates, after = await self._next_orphans(cluster.log_ms)
@@ -141,12 +141,12 @@ class GcWorker:
                 found.setdefault(address, size)
             else:
                 waiting.append(since_ms - latest_ms)
-        if len(found) <= CONDEMNED_AT_ONCE:  # otherwise the next step reads the same orphans again
+        if len(found) <= CONDEMN_BATCH_CHUNKS:  # otherwise the next step reads the same orphans again
             self._after = after
-        chosen = sorted(list(found.items())[:CONDEMNED_AT_ONCE])
-        return Due(tuple(chosen), min(waiting, default=-1))
+        chosen = sorted(list(found.items())[:CONDEMN_BATCH_CHUNKS])
+        return DueChunks(tuple(chosen), min(waiting, default=-1))
 
-    async def _condemn(self, due: Due) -> int:
+    async def _condemn(self, due: DueChunks) -> int:
         """Propose to condemn the chunks in `due`. Return their number, or 0 if all turned out to be referenced."""
         if not due.chunks:
             return 0
@@ -164,7 +164,7 @@ class GcWorker:
         after.
         """
         await self._orphans.load()
-        page = self.unknown(STEP_ORPHANS, self._after)
+        page = self.list_orphans(STEP_ORPHANS, self._after)
         addresses = [address.digest for address, _ in page]
         condemned = await asyncio.to_thread(self._catalog.condemned, addresses)
         slowest = self._slowest()
@@ -183,7 +183,7 @@ class GcWorker:
         """Prune the deletion records that all nodes processed at least `FORGET_AFTER_S` ago. Return whether it did."""
         now = self._clock.now()
         if self._pending_horizon is None:
-            horizon = await asyncio.to_thread(self._catalog.forgettable, self._slowest())
+            horizon = await asyncio.to_thread(self._catalog.next_horizon, self._slowest())
             if horizon:
                 self._pending_horizon = (horizon, now + FORGET_AFTER_S)
             return False
@@ -194,7 +194,7 @@ class GcWorker:
         outcome = await self.consensus.propose(Forget(self._token(ID_BYTES), horizon))
         return not outcome.reason
 
-    async def _advance_log_time(self, cluster: ClusterFacts, wait_ms: int) -> None:
+    async def _advance_log_time(self, cluster: ClusterInfo, wait_ms: int) -> None:
         """Append a Tick entry to advance log time, if `wait_ms` of real time have passed without a new entry."""
         now = self._clock.now()
         if cluster.log_ms != self._log_ms:
@@ -210,7 +210,7 @@ STEP_COMMANDS = 64  # proposed in one step; limited because applying them delays
 PARTS_PERIOD_MS = 600_000  # the log time between searches for abandoned multipart uploads
 
 
-class Expiry:
+class ExpiryWorker:
     """The leader's worker that deletes expired versions and abandoned uploads.
 
     It scans the histories of all keys in key order, a few versions per step. Proposals name the versions explicitly,
@@ -226,7 +226,7 @@ class Expiry:
         self._consensus, self._catalog, self._forbidden = context.consensus, context.catalog, forbidden
         self._reader = reader
         self._clock, self._token = context.clock, context.token
-        self.figures = WorkerStats()
+        self.stats = WorkerStats()
         self._after = ""
         self._parts_due_ms = 0
 
@@ -235,8 +235,8 @@ class Expiry:
 
         Does nothing unless this node is the leader. If a proposal fails, the next step checks the same versions again.
         """
-        self.figures.detail = self._forbidden()
-        if not self._consensus.leads or self.figures.detail:
+        self.stats.detail = self._forbidden()
+        if not self._consensus.leads or self.stats.detail:
             return False
         cluster = await asyncio.to_thread(self._catalog.cluster)
         if cluster is None:
@@ -249,8 +249,8 @@ class Expiry:
         if len(commands) <= STEP_COMMANDS:  # otherwise the next step reads the same versions again
             self._after = after
         ended = sum(not outcome.reason for outcome in outcomes)
-        self.figures.done += ended
-        self.figures.waiting = len(commands) - ended
+        self.stats.done += ended
+        self.stats.waiting = len(commands) - ended
         return ended > 0
 
     async def wait(self) -> None:
@@ -261,25 +261,25 @@ class Expiry:
         """Propose `commands` concurrently, so that they share a log entry, and return their outcomes."""
         return await asyncio.gather(*(self._consensus.propose(command) for command in commands))
 
-    def _abandon_idle_uploads(self, cluster: ClusterFacts) -> list[AnyCommand]:
+    def _abandon_idle_uploads(self, cluster: ClusterInfo) -> list[AnyCommand]:
         latest_ms = cluster.log_ms - cluster.settings["upload_silence_ms"]
         idle = [upload for upload in self._catalog.uploads() if upload.touched_ms <= latest_ms]
         return [Abandon(self._token(ID_BYTES), upload.version_id) for upload in idle[:STEP_COMMANDS]]
 
-    def _purge_stale_parts(self, cluster: ClusterFacts) -> list[AnyCommand]:
+    def _purge_stale_parts(self, cluster: ClusterInfo) -> list[AnyCommand]:
         """Return the commands that purge the parts of abandoned multipart uploads.
 
         Once a search finds none, the next search waits for `PARTS_PERIOD_MS` of log time.
         """
         if cluster.log_ms < self._parts_due_ms:
             return []
-        parts = self._catalog.silent_parts(cluster.log_ms - PARTS_KEPT_MS, STEP_COMMANDS)
+        parts = self._catalog.stale_multipart_parts(cluster.log_ms - PARTS_KEPT_MS, STEP_COMMANDS)
         if not parts:
             self._parts_due_ms = cluster.log_ms + PARTS_PERIOD_MS
         wall_ms = int(self._clock.wall() * 1000)
         return [Remove(self._token(ID_BYTES), part, wall_ms, purge=True) for part in parts]
 
-    def _due(self, cluster: ClusterFacts) -> tuple[list[AnyCommand], str]:
+    def _due(self, cluster: ClusterInfo) -> tuple[list[AnyCommand], str]:
         """Scan the next few keys. Return the commands that delete their expired versions, and the key to continue
         after.
 
@@ -295,7 +295,7 @@ class Expiry:
             numbers = deletable(rows, policy, cluster.log_ms)
             if numbers:
                 kept = {row.number for row in rows if row.number in locked} | buckets.kept(key, rows)
-                numbers = without(numbers, rows, kept)
+                numbers = without_kept(numbers, rows, kept)
             if numbers:
                 commands.append(Expire(self._token(ID_BYTES), key, numbers[:EXPIRE_VERSIONS_MAX]))
             if len(numbers) > EXPIRE_VERSIONS_MAX or len(commands) >= STEP_COMMANDS:
@@ -304,7 +304,7 @@ class Expiry:
         return commands, next_after
 
 
-def without(numbers: Sequence[int], rows: Sequence[Aged], kept: Collection[int]) -> list[int]:
+def without_kept(numbers: Sequence[int], rows: Sequence[VersionAge], kept: Collection[int]) -> list[int]:
     """Return the version `numbers` that may be deleted, given that the versions in `kept` must stay.
 
     A tombstone that is newer than a kept version stays too, or the removed file would reappear.

@@ -39,7 +39,7 @@ class MarkOutWorker:
         self._peers, self._members, self._clock = context.peers, context.members, context.clock
         self._last_out_at: float | None = None  # since it became leader or last marked a held node out
         self.held: tuple[NodeId, ...] = ()
-        self.figures = WorkerStats()
+        self.stats = WorkerStats()
 
     async def wait(self) -> None:
         """Sleep until the next check is due."""
@@ -52,7 +52,7 @@ class MarkOutWorker:
         """
         if not self._consensus.leads:
             self._last_out_at, self.held = None, ()
-            self.figures.waiting, self.figures.detail = 0, "runs on the leader"
+            self.stats.waiting, self.stats.detail = 0, "runs on the leader"
             return False
         if self._last_out_at is None:
             self._last_out_at = self._clock.now()
@@ -62,9 +62,9 @@ class MarkOutWorker:
         decision = self._decide(cluster.settings["out_ms"] / 1000)
         overdue = set(self.held) & set(decision.out)
         self.held = decision.held
-        self.figures.waiting = len(self.held)
+        self.stats.waiting = len(self.held)
         names = ", ".join(node.short for node in self.held)
-        self.figures.detail = f"not marked out, mass failure: {names}" if names else ""
+        self.stats.detail = f"not marked out, mass failure: {names}" if names else ""
         if overdue:
             self._last_out_at = self._clock.now()
         changes = [(node, "joined", "out") for node in decision.out] + [
@@ -75,7 +75,7 @@ class MarkOutWorker:
                 SetMember(self._context.token(ID_BYTES), node.digest, state=after, expects=before)
             )
             _log.info("marking node %s as %s: %s", node.short, after, outcome.text or "committed")
-            self.figures.done += not outcome.reason
+            self.stats.done += not outcome.reason
         return bool(changes)
 
     def _decide(self, out_s: float) -> OutDecision:
@@ -92,8 +92,8 @@ class MarkOutWorker:
         return decide_out(
             self._members.layout.members,
             views,
-            level=frozenset(caught_up),
+            caught_up=frozenset(caught_up),
             held=self.held,
             out_s=out_s,
-            rested_s=self._clock.now() - self._last_out_at,
+            since_last_out_s=self._clock.now() - self._last_out_at,
         )

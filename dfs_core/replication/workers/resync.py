@@ -37,7 +37,7 @@ from dfs_core.limits import (
     COPIES_MAX,
     KIB,
     MIB,
-    MOVED_WINDOW_BYTES,
+    REPAIR_WINDOW_BYTES,
     RESYNC_BACKOFF_S_MAX,
     RESYNC_BACKOFF_S_MIN,
 )
@@ -45,8 +45,8 @@ from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.budget import Bandwidth, Budget
-from dfs_core.replication.chunks.manager import ASK_TIMEOUT_S, CHUNKS_TOGETHER, SEND_TIMEOUT_S, ChunkManager
-from dfs_core.replication.chunks.pins import LEAVE_S, ask_all
+from dfs_core.replication.chunks.manager import ASK_TIMEOUT_S, PROTOCOL_CHUNK_BATCHES, SEND_TIMEOUT_S, ChunkManager
+from dfs_core.replication.chunks.pins import DELETION_WAIT_S, approve_on_all_nodes
 from dfs_core.replication.chunks.verify import AddressLocks
 from dfs_core.replication.log.context import NodeContext
 from dfs_core.replication.log.members import MemberList
@@ -82,7 +82,7 @@ class PendingCopies:
 
     # -- events
 
-    def owe(self, address: Address, holder: NodeId, copies: int = COPIES_UNKNOWN) -> None:
+    def add(self, address: Address, holder: NodeId, copies: int = COPIES_UNKNOWN) -> None:
         """Queue a repair because `holder` lacks its copy of a chunk. `copies` is the number of other known copies.
 
         The item is written to disk later.
@@ -91,7 +91,7 @@ class PendingCopies:
             self._buffered[address, holder] = copies
         self._wake()
 
-    async def owe_here(self, addresses: Sequence[Address], copies: Sequence[int]) -> None:
+    async def add_local(self, addresses: Sequence[Address], copies: Sequence[int]) -> None:
         """Durably queue chunks that this node lacks. `copies` has the number of known copies of each.
 
         Raises StoreError if some items cannot be written, for example because the disk is full.
@@ -102,14 +102,14 @@ class PendingCopies:
         self._report_length()
         self._wake()
 
-    def returned(self, peer: NodeId) -> None:
+    def peer_returned(self, peer: NodeId) -> None:
         """Make the items for `peer` due now, along with those that need a source, because `peer` is reachable again."""
         self._returned |= dict.fromkeys((peer, self._node, *self._sourceless))
         self._sourceless.clear()
         self.returns += 1
         self._wake()
 
-    def hurry(self) -> None:
+    def retry_now(self) -> None:
         """Make all items due now, regardless of their backoff."""
         self._returned[None] = None
         self.returns += 1
@@ -136,7 +136,7 @@ class PendingCopies:
         async with self._flushing:
             while self._returned:
                 returned = next(iter(self._returned))
-                await asyncio.to_thread(self._queue.hurry, returned, self._clock.wall())
+                await asyncio.to_thread(self._queue.retry_now, returned, self._clock.wall())
                 self._returned.pop(returned, None)
             for copies in sorted(set(self._buffered.values())):
                 items = [item for item, known in self._buffered.items() if known == copies]
@@ -185,7 +185,7 @@ class PendingCopies:
             self._returned[holder] = None
             self._wake()
 
-    async def forget(self, addresses: Sequence[Address]) -> None:
+    async def discard(self, addresses: Sequence[Address]) -> None:
         """Drop the items of chunks that garbage collection has deleted.
 
         Otherwise repair would fetch them back from a node that is slower to delete, or that has a deletion hold.
@@ -197,9 +197,9 @@ class PendingCopies:
             await asyncio.to_thread(self._queue.forget, addresses)
             self._report_length()
 
-    def give_back(self, items: Sequence[Item]) -> None:
+    def requeue(self, items: Sequence[Item]) -> None:
         """Return taken items to the queue unprocessed. Items that are already done are ignored."""
-        self._queue.give_back(items)
+        self._queue.requeue(items)
 
     async def oldest_s(self, least: int, most: int) -> float:
         """Return the age of the oldest item whose chunk has between `least` and `most` copies, or -1 if there is
@@ -222,7 +222,7 @@ class PendingCopies:
             event.set()
 
 
-class Mover:
+class ChunkMover:
     """Transfers chunks for repair: fetches them for this node, or sends them to another node.
 
     Every transfer can be cancelled and repeated safely. All data is verified against its address and counts towards the
@@ -247,11 +247,11 @@ class Mover:
         self.node, self._peers, self._members = context.node, context.peers, context.members
         self._store, self._chunks, self._bandwidth = store, chunks, bandwidth
         self._restored, self._referenced = restored, referenced
-        self._window = Budget(MOVED_WINDOW_BYTES)
+        self._window = Budget(REPAIR_WINDOW_BYTES)
         self._size_bytes = CHUNK_BYTES_DEFAULT  # the size of the last chunk, as an estimate for the next
         self._unbatched_until: dict[NodeId, float] = {}  # nodes for which a batch failed recently
 
-    async def settle(self, address: Address, holder: NodeId) -> int:
+    async def ensure_copy(self, address: Address, holder: NodeId) -> int:
         """Make sure that `holder` has a copy of the chunk, if it still needs one. Return the number of bytes
         transferred.
 
@@ -262,7 +262,7 @@ class Mover:
         if member is None or not member.placed:
             return 0
         estimate = self._size_bytes
-        await self._window.take(estimate)
+        await self._window.acquire(estimate)
         try:
             return await (self._restore(address) if holder == self.node else self._send_one(address, holder))
         except (ChunkNotFound, ChunkCorrupt, PeerError) as error:
@@ -274,7 +274,7 @@ class Mover:
                 raise
             return 0  # garbage collected in the meantime
         finally:
-            self._window.give_back(estimate)
+            self._window.release(estimate)
 
     async def restore_small(self, addresses: Sequence[Address]) -> dict[Address, int]:
         """Fetch small chunks that this node lacks in batches, and fsync them together.
@@ -285,28 +285,28 @@ class Mover:
         if not addresses or member is None or not member.placed or not self._can_batch(self.node):
             return {}
         batch_bytes = self._batch_bytes()
-        await self._window.take(batch_bytes)
+        await self._window.acquire(batch_bytes)
         try:
             there = await self._store.which_here(addresses)
             absent = [address for address, is_there in zip(addresses, there, strict=True) if not is_there]
-            await self._bandwidth.take(batch_bytes)
+            await self._bandwidth.acquire(batch_bytes)
             size = 0
             try:
                 found = await self._chunks.fetch_small(absent, batch_bytes)
                 size = sum(map(len, found.values()))
             finally:
-                self._bandwidth.give_back(batch_bytes - size)
+                self._bandwidth.refund(batch_bytes - size)
             await self._store.put_many(list(found.items()), verify=False)
         except StoreError:
             self._disable_batching(self.node)
             return {}
         finally:
-            self._window.give_back(batch_bytes)
+            self._window.release(batch_bytes)
         for address, data in found.items():
             self._restored(address, len(data))
         return {address: len(data) for address, data in found.items()}
 
-    async def hand_over_small(self, items: Sequence[Item]) -> dict[Item, int]:
+    async def send_small(self, items: Sequence[Item]) -> dict[Item, int]:
         """Send small chunks to the nodes that lack them, with one query and one batch per node.
 
         Returns the bytes sent for each item that is now complete. Call `ensure_copy` for the others, which also reports
@@ -332,17 +332,17 @@ class Mover:
 
     async def _send_batch(self, holder: NodeId, addresses: Sequence[Address]) -> dict[Address, int]:
         """Send `holder` one batch with those chunks that are small and intact on this node. Return their sizes."""
-        if self._peers.protocol(holder) < CHUNKS_TOGETHER or not self._can_batch(holder):
+        if self._peers.protocol(holder) < PROTOCOL_CHUNK_BATCHES or not self._can_batch(holder):
             return {}
         batch_bytes = min(self._batch_bytes(), DISTANT_BATCH_BYTES if self._chunks.distance(holder) else BATCH_BYTES)
-        await self._window.take(batch_bytes)
+        await self._window.acquire(batch_bytes)
         try:
             found = await self._store.get_many(addresses, batch_bytes)
             parts = await asyncio.to_thread(intact, addresses, found)
             sizes = {address: len(part) for address, part in zip(addresses, parts, strict=True) if part}
             size = sum(sizes.values())
             if sizes:
-                await self._bandwidth.take(size)
+                await self._bandwidth.acquire(size)
                 digests = b"".join(address.digest for address in sizes)
                 request = StoreChunks(digests, list(sizes.values()), size, self._chunks.fence.newest)
                 await self._peers.send_bytes(holder, request, b"".join(parts), timeout_s=SEND_TIMEOUT_S)
@@ -350,10 +350,10 @@ class Mover:
             self._disable_batching(holder)
             return {}
         finally:
-            self._window.give_back(batch_bytes)
+            self._window.release(batch_bytes)
         return sizes
 
-    def is_away(self, node: NodeId) -> bool:
+    def is_unreachable(self, node: NodeId) -> bool:
         """Return whether `node` is another node that this node cannot reach."""
         return node != self.node and node not in self._peers.alive()
 
@@ -371,7 +371,7 @@ class Mover:
         """Return the maximum size of a batch, which is at most what the bandwidth limit allows in one second."""
         return min(BATCH_BYTES, self._bandwidth.limit or BATCH_BYTES)
 
-    def pace_in_words(self) -> str:
+    def limit_text(self) -> str:
         """Return the repair bandwidth limit as text for users, or "" if there is no limit."""
         limit = self._bandwidth.limit
         return f"at most {limit:,} bytes a second" if limit else ""
@@ -419,13 +419,13 @@ class Mover:
         known.
         """
         estimate = self._size_bytes
-        await self._bandwidth.take(estimate)
+        await self._bandwidth.acquire(estimate)
         size = 0
         try:
-            data = await self._chunks.fetch(address, elsewhere=elsewhere)
+            data = await self._chunks.fetch(address, remote_only=elsewhere)
             size = self._size_bytes = len(data)
         finally:
-            self._bandwidth.give_back(estimate - size)
+            self._bandwidth.refund(estimate - size)
         return data
 
 
@@ -446,14 +446,14 @@ class Resync:
 
     name = "resync"
 
-    def __init__(self, *, owed: PendingCopies, mover: Mover, members: MemberList) -> None:
-        self._pending, self._mover, self._members = owed, mover, members
-        self.figures = WorkerStats()
-        self._wake = owed.listen()
+    def __init__(self, *, pending: PendingCopies, mover: ChunkMover, members: MemberList) -> None:
+        self._pending, self._mover, self._members = pending, mover, members
+        self.stats = WorkerStats()
+        self._wake = pending.listen()
 
     def _copies(self) -> tuple[int, int]:
         """Return the range of existing copies (minimum and maximum) of the chunks that this worker handles."""
-        return 0, self._members.layout.wanted_copies() - 1
+        return 0, self._members.layout.target_copies() - 1
 
     async def step(self) -> bool:
         """Write new items to the queue, then process the next few that are due. Return whether there were any."""
@@ -462,7 +462,7 @@ class Resync:
         await self._count()
         items = await self._pending.take(BATCH_CHUNKS, *self._copies())
         if items:
-            await work_off(items, self._pending, self._mover, self.figures)
+            await process_items(items, self._pending, self._mover, self.stats)
             await self._count()
         return bool(items)
 
@@ -471,12 +471,12 @@ class Resync:
         await self._pending.wait(self._wake)
 
     async def _count(self) -> None:
-        self.figures.waiting = self._pending.length(*self._copies())
-        self.figures.oldest_s = await self._pending.oldest_s(*self._copies())
-        self.figures.detail = self._mover.pace_in_words()
+        self.stats.waiting = self._pending.length(*self._copies())
+        self.stats.oldest_s = await self._pending.oldest_s(*self._copies())
+        self.stats.detail = self._mover.limit_text()
 
 
-async def work_off(items: list[Item], pending: PendingCopies, mover: Mover, stats: WorkerStats) -> None:
+async def process_items(items: list[Item], pending: PendingCopies, mover: ChunkMover, stats: WorkerStats) -> None:
     """Process `items`: small chunks in batches, then up to `CONCURRENCY` others individually.
 
     Failed and unprocessed items stay in the queue. Raises StoreError if results cannot be written to the queue; those
@@ -488,13 +488,13 @@ async def work_off(items: list[Item], pending: PendingCopies, mover: Mover, stat
         if len(items) > CONCURRENCY:
             restored = await mover.restore_small([address for address, holder in items if holder == mover.node])
             completed = {(address, mover.node): size for address, size in restored.items()}
-            completed |= await mover.hand_over_small(items)
+            completed |= await mover.send_small(items)
         if completed:
             await pending.done(list(completed))
             stats.done += len(completed)
             stats.done_bytes += sum(completed.values())
         others = [item for item in items if item not in completed]
-        pending.give_back(others[CONCURRENCY:])
+        pending.requeue(others[CONCURRENCY:])
         others = others[:CONCURRENCY]
         outcomes = await asyncio.gather(*(_try_copy(item, mover) for item in others))
         done = [item for item, outcome in zip(others, outcomes, strict=True) if isinstance(outcome, int)]
@@ -505,15 +505,15 @@ async def work_off(items: list[Item], pending: PendingCopies, mover: Mover, stat
             if isinstance(outcome, int):
                 stats.done += 1
                 stats.done_bytes += outcome
-            elif mover.is_away(item[1]):
+            elif mover.is_unreachable(item[1]):
                 unreachable[item[1]] = str(outcome)
             else:
                 await pending.failed(item, str(outcome), returns, sourceless=_is_sourceless(outcome, item))
         for holder, error in unreachable.items():
             await pending.postpone(holder, error, returns)
-        pending.give_back([item for item in others if item[1] in unreachable])
+        pending.requeue([item for item in others if item[1] in unreachable])
     except BaseException:
-        pending.give_back(items)
+        pending.requeue(items)
         raise
 
 
@@ -522,9 +522,9 @@ def _is_sourceless(error: DfsError, item: Item) -> bool:
     return isinstance(error, ChunkNotFound) or (isinstance(error, PeerError) and error.node != str(item[1]))
 
 
-async def _try_copy(item: Item, mover: Mover) -> int | DfsError:
+async def _try_copy(item: Item, mover: ChunkMover) -> int | DfsError:
     try:
-        return await mover.settle(*item)
+        return await mover.ensure_copy(*item)
     except DfsError as error:
         return error
 
@@ -560,7 +560,7 @@ class _SurplusCopy:
     attempts: int = 0
 
 
-class Surplus:
+class SurplusCopies:
     """Deletes this node's misplaced copies, once every node that should hold the chunk has confirmed its own copy.
 
     Intermittent nodes that are offline need not confirm.
@@ -589,11 +589,11 @@ class Surplus:
         store: ChunkStore,
         locks: AddressLocks,
         newest: Callable[[], int],
-        owe: Callable[[Address, NodeId, int], None],
+        report_missing: Callable[[Address, NodeId, int], None],
         referenced: Callable[[Sequence[Address]], Awaitable[list[bool]]],
         chunks: ChunkManager,
     ) -> None:
-        """`newest()` returns the log index of the newest known deletion record (`Fence.newest`).
+        """`newest()` returns the log index of the newest known deletion record (`GcFence.newest`).
 
         `report_missing` is called for each holder that lacks its copy, with the number of existing copies. `referenced`
         returns, for each address, whether the catalog references it. A vault has no catalog and treats every chunk that
@@ -601,7 +601,7 @@ class Surplus:
         """
         self._node, self._peers, self._members = context.node, context.peers, context.members
         self._clock, self._store, self._locks = context.clock, store, locks
-        self._newest, self._report_missing, self._referenced, self._chunks = newest, owe, referenced, chunks
+        self._newest, self._report_missing, self._referenced, self._chunks = newest, report_missing, referenced, chunks
         self._known: dict[Address, _SurplusCopy] = {}
 
     def release(self, addresses: Sequence[Address], as_of: int, copies: bytes = b"") -> None:
@@ -618,7 +618,7 @@ class Surplus:
             elif len(self._known) < KNOWN_MAX:
                 self._known[address] = _SurplusCopy(as_of, now, now, wanted, bool(copies))
 
-    def hurry(self) -> None:
+    def retry_now(self) -> None:
         """Make all queued copies due now, regardless of their backoff."""
         now = self._clock.now()
         for known in self._known.values():
@@ -653,7 +653,7 @@ class Surplus:
         placed = {address: holders(address.digest, layout, self._known[address].copies) for address in batch}
         found = await self._confirm(placed, layout.revision)
         safe = [address for address in batch if self._is_safe(address, placed[address], found, layout)]
-        until = self._clock.now() + LEAVE_S / 2
+        until = self._clock.now() + DELETION_WAIT_S / 2
         unneeded = await self._unneeded(safe)
         deleted = []
         for address in batch:
@@ -675,7 +675,7 @@ class Surplus:
         )
         insists = self._clock.now() - min(self._known[address].since for address in asked) > UNRESPONSIVE_S
         try:
-            agreed = await ask_all(self._chunks, request, insists=insists)
+            agreed = await approve_on_all_nodes(self._chunks, request, ignore_errors=insists)
         except DfsError:
             return unneeded
         for address, is_agreed in zip(asked, agreed, strict=True):
@@ -733,10 +733,12 @@ class Surplus:
     ) -> bool:
         """Return whether all proper holders have confirmed their copies, and queue repairs for missing or bad ones."""
         states = {
-            node: found.get((node, address)) for node in placed if node not in layout.guests or (node, address) in found
+            node: found.get((node, address))
+            for node in placed
+            if node not in layout.intermittent or (node, address) in found
         }
         verified = sum(state == GOOD for state in states.values())
-        copies = layout.wanted_copies(self._known[address].copies)
+        copies = layout.target_copies(self._known[address].copies)
         if verified < max(1, copies, len(states)):  # at least 1, since the local copy may be the last
             for node, state in states.items():
                 if state in (MISSING, BAD):
@@ -773,12 +775,14 @@ class Rebalance(Resync):
 
     name = "rebalance"
 
-    def __init__(self, *, owed: PendingCopies, mover: Mover, surplus: Surplus, members: MemberList) -> None:
-        super().__init__(owed=owed, mover=mover, members=members)
+    def __init__(
+        self, *, pending: PendingCopies, mover: ChunkMover, surplus: SurplusCopies, members: MemberList
+    ) -> None:
+        super().__init__(pending=pending, mover=mover, members=members)
         self._surplus = surplus
 
     def _copies(self) -> tuple[int, int]:
-        return self._members.layout.wanted_copies(), COPIES_MAX
+        return self._members.layout.target_copies(), COPIES_MAX
 
     async def step(self) -> bool:
         """Move the next few chunks, or if none is due, delete the next few misplaced copies. Return whether any were
@@ -789,7 +793,7 @@ class Rebalance(Resync):
         if not self._surplus.is_due:
             return False
         deleted = await self._surplus.step()
-        self.figures.done += len(deleted)
+        self.stats.done += len(deleted)
         if deleted:
             _log.info("deleted %d surplus copies after all holders confirmed theirs", len(deleted))
         await self._count()
@@ -801,7 +805,7 @@ class Rebalance(Resync):
 
     async def _count(self) -> None:
         await super()._count()
-        stats, surplus = self.figures, self._surplus
+        stats, surplus = self.stats, self._surplus
         stats.waiting += surplus.length
         stats.oldest_s = max(stats.oldest_s, surplus.oldest_s)
         if surplus.length:

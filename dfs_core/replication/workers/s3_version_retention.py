@@ -9,10 +9,10 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from dfs_core.errors import IntegrityError
 from dfs_core.model.default_retention import DefaultLock, default_lock
-from dfs_core.model.ids import FOLDER_PART, spellings
+from dfs_core.model.ids import FOLDER_PART, normal_forms
 from dfs_core.model.s3_versioning import CREATED, Spans, spans_of, visible
 from dfs_core.model.version import Version
-from dfs_core.model.version_retention import Aged
+from dfs_core.model.version_retention import VersionAge
 from dfs_core.replication.files.reader import FileReader
 
 _HISTORY_PAGE = 16
@@ -29,7 +29,7 @@ class BucketVersions:
         self._reader = reader
         self._known: dict[str, tuple[Spans, int]] = {}
 
-    def kept(self, key: str, rows: Sequence[Aged]) -> set[int]:
+    def kept(self, key: str, rows: Sequence[VersionAge]) -> set[int]:
         """Return the numbers of the versions of `key` that must not expire, because S3 versioning makes them visible.
 
         For the bucket's own entry, this includes the version that holds the bucket's configuration. If that entry is
@@ -68,7 +68,7 @@ class BucketVersions:
 
         The attributes are None if the entry is damaged, and empty if the folder was not created as an S3 bucket.
         """
-        for key in spellings(f"{bucket}/{FOLDER_PART}"):
+        for key in normal_forms(f"{bucket}/{FOLDER_PART}"):
             for version in self._history(key):
                 if version.removed:
                     break

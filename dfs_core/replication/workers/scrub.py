@@ -30,7 +30,7 @@ import msgspec
 from dfs_core.encoding.admin_messages import ScrubStatus
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError
 from dfs_core.limits import MIB
-from dfs_core.model.ids import BUCKET_COUNT, EMPTY, Address, BucketSum
+from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, PartitionSum
 from dfs_core.replication.log.context import NodeContext
 from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.store.base import ChunkStore, intact
@@ -82,7 +82,7 @@ class Scrub:
         state: NodeState,
         period_ms: Callable[[], int],
         damaged_here: Callable[[Address, str], Awaitable[None]],
-        passed: Callable[[int, BucketSum, int], None],
+        passed: Callable[[int, PartitionSum, int], None],
     ) -> None:
         """`damaged_here` is called to quarantine and replace a damaged copy.
 
@@ -92,17 +92,17 @@ class Scrub:
         self._clock, self._events = context.clock, context.events
         self._store, self._state, self._period_ms = store, state, period_ms
         self._damaged_here, self._passed = damaged_here, passed
-        self.figures = WorkerStats()
+        self.stats = WorkerStats()
         self._pass: ScrubPass | None = None
         self._since = self._saved_at = context.clock.now()
-        self._partition, self._checksum = 0, EMPTY  # the current partition and its checksum so far
+        self._partition, self._checksum = 0, EMPTY_SUM  # the current partition and its checksum so far
         self._total = 0
         self._replaced: set[Address] = set()  # found damaged in this pass; the new copy may come up again
         self._wake = asyncio.Event()
         self._checks: list[Callable[[], object]] = []
         self._catalog_error = ""
 
-    def follow(self, check: Callable[[], object]) -> None:
+    def add_database_check(self, check: Callable[[], object]) -> None:
         """Register a database check to run in a thread at the end of each pass.
 
         `check` must read one of this node's databases completely, and raise StoreError if it is damaged.
@@ -254,23 +254,23 @@ class Scrub:
 
     def _count(self, scrub_pass: ScrubPass, size_bytes: int) -> None:
         scrub_pass.checked += 1
-        self.figures.done += 1
-        self.figures.done_bytes += size_bytes
+        self.stats.done += 1
+        self.stats.done_bytes += size_bytes
 
     def _finish_partitions(self, page: Sequence[tuple[Address, int]]) -> None:
         """Add `page` to the running checksum, and report the partitions that it completes. An empty page completes
         all.
         """
         for address, _ in page:
-            self._advance_to(address.bucket)
+            self._advance_to(address.partition)
             self._checksum = self._checksum.plus(address.digest)
         if not page:
-            self._advance_to(BUCKET_COUNT)
+            self._advance_to(PARTITION_COUNT)
 
     def _advance_to(self, partition: int) -> None:
         if self._partition < partition:
             self._passed(self._partition, self._checksum, partition)
-            self._partition, self._checksum = partition, EMPTY
+            self._partition, self._checksum = partition, EMPTY_SUM
 
     async def _end(self, scrub_pass: ScrubPass) -> None:
         """Finish a pass: check the databases, correct the counters, report the result, and start the next pass."""
@@ -319,7 +319,7 @@ class Scrub:
         self._pass, self._since = scrub_pass, self._clock.now()
         self._replaced.clear()
         after = Address(scrub_pass.after) if scrub_pass.after else None
-        self._partition, self._checksum = after.bucket if after else 0, EMPTY
+        self._partition, self._checksum = after.partition if after else 0, EMPTY_SUM
 
     async def _save(self) -> None:
         assert self._pass is not None
@@ -340,8 +340,8 @@ class Scrub:
 
     def _update_stats(self, scrub_pass: ScrubPass) -> None:
         share = _share(scrub_pass.after)
-        self.figures.waiting = max(0, self._total - scrub_pass.checked) if scrub_pass.hurried else 0
-        self.figures.detail = f"{share:.0%} of {'a requested pass' if scrub_pass.hurried else 'this pass'}"
+        self.stats.waiting = max(0, self._total - scrub_pass.checked) if scrub_pass.hurried else 0
+        self.stats.detail = f"{share:.0%} of {'a requested pass' if scrub_pass.hurried else 'this pass'}"
 
 
 def _share(after: bytes) -> float:

@@ -58,7 +58,7 @@ class Hours(NamedTuple):
             raise InvalidInput(f"hours must be a range like 1-6 or 22-6, or 'any', not {text[:20]!r}")
         return cls(int(first), int(last))
 
-    def closed_s(self, wall_s: float) -> float:
+    def seconds_until_start(self, wall_s: float) -> float:
         """Return the seconds from the time `wall_s` until these hours begin, or 0 if it is within them."""
         now = datetime.datetime.fromtimestamp(wall_s)
         hour = now.hour + now.minute / 60 + now.second / 3600
@@ -89,7 +89,7 @@ class Worker(Protocol):
         ...
 
     @property
-    def figures(self) -> WorkerStats:
+    def stats(self) -> WorkerStats:
         """The worker's statistics. It is always the same object, and is up to date after each step."""
         ...
 
@@ -105,7 +105,7 @@ class Worker(Protocol):
         ...
 
 
-class Runner:
+class WorkerRunner:
     """Runs one worker in a loop, with throttling, pausing and backoff after errors.
 
     Call `run` once. The other methods may be called at any time from the same event loop.
@@ -150,14 +150,14 @@ class Runner:
         self.hours = hours
         self._interrupt()
 
-    def hurry(self) -> None:
+    def run_now(self) -> None:
         """Start the next step now, even outside the worker's hours, unless the worker is paused."""
         self._wake_requested = self._ignore_hours = True
         self._interrupt()
 
     def status(self) -> WorkerStatus:
         """Return the worker's current state, statistics and last error."""
-        stats, now = self.worker.figures, self._clock.now()
+        stats, now = self.worker.stats, self._clock.now()
         self._rate = self._rate.observe(now, stats.done)
         self._rate_bytes = self._rate_bytes.observe(now, stats.done_bytes)
         return WorkerStatus(
@@ -194,7 +194,11 @@ class Runner:
             self._state = "stopped"
 
     def _until_hours_s(self) -> float:
-        return self.hours.closed_s(self._clock.wall()) if self.hours is not None and not self._ignore_hours else 0.0
+        return (
+            self.hours.seconds_until_start(self._clock.wall())
+            if self.hours is not None and not self._ignore_hours
+            else 0.0
+        )
 
     async def _run_step(self) -> None:
         """Run one step, then sleep for throttling or backoff, or wait for more work."""
@@ -268,14 +272,14 @@ class WorkerPool:
     def __init__(self, context: NodeContext, state: NodeState) -> None:
         """Status changes are published on `context.events` as WorkerReported, at most once a second for each worker."""
         self._state, self._clock, self._events = state, context.clock, context.events
-        self._runners: dict[str, Runner] = {}
+        self._runners: dict[str, WorkerRunner] = {}
         self._published: dict[str, WorkerStatus] = {}
 
     def add(self, worker: Worker, *, pace: float = PACE_DEFAULT) -> None:
         """Add `worker`, with `pace` as its default if none is saved. Raises ValueError if its name is already taken."""
         if worker.name in self._runners:
             raise ValueError(f"two workers are called {worker.name}")
-        self._runners[worker.name] = Runner(worker, self._clock, pace=pace, named=self._events.named)
+        self._runners[worker.name] = WorkerRunner(worker, self._clock, pace=pace, named=self._events.name_nodes)
 
     def listing(self) -> list[WorkerStatus]:
         """Return the status of each worker, in the order in which they were added."""
@@ -285,9 +289,9 @@ class WorkerPool:
         """Return the status of the worker `name`. Raises NotFound if this node has no such worker."""
         return self._runner(name).status()
 
-    def hurry(self, name: str) -> None:
+    def run_now(self, name: str) -> None:
         """Make the worker `name` start its next step now. Raises NotFound if this node has no such worker."""
-        self._runner(name).hurry()
+        self._runner(name).run_now()
 
     async def set(self, name: str, action: str, pace: float = 0.0, hours: str = "any") -> WorkerStatus:
         """Apply `action` ("pause", "resume", "pace" or "hours") to the worker `name`, save it, and return the new
@@ -331,7 +335,7 @@ class WorkerPool:
                 group.create_task(runner.run(), name=name)
             group.create_task(self._report_periodically(), name="worker reports")
 
-    def _runner(self, name: str) -> Runner:
+    def _runner(self, name: str) -> WorkerRunner:
         runner = self._runners.get(name)
         if runner is None:
             raise NotFound(f"there is no worker {name[:40]!r} on this node; there are {', '.join(self._runners)}")

@@ -23,9 +23,9 @@ from dfs_core.encoding.control_messages import (
     StoreFiles,
     StoreFileWith,
 )
-from dfs_core.model.ids import FOLDER_PART, spellings
-from dfs_core.model.s3_versioning import CREATED, has_rules
-from dfs_core.server.api.keys import Lookup, Progress, catch_up_or_fail
+from dfs_core.model.ids import FOLDER_PART, normal_forms
+from dfs_core.model.s3_versioning import CREATED, has_configuration
+from dfs_core.server.api.keys import LogProgress, Lookup, catch_up_or_fail
 
 _VERSIONS_SCANNED_MAX = 100
 # How many plain versions may follow the version with the configuration. The history keeps only the last few versions of
@@ -33,16 +33,16 @@ _VERSIONS_SCANNED_MAX = 100
 _NEWER_VERSIONS_MAX = 5
 
 
-class BucketRules:
+class BucketGuard:
     """Decides whether a request would change the configuration of a bucket."""
 
-    def __init__(self, log: Progress, catalog: CatalogReader, lookup: Lookup) -> None:
+    def __init__(self, log: LogProgress, catalog: CatalogReader, lookup: Lookup) -> None:
         self._log, self._catalog, self._lookup = log, catalog, lookup
 
-    async def changed_by(self, request: msgspec.Struct) -> bool:
+    async def changes_configuration(self, request: msgspec.Struct) -> bool:
         """Return whether `request` would write, remove or supersede the configuration of a bucket."""
         given = _attributes_in(request)
-        if any(map(has_rules, given)):
+        if any(map(has_configuration, given)):
             return True
         # A version with CREATED supersedes all earlier versions of the entry.
         supersedes = any(CREATED in each for each in given)
@@ -57,7 +57,7 @@ class BucketRules:
     def _changes(self, request: msgspec.Struct, written: list[str], removed: list[str], supersedes: bool) -> bool:
         if written and isinstance(request, CopyKey):
             copied = self._attributes_of(request.source, request.version)
-            if has_rules(copied):
+            if has_configuration(copied):
                 return True
             supersedes = CREATED in copied
         return any(self._versions_since_config(entry) >= 0 for entry in removed) or any(
@@ -68,7 +68,7 @@ class BucketRules:
         """Return the attributes of a version of `key` (0 means the newest), or an empty mapping if it does not
         exist.
         """
-        for spelled in spellings(key):
+        for spelled in normal_forms(key):
             found = self._catalog.history(spelled, 1, version + 1 if version else 0, heads=True)
             if found and not found[0].removed:
                 return dict(self._lookup.head_of(found[0]).attributes)
@@ -80,13 +80,13 @@ class BucketRules:
         Returns -1 if the bucket has no configuration. Such newer versions come from programs that know nothing about
         buckets and only store the folder's file mode.
         """
-        for spelled in spellings(entry):
+        for spelled in normal_forms(entry):
             for number, version in enumerate(self._catalog.history(spelled, _VERSIONS_SCANNED_MAX, heads=True)):
                 if version.removed:
                     break
                 attributes = dict(self._lookup.head_of(version).attributes)
                 if CREATED in attributes:
-                    if has_rules(attributes):
+                    if has_configuration(attributes):
                         return number
                     break
         return -1

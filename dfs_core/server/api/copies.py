@@ -9,10 +9,10 @@ from dfs_core.encoding.message import Done
 from dfs_core.encoding.space_messages import ChooseCopies, CopiesListed, FolderCopies, ListCopies
 from dfs_core.errors import InvalidInput, Refused
 from dfs_core.limits import COPIES_MAX
-from dfs_core.model.ids import check_key, known_spelling
-from dfs_core.model.layout import CHOOSES_COPIES
+from dfs_core.model.ids import check_key, known_normal_form
+from dfs_core.model.layout import LEVEL_FOLDER_COPIES
 from dfs_core.replication.log.context import FullContext
-from dfs_core.replication.log.feature_level import Levels
+from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.server.api.dispatch import answers
 from dfs_core.transport.exchange import Exchange
 
@@ -22,7 +22,7 @@ ID_BYTES = 16
 class FolderCopiesApi:
     """Handles the requests to list and set the number of copies per folder. Each full node has one instance."""
 
-    def __init__(self, context: FullContext, levels: Levels) -> None:
+    def __init__(self, context: FullContext, levels: FeatureLevels) -> None:
         self._context, self._catalog, self._levels = context, context.catalog, levels
 
     @answers(ListCopies)
@@ -40,7 +40,7 @@ class FolderCopiesApi:
         path = await asyncio.to_thread(self._normal_form, request.path)
         chosen = await asyncio.to_thread(self._catalog.folder_copies)
         if request.copies or path in chosen:
-            await self._levels.reach(CHOOSES_COPIES)
+            await self._levels.require(LEVEL_FOLDER_COPIES)
             command = SetCopies(self._context.token(ID_BYTES), path, request.copies)
             outcome = await self._context.consensus.propose(command)
             if outcome.reason:
@@ -56,7 +56,7 @@ class FolderCopiesApi:
         def is_known(one: str) -> bool:
             return self._catalog.current(one) is not None or bool(self._catalog.names(f"{one}/", "", 1))
 
-        return known_spelling(check_key(path.rstrip("/")), is_known)
+        return known_normal_form(check_key(path.rstrip("/")), is_known)
 
     def _folders(self, path: str, *, sizes: bool) -> list[FolderCopies]:
         """Return the number of copies of the folder `path`. Does blocking I/O.
@@ -80,7 +80,7 @@ class FolderCopiesApi:
         shown = [path] if path else [*own]
         numbers = [copies or layout.copies for copies in self._catalog.copies_for(shown)]
         return [
-            FolderCopies(each, copies, each in chosen, *own[each], own[each][1] * layout.wanted_copies(copies))
+            FolderCopies(each, copies, each in chosen, *own[each], own[each][1] * layout.target_copies(copies))
             for each, copies in zip(shown, numbers, strict=True)
         ]
 

@@ -33,7 +33,7 @@ from dfs_core.errors import DfsError, FileDamaged, NotAllowed, StaleLayout
 from dfs_core.transport.exchange import Exchange, Handler
 
 REPAIR_ADVICE = ". This node is repairing itself: try again in a moment, or use another full node"
-LEVEL_WAIT_S = 2.0
+CATCH_UP_TIMEOUT_S = 2.0
 CATCH_UP_POLL_S = 0.02
 ALLOWED_BEHIND: tuple[type[msgspec.Struct], ...] = (
     AskMembers,
@@ -87,9 +87,9 @@ class Dispatcher:
         *,
         applied: Callable[[], int],
         clock: Clock,
-        instead: Callable[[], str] = str,
-        named: Callable[[str], str] = str,
-        check: Callable[[Exchange], Awaitable[None]] | None = None,
+        redirection: Callable[[], str] = str,
+        with_names: Callable[[str], str] = str,
+        authorize: Callable[[Exchange], Awaitable[None]] | None = None,
     ) -> None:
         """`applied()` returns the revision of this node's member list.
 
@@ -97,8 +97,8 @@ class Dispatcher:
         used. `with_names(text)` replaces node ids by names in errors that go to clients. `authorize(exchange)` raises
         an error if an operator lacks the permission for a request.
         """
-        self._applied, self._clock, self._redirection, self._with_names = applied, clock, instead, named
-        self._authorize = check
+        self._applied, self._clock, self._redirection, self._with_names = applied, clock, redirection, with_names
+        self._authorize = authorize
         self._handlers: dict[type[msgspec.Struct], Handler] = {}
 
     def add(self, part: object) -> None:
@@ -133,7 +133,7 @@ class Dispatcher:
             raise
 
     async def _wait_until_caught_up(self, read_to: int) -> None:
-        deadline = self._clock.now() + LEVEL_WAIT_S
+        deadline = self._clock.now() + CATCH_UP_TIMEOUT_S
         while self._applied() < read_to:
             if self._clock.now() >= deadline:
                 raise StaleLayout(

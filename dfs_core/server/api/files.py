@@ -46,35 +46,35 @@ from dfs_core.errors import (
     OutcomeUnknown,
 )
 from dfs_core.limits import (
+    BATCH_BYTES_MAX,
     CLIENT_BLOCK_BYTES,
     COPIES_MAX,
     FILE_BYTES_MAX,
-    FOUND_FILES_MAX,
-    GROUP_BYTES_MAX,
     INLINE_BYTES_MAX,
+    LOOKUP_KEYS_MAX,
     MESSAGE_BYTES_MAX,
     MIB,
     SMALL_FILES_MAX,
 )
 from dfs_core.model.chunking import check_range
 from dfs_core.model.ids import NodeId, VersionId, check_key
-from dfs_core.model.layout import SERVES_OBJECTS
+from dfs_core.model.layout import LEVEL_S3
 from dfs_core.model.manifest import Attributes, attributes_of
 from dfs_core.model.version import stored_mode
-from dfs_core.replication.chunks.budget import Buffers
+from dfs_core.replication.chunks.budget import BufferPool
 from dfs_core.replication.events import EventBus
-from dfs_core.replication.files.batch_reader import Whole, read_together, retrieved_together
-from dfs_core.replication.files.batch_writer import NewFile, UploadBatcher, store_together
+from dfs_core.replication.files.batch_reader import WholeFile, read_batch, read_opened_batch
+from dfs_core.replication.files.batch_writer import NewFile, UploadBatcher, write_batch
 from dfs_core.replication.files.reader import FileReader, OpenVersion
-from dfs_core.replication.files.writer import ByteSource, Confirm, FileWriter, StoreRequest
+from dfs_core.replication.files.writer import ByteSource, Confirm, FileWriter, UploadRequest
 from dfs_core.replication.log.context import FullContext
-from dfs_core.replication.log.feature_level import Levels
+from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.keys import KeyFacts, Lookup
+from dfs_core.server.api.keys import KeyDescriber, Lookup
 from dfs_core.server.api.object_lock import ObjectLockApi
 from dfs_core.server.api.reservations import SpaceReservations
 from dfs_core.transport.exchange import Exchange
-from dfs_core.transport.fd_passing import PLACE_BYTES, TOKEN_BYTES, PassedFile, PassedFiles
+from dfs_core.transport.fd_passing import OFFSET_BYTES, TOKEN_BYTES, PassedFile, PassedFiles
 from dfs_core.util.rate import Rate
 
 REPORT_INTERVAL_S = 0.25  # between two progress reports of a transfer
@@ -111,18 +111,18 @@ class RunningTransfer:
             self._copies[str(holder)] = self._copies.get(str(holder), 0) + 1
         now = self._now()
         if self._state != "active":
-            self._transfers.tell(self)  # publish every late update: they are few, and any may be the last
+            self._transfers.publish(self)  # publish every late update: they are few, and any may be the last
         elif now - self._reported >= REPORT_INTERVAL_S:
             self._rate = self._rate.observe(now, self._done)
             self._reported = now
-            self._transfers.tell(self)
+            self._transfers.publish(self)
 
     def end(self, state: str, error: str = "") -> None:
         """Mark the transfer as ended. `state` is "done", "failed" or "cancelled"."""
         self._state, self._error, self._ended = state, error, self._now()
         self._transfers.ended(self)
 
-    def facts(self) -> Transfer:
+    def describe(self) -> Transfer:
         """Return the transfer's current state in the form that is sent to clients."""
         ended = self._state != "active"
         now = self._ended if ended else self._now()
@@ -147,7 +147,7 @@ class Transfers:
 
     def __init__(self, clock: Clock, events: EventBus) -> None:
         self.clock, self._events = clock, events
-        self.lent = PassedFiles()  # files that clients have passed and that no transfer uses yet
+        self.passed_files = PassedFiles()  # files that clients have passed and that no transfer uses yet
         self._active: dict[str, RunningTransfer] = {}
         self._ended: deque[RunningTransfer] = deque(maxlen=ENDED_KEPT)
 
@@ -161,7 +161,7 @@ class Transfers:
         transfer.task = asyncio.current_task()
         if listed:
             self._active[transfer.id] = transfer
-        self.tell(transfer)
+        self.publish(transfer)
         return transfer
 
     @asynccontextmanager
@@ -185,16 +185,16 @@ class Transfers:
             raise
         transfer.end("done")
 
-    def tell(self, transfer: RunningTransfer) -> None:
+    def publish(self, transfer: RunningTransfer) -> None:
         if transfer.listed and self._events.watched:
-            self._events.publish(TransferReported(transfer.facts()))
+            self._events.publish(TransferReported(transfer.describe()))
 
     def ended(self, transfer: RunningTransfer) -> None:
         self._active.pop(transfer.id, None)
         transfer.task = None
         if transfer.listed:
             self._ended.append(transfer)
-        self.tell(transfer)
+        self.publish(transfer)
 
     def cancel(self, transfer_id: str) -> bool:
         """Cancel the task of a transfer. Returns False if no active transfer has this id."""
@@ -206,13 +206,13 @@ class Transfers:
 
     def listing(self) -> list[Transfer]:
         """Return the active transfers, oldest first, followed by the ended ones, newest first."""
-        return [transfer.facts() for transfer in (*self._active.values(), *reversed(self._ended))]
+        return [transfer.describe() for transfer in (*self._active.values(), *reversed(self._ended))]
 
 
 PROGRESS_INTERVAL_BYTES = 4 * MIB  # between two progress messages to the client
 
 
-class LentSource:
+class PassedFileSource:
     """An upload source that reads the first `size` bytes from a file descriptor that the client has passed."""
 
     def __init__(self, file: PassedFile, size: int, exchange: Exchange) -> None:
@@ -241,7 +241,7 @@ class LentSource:
             raise InvalidInput("an upload that passes a file descriptor must not also send data")
 
 
-class LentTarget:
+class PassedFileTarget:
     """A download target that writes to a file descriptor that the client has passed, bypassing the connection."""
 
     def __init__(self, file: PassedFile, at: int, exchange: Exchange) -> None:
@@ -265,21 +265,21 @@ class LentTarget:
         self._file.close()
 
 
-async def target_of(exchange: Exchange, lent: PassedFiles) -> LentTarget | None:
+async def receive_target(exchange: Exchange, passed_files: PassedFiles) -> PassedFileTarget | None:
     """Receive the client's choice of target for a download, and return the passed file to write to.
 
     Returns None if the client wants to receive the data over the connection instead.
     """
-    header = bytearray(TOKEN_BYTES + PLACE_BYTES)
+    header = bytearray(TOKEN_BYTES + OFFSET_BYTES)
     if not await exchange.read_into(header):
         return None
     token, at = bytes(header[:TOKEN_BYTES]), int.from_bytes(header[TOKEN_BYTES:])
     if at > FILE_BYTES_MAX:
         raise InvalidInput(f"offset {at} exceeds the maximum file size")
-    return LentTarget(lent.take(token), at, exchange)
+    return PassedFileTarget(passed_files.take(token), at, exchange)
 
 
-class RetrievingApi:
+class DownloadApi:
     """Handles clients' requests to look up and download files."""
 
     def __init__(
@@ -287,13 +287,13 @@ class RetrievingApi:
         *,
         reader: FileReader,
         lookup: Lookup,
-        facts: KeyFacts,
+        describer: KeyDescriber,
         transfers: Transfers,
-        moved: Callable[[int, int], None],
+        count_bytes: Callable[[int, int], None],
     ) -> None:
         """`count_bytes(uploaded, downloaded)` updates the node's byte counters."""
-        self._reader, self._lookup, self._describer = reader, lookup, facts
-        self._transfers, self._count_bytes = transfers, moved
+        self._reader, self._lookup, self._describer = reader, lookup, describer
+        self._transfers, self._count_bytes = transfers, count_bytes
 
     @answers(RetrieveFile)
     async def _retrieve_file(self, exchange: Exchange, request: RetrieveFile) -> None:
@@ -321,7 +321,7 @@ class RetrievingApi:
                 self._count_bytes(0, end - start)
                 return
             await exchange.respond(follows)
-            passed = await target_of(exchange, self._transfers.lent) if waits else None
+            passed = await receive_target(exchange, self._transfers.passed_files) if waits else None
             with closing(passed) if passed is not None else nullcontext(exchange) as target:
                 async with aclosing(self._reader.stream(opened, start, end)) as parts:
                     async for part in parts:
@@ -332,8 +332,8 @@ class RetrievingApi:
 
     @answers(FindFiles)
     async def _find_files(self, exchange: Exchange, request: FindFiles) -> None:
-        if not 0 < len(request.keys) <= FOUND_FILES_MAX:
-            raise InvalidInput(f"a request can look up 1 to {FOUND_FILES_MAX} files")
+        if not 0 < len(request.keys) <= LOOKUP_KEYS_MAX:
+            raise InvalidInput(f"a request can look up 1 to {LOOKUP_KEYS_MAX} files")
         found = await self._lookup.find_currents(request.keys)
         files = [*map(self._found_file, found)]
         if request.size_max:
@@ -369,7 +369,7 @@ class RetrievingApi:
         if not any(wanted):
             return files
         with suppress(TimeoutError):
-            async with asyncio.timeout(PREFETCH_TIMEOUT_S), read_together(self._reader, wanted) as contents:
+            async with asyncio.timeout(PREFETCH_TIMEOUT_S), read_opened_batch(self._reader, wanted) as contents:
                 return [
                     file if whole is None else msgspec.structs.replace(file, content=b"".join(whole.content))
                     for file, whole in zip(files, contents, strict=True)
@@ -380,14 +380,14 @@ class RetrievingApi:
     async def _retrieve_files(self, exchange: Exchange, request: RetrieveFiles) -> None:
         if not 0 < len(request.files) <= SMALL_FILES_MAX:
             raise InvalidInput(f"a request can retrieve 1 to {SMALL_FILES_MAX} files")
-        if not 0 <= request.size_max <= GROUP_BYTES_MAX:
-            raise InvalidInput(f"a request can retrieve at most {GROUP_BYTES_MAX} bytes, not {request.size_max}")
+        if not 0 <= request.size_max <= BATCH_BYTES_MAX:
+            raise InvalidInput(f"a request can retrieve at most {BATCH_BYTES_MAX} bytes, not {request.size_max}")
         key = _folder_of([file.key for file in request.files])
         files = [(file.key, file.version) for file in request.files]
         size_max = request.size_max or len(files) * INLINE_BYTES_MAX
         async with (
             self._transfers.running("retrieve", key, -1, exchange, "the download was cancelled") as transfer,
-            retrieved_together(self._reader, files, size_max) as found,
+            read_batch(self._reader, files, size_max) as found,
         ):
             size = sum(one.head.size for one in found if one is not None)
             if request.size_max:
@@ -401,7 +401,7 @@ class RetrievingApi:
         self._count_bytes(0, size)
 
 
-class FilesApi(RetrievingApi):
+class FilesApi(DownloadApi):
     """Handles clients' uploads on a full node, in addition to the downloads of its base class."""
 
     def __init__(
@@ -411,18 +411,20 @@ class FilesApi(RetrievingApi):
         writer: FileWriter,
         reader: FileReader,
         lookup: Lookup,
-        facts: KeyFacts,
+        describer: KeyDescriber,
         transfers: Transfers,
-        moved: Callable[[int, int], None],
-        levels: Levels,
-        promises: SpaceReservations,
-        locking: ObjectLockApi,
+        count_bytes: Callable[[int, int], None],
+        levels: FeatureLevels,
+        reservations: SpaceReservations,
+        object_lock: ObjectLockApi,
     ) -> None:
         """`count_bytes(uploaded, downloaded)` updates the node's byte counters."""
-        super().__init__(reader=reader, lookup=lookup, facts=facts, transfers=transfers, moved=moved)
-        self._reservations, self._object_lock = promises, locking
+        super().__init__(
+            reader=reader, lookup=lookup, describer=describer, transfers=transfers, count_bytes=count_bytes
+        )
+        self._reservations, self._object_lock = reservations, object_lock
         self._consensus, self._token, self._writer, self._levels = context.consensus, context.token, writer, levels
-        self._batcher, self._buffers = UploadBatcher(writer), Buffers()
+        self._batcher, self._buffers = UploadBatcher(writer), BufferPool()
         self._attributes: dict[bytes, Attributes] = {}  # the attributes of uploads in progress, by upload id
 
     @answers(StoreFile)
@@ -434,7 +436,9 @@ class FilesApi(RetrievingApi):
         if not request.lent:
             await self._store(exchange, request, exchange)
             return
-        with closing(LentSource(self._transfers.lent.take(request.lent), request.size, exchange)) as source:
+        with closing(
+            PassedFileSource(self._transfers.passed_files.take(request.lent), request.size, exchange)
+        ) as source:
             await self._store(exchange, request, source, source.confirm)
 
     @answers(StoreFileWith)
@@ -448,7 +452,7 @@ class FilesApi(RetrievingApi):
     async def _store(
         self, exchange: Exchange, request: StoreFile, source: ByteSource, confirm: Confirm | None = None
     ) -> None:
-        store = StoreRequest(
+        store = UploadRequest(
             key=check_key(request.key),
             version_id=VersionId(request.id),
             size=request.size,
@@ -461,10 +465,10 @@ class FilesApi(RetrievingApi):
             store = replace(store, expects=request.expects, attributes=lambda: self._attributes[request.id])
         cancelled = f"the upload of {store.key!r} was cancelled; nothing was stored"
         async with self._transfers.running("store", store.key, store.size, exchange, cancelled) as transfer:
-            copies = await self._writer.chunks.wanted.for_keys([store.key])
-            needed = self._writer.needed(store, copies)
-            with self._reservations.of_store(source, store.size, needed, copies) as reserved:
-                stored = await self._batcher.store(store, reserved, reserved.following(transfer.moved))
+            copies = await self._writer.chunks.target_copies.for_keys([store.key])
+            needed = self._writer.write_quorum(store, copies)
+            with self._reservations.for_upload(source, store.size, needed, copies) as reserved:
+                stored = await self._batcher.store(store, reserved, reserved.track_progress(transfer.moved))
                 if not store.attributes():
                     await self._object_lock.lock_new(stored)
         self._count_bytes(stored.size, 0)
@@ -480,7 +484,7 @@ class FilesApi(RetrievingApi):
     async def _set_attributes(self, upload_id: bytes, given: dict[str, str]) -> None:
         self._attributes[upload_id] = attributes_of(given)  # before any await, so that the last request wins
         if given:
-            await self._levels.reach(SERVES_OBJECTS)
+            await self._levels.require(LEVEL_S3)
 
     @answers(StoreFiles)
     async def _store_files(self, exchange: Exchange, request: StoreFiles) -> None:
@@ -489,12 +493,12 @@ class FilesApi(RetrievingApi):
         if not 0 < len(request.files) == len(sizes) <= SMALL_FILES_MAX:
             raise InvalidInput(f"a request can store 1 to {SMALL_FILES_MAX} files, each with its size")
         size = sum(sizes)
-        if min(sizes) < 0 or size > GROUP_BYTES_MAX:
-            raise InvalidInput(f"a request can store at most {GROUP_BYTES_MAX} bytes, not {size}")
+        if min(sizes) < 0 or size > BATCH_BYTES_MAX:
+            raise InvalidInput(f"a request can store at most {BATCH_BYTES_MAX} bytes, not {size}")
         if not request.sizes:
             await exchange.respond(await self._store_batch(exchange, request.files, sizes, contents))
             return
-        with self._buffers.lent(size) as data:
+        with self._buffers.borrow(size) as data:
             if await exchange.read_into(data) != size:
                 raise FileChanged("the client sent fewer bytes than it had announced; nothing was stored")
             contents = [data[end - length :] for length, end in zip(sizes, accumulate(sizes), strict=True)]
@@ -507,18 +511,18 @@ class FilesApi(RetrievingApi):
         """Store a batch of small files. The batch is listed as one transfer, named after the files' common folder."""
         results = [*map(_store_request, files, sizes)]
         if any(file.attributes for file in files):
-            await self._levels.reach(SERVES_OBJECTS)
+            await self._levels.require(LEVEL_S3)
         size = sum(sizes)
         key = _folder_of([file.key for file in files])
         async with self._transfers.running("store", key, size, exchange, "the upload was cancelled") as transfer:
             chunks = [part[:length] for part, length in zip(contents, sizes, strict=True) if length > INLINE_BYTES_MAX]
-            copies = await self._writer.chunks.wanted.for_keys([file.key for file in files]) if chunks else 0
+            copies = await self._writer.chunks.target_copies.for_keys([file.key for file in files]) if chunks else 0
             valid = [
                 NewFile(one, content, transfer.moved)
                 for one, content in zip(results, contents, strict=True)
-                if isinstance(one, StoreRequest)
+                if isinstance(one, UploadRequest)
             ]
-            async with self._reservations.of_group(chunks, self._writer.needed(copies=copies), copies):
+            async with self._reservations.for_batch(chunks, self._writer.write_quorum(copies=copies), copies):
                 results_of_valid = await self._store_valid(valid) if valid else ()
             await self._object_lock.lock_new(
                 *(
@@ -529,7 +533,7 @@ class FilesApi(RetrievingApi):
             )
             stored = iter(results_of_valid)
         self._count_bytes(size, 0)
-        outcomes = [_outcome(next(stored) if isinstance(one, StoreRequest) else one) for one in results]
+        outcomes = [_outcome(next(stored) if isinstance(one, UploadRequest) else one) for one in results]
         return FilesStored(outcomes, self._writer.log_copies)
 
     async def _store_valid(self, files: Sequence[NewFile]) -> Sequence[FileStored | DfsError]:
@@ -540,9 +544,9 @@ class FilesApi(RetrievingApi):
         # A pooled (writable) buffer must not join a shared batch: it is reused when its client disconnects, while the
         # batch is still being written.
         if len(files) != 1 or files[0].request.size <= INLINE_BYTES_MAX or not files[0].memory.readonly:
-            return await store_together(self._writer, files)
+            return await write_batch(self._writer, files)
         try:
-            return [await self._batcher.store_whole(files[0])]
+            return [await self._batcher.store_from_memory(files[0])]
         except (NoMajority, NotEnoughCopies, OutcomeUnknown):
             raise
         except DfsError as error:
@@ -555,10 +559,10 @@ class FilesApi(RetrievingApi):
         await exchange.respond(StoreSettled(stored=not outcome.reason, version=outcome.version))
 
 
-def _store_request(file: SmallFile, size: int) -> StoreRequest | InvalidInput:
+def _store_request(file: SmallFile, size: int) -> UploadRequest | InvalidInput:
     try:
         attributes = attributes_of(file.attributes)
-        return StoreRequest(
+        return UploadRequest(
             key=check_key(file.key),
             version_id=VersionId(file.id),
             size=size,
@@ -578,7 +582,7 @@ def _outcome(result: FileStored | DfsError) -> SmallFileOutcome:
     return SmallFileOutcome(result.version, result.hash, "", "", {}, *counts)
 
 
-def _small_content(one: Whole | None, *, inline: bool = False) -> SmallContent:
+def _small_content(one: WholeFile | None, *, inline: bool = False) -> SmallContent:
     if one is None:
         return SmallContent()
     return SmallContent(b"".join(one.content) if inline else b"", one.head.content_hash.hex(), known=True)

@@ -49,8 +49,8 @@ from dfs_core.model.ids import (
     VersionId,
     check_key,
     is_hidden,
-    known_spelling,
-    spellings,
+    known_normal_form,
+    normal_forms,
     split_addresses,
 )
 from dfs_core.model.manifest import Head
@@ -77,7 +77,7 @@ UNKNOWN = -1
 RETRY_WINDOW_S = 600  # a client retries an unanswered request for a few minutes at most
 
 
-class Progress(Protocol):
+class LogProgress(Protocol):
     """The methods of `Consensus` that a reader needs in order to catch up with the log."""
 
     async def catch_up(self, *, leader_wait_s: float = ...) -> bool: ...
@@ -93,7 +93,7 @@ class Holders(Protocol):
     ) -> dict[NodeId, set[Address]]: ...
 
 
-class KeyFacts:
+class KeyDescriber:
     """Builds the descriptions of keys that clients receive: catalog entries, and which nodes hold the chunks."""
 
     def __init__(
@@ -213,7 +213,7 @@ class Lookup:
     If there is no leader, results come from this node's catalog as it is and are marked as stale.
     """
 
-    def __init__(self, log: Progress, reader: FileReader) -> None:
+    def __init__(self, log: LogProgress, reader: FileReader) -> None:
         self._log, self._reader = log, reader
 
     async def find(self, key: str, content_hash: str = "", version: int = 0) -> OpenVersion:
@@ -261,7 +261,7 @@ class Lookup:
     async def find_currents(self, keys: Sequence[str]) -> list[OpenVersion | DfsError]:
         """Find the current version of each key. For a key that fails, the list contains the error instead."""
         stale = not await self._log.catch_up()
-        versions = await self._reader.currents(keys)
+        versions = await self._reader.current_versions(keys)
         return [
             await self._open_or_error(key, version, stale=stale) for key, version in zip(keys, versions, strict=True)
         ]
@@ -276,7 +276,7 @@ class Lookup:
 
     async def _find(self, key: str, version: int, *, stale: bool) -> OpenVersion:
         """Find a version under `key` as it is spelled, or failing that under its other Unicode normal form."""
-        first, *others = spellings(check_key(key))
+        first, *others = normal_forms(check_key(key))
         try:
             return await self._reader.find(first, version, stale=stale)
         except (KeyNotFound, VersionNotFound):
@@ -289,7 +289,7 @@ class Lookup:
 _ATTEMPT_TIMEOUTS_S = (1.0, 1.0, 2.0, 4.0)  # one for each ReadIndex attempt; they add up to COMMIT_TIMEOUT_S
 
 
-async def catch_up_patiently(log: Progress) -> bool:
+async def catch_up_with_retries(log: LogProgress) -> bool:
     """Catch up with the log, waiting for a leader for up to the commit timeout. Returns False if none responds.
 
     A leader that has lost power or its network never responds, so the request is retried. The timeout grows with each
@@ -303,12 +303,12 @@ async def catch_up_patiently(log: Progress) -> bool:
     return False
 
 
-async def catch_up_or_fail(log: Progress) -> None:
+async def catch_up_or_fail(log: LogProgress) -> None:
     """Catch up with the log before a write, waiting for a leader for up to the commit timeout.
 
     Raises NoMajority if no leader confirms the commit index, in which case this node's catalog may be stale.
     """
-    if not await catch_up_patiently(log):
+    if not await catch_up_with_retries(log):
         raise log.no_majority()
 
 
@@ -331,22 +331,22 @@ CACHED_HEADS_MAX, CACHED_HEAD_BYTES_MAX = 8192, 512  # the cache's approximate l
 class KeyListings:
     """Handles clients' requests to list and search keys. Every listing first catches up with the log."""
 
-    def __init__(self, *, log: Progress, catalog: CatalogReader, lookup: Lookup, facts: KeyFacts) -> None:
-        self._log, self._catalog, self._lookup, self._describer = log, catalog, lookup, facts
+    def __init__(self, *, log: LogProgress, catalog: CatalogReader, lookup: Lookup, describer: KeyDescriber) -> None:
+        self._log, self._catalog, self._lookup, self._describer = log, catalog, lookup, describer
         self._inline = InlineRunner()
         self._heads: HeadCache = {}
 
     @answers(ListKeys)
     async def _list_keys(self, exchange: Exchange, request: ListKeys) -> None:
         _check_limit(request.limit)
-        stale = not await (catch_up_patiently(self._log) if request.patient else self._log.catch_up())
+        stale = not await (catch_up_with_retries(self._log) if request.patient else self._log.catch_up())
         if request.names:
             names, after = await asyncio.to_thread(self._names, request)
             await exchange.respond(KeyPage([], after, stale, names))
             return
         hashes, heads = request.hashes and not request.removed, self._head_cache()
         query = partial(self._catalog.list, heads=hashes, known=heads, removed=request.removed, at_ms=request.at_ms)
-        prefix = await asyncio.to_thread(known_spelling, request.prefix, lambda one: query(one, "", 1))
+        prefix = await asyncio.to_thread(known_normal_form, request.prefix, lambda one: query(one, "", 1))
         found = await asyncio.to_thread(_visible_page, partial(query, prefix), request.after, request.limit, prefix)
         versions, more = _page_of(found, request.limit, heads)
         entries = (
@@ -370,14 +370,14 @@ class KeyListings:
     def _list_with_delimiter(self, request: ListLevel, stale: bool) -> LevelPage:
         hashes, heads = request.hashes and not request.removed, self._head_cache()
         query = partial(
-            self._catalog.one_level,
+            self._catalog.list_with_delimiter,
             delimiter=request.delimiter,
             heads=hashes,
             known=heads,
             removed=request.removed,
             at_ms=request.at_ms,
         )
-        prefix = known_spelling(request.prefix, lambda one: query(one, "", 1))
+        prefix = known_normal_form(request.prefix, lambda one: query(one, "", 1))
         found = _visible_page(partial(query, prefix), request.after, request.limit, prefix)
         entries: list[KeyEntry] = []
         folders: list[str] = []
@@ -413,7 +413,7 @@ class KeyListings:
         end).
         """
         names = partial(self._catalog.names, at_ms=request.at_ms)
-        prefix = known_spelling(request.prefix, lambda one: names(one, "", 1))
+        prefix = known_normal_form(request.prefix, lambda one: names(one, "", 1))
         found = _visible_page(partial(names, prefix), request.after, request.limit, prefix)
         more = len(found) == request.limit
         while len(text := "\0".join(found)) > PAGE_CHARACTERS_MAX:
@@ -449,7 +449,7 @@ class KeyListings:
         stale = not await self._log.catch_up()
         sums = partial(self._catalog.folder_sums, at_ms=request.at_ms)
         folder = await asyncio.to_thread(
-            known_spelling, request.folder, lambda one: self._catalog.names(one, "", 1, at_ms=request.at_ms)
+            known_normal_form, request.folder, lambda one: self._catalog.names(one, "", 1, at_ms=request.at_ms)
         )
         found, after = await asyncio.to_thread(sums, folder, request.after)
         shown = [FolderTotal(*one) for one in found if is_hidden(folder) or not is_hidden(one.folder)]
@@ -463,7 +463,7 @@ class KeyListings:
 
     def _changes(self, request: ListChanges, stale: bool) -> ChangesListed:
         query = partial(self._catalog.changes, from_ms=request.from_ms, to_ms=request.to_ms)
-        prefix = known_spelling(request.prefix, lambda one: query(one, "", 1))
+        prefix = known_normal_form(request.prefix, lambda one: query(one, "", 1))
         found = query(prefix, request.after, request.limit)
         changes: list[KeyChange] = []
         last, size = "", 0
@@ -496,7 +496,7 @@ class KeyListings:
         if request.before < 0:
             raise InvalidInput("a version number must be at least 1")
         stale = not await self._log.catch_up()
-        key = await asyncio.to_thread(known_spelling, key, self._catalog.newest)
+        key = await asyncio.to_thread(known_normal_form, key, self._catalog.newest)
         query = partial(self._catalog.history, heads=request.hashes)
         found = await asyncio.to_thread(query, key, request.limit, request.before)
         if not found and not request.before:
@@ -531,11 +531,11 @@ class KeysApi(KeyListings):
         lookup: Lookup,
         copier: FileCopier,
         remover: KeyRemover,
-        facts: KeyFacts,
+        describer: KeyDescriber,
         lock_new: Callable[[FileStored], Awaitable[None]],
     ) -> None:
         """`lock_new(stored)` applies the bucket's default Object Lock retention to a new version."""
-        super().__init__(log=context.consensus, catalog=context.catalog, lookup=lookup, facts=facts)
+        super().__init__(log=context.consensus, catalog=context.catalog, lookup=lookup, describer=describer)
         self._copier, self._remover, self._token = copier, remover, context.token
         self._lock_new = lock_new
 
@@ -566,7 +566,7 @@ class KeysApi(KeyListings):
         def is_known(one: str) -> bool:
             return bool(self._catalog.names(f"{one}/", "", 1)) or self._catalog.changed_ms(f"{one}/") >= cutoff_ms
 
-        return await self._remover.below(await asyncio.to_thread(known_spelling, folder, is_known), purge=purge)
+        return await self._remover.keys_below(await asyncio.to_thread(known_normal_form, folder, is_known), purge=purge)
 
     async def _to_remove(self, key: str) -> str:
         """Return the key to remove: `key` in the Unicode normal form in which the cluster has it.
@@ -574,7 +574,7 @@ class KeysApi(KeyListings):
         A key that was removed within the last RETRY_WINDOW_S is taken literally. Otherwise a client that retries a
         removal after a lost response would remove a second file, the one with the other normal form.
         """
-        if len(spellings(key)) == 1:
+        if len(normal_forms(key)) == 1:
             return key
         await self._log.catch_up()
         return await asyncio.to_thread(self._normal_form, key)
@@ -586,7 +586,7 @@ class KeysApi(KeyListings):
             found = self._catalog.newest(one)
             return found is not None and (not found.removed or found.log_ms >= cutoff_ms)
 
-        return known_spelling(key, is_known)
+        return known_normal_form(key, is_known)
 
     def _retry_cutoff_ms(self) -> int:
         """Return the log time after which a removal is recent enough that its client may still retry it."""

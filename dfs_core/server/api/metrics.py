@@ -28,7 +28,7 @@ LOOPBACK = "127.0.0.1"
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class Scrape:
     """The node's status and its workers' statistics at the time of one scrape."""
 
     status: NodeStatus
@@ -36,105 +36,115 @@ class Seen:
 
 
 @dataclass(frozen=True, slots=True)
-class Figure:
+class MetricDefinition:
     """The definition of one metric.
 
     `read` returns a mapping from label value to sample value. A metric without a label has one sample, under "".
     """
 
-    means: str
-    read: Callable[[Seen], dict[str, float]]
+    description: str
+    read: Callable[[Scrape], dict[str, float]]
     label: str = ""
-    counts: bool = False  # counts since the node started; its sample's name ends in _total
+    is_counter: bool = False  # counts since the node started; its sample's name ends in _total
 
 
-def _unlabelled(read: Callable[[NodeStatus], float]) -> Callable[[Seen], dict[str, float]]:
+def _unlabelled(read: Callable[[NodeStatus], float]) -> Callable[[Scrape], dict[str, float]]:
     return lambda scrape: {"": read(scrape.status)}
 
 
-def _liveness(scrape: Seen) -> dict[str, float]:
+def _liveness(scrape: Scrape) -> dict[str, float]:
     found = dict.fromkeys(("self", "up", "suspect", "down", "unknown"), 0.0)
     for peer in scrape.status.peers:
         found[peer.liveness] = found.get(peer.liveness, 0.0) + 1
     return found
 
 
-def _copies(scrape: Seen) -> dict[str, float]:
+def _copies(scrape: Scrape) -> dict[str, float]:
     return {str(copies): chunks for copies, chunks in enumerate(scrape.status.copies_found)}
 
 
-FIGURES: dict[str, Figure] = {
-    "dfs_health": Figure("0 HEALTHY, 1 DEGRADED, 2 AT RISK, 3 LOST", _unlabelled(lambda now: STATES.index(now.health))),
-    "dfs_health_age_seconds": Figure(
+METRICS: dict[str, MetricDefinition] = {
+    "dfs_health": MetricDefinition(
+        "0 HEALTHY, 1 DEGRADED, 2 AT RISK, 3 LOST", _unlabelled(lambda now: STATES.index(now.health))
+    ),
+    "dfs_health_age_seconds": MetricDefinition(
         "age of the leader's last health report; -1 if there is none", _unlabelled(lambda now: now.health_age_s)
     ),
-    "dfs_chunks": Figure("chunks by number of reachable copies", _copies, label="copies"),
-    "dfs_short_chunks": Figure("under-replicated chunks", _unlabelled(lambda now: now.under_chunks)),
-    "dfs_short_bytes": Figure(
+    "dfs_chunks": MetricDefinition("chunks by number of reachable copies", _copies, label="copies"),
+    "dfs_short_chunks": MetricDefinition("under-replicated chunks", _unlabelled(lambda now: now.under_chunks)),
+    "dfs_short_bytes": MetricDefinition(
         "bytes of under-replicated chunks, counting each once", _unlabelled(lambda now: now.under_bytes)
     ),
-    "dfs_absent_chunks": Figure("chunks without a reachable copy", _unlabelled(lambda now: now.absent_chunks)),
-    "dfs_lost_chunks": Figure("chunks without a copy anywhere", _unlabelled(lambda now: now.lost_chunks)),
-    "dfs_vaults_restorable": Figure(
+    "dfs_absent_chunks": MetricDefinition(
+        "chunks without a reachable copy", _unlabelled(lambda now: now.absent_chunks)
+    ),
+    "dfs_lost_chunks": MetricDefinition("chunks without a copy anywhere", _unlabelled(lambda now: now.lost_chunks)),
+    "dfs_vaults_restorable": MetricDefinition(
         "1 when the vaults alone could restore everything", _unlabelled(lambda now: now.vaults.restorable)
     ),
-    "dfs_vaults_restorable_until_seconds": Figure(
+    "dfs_vaults_restorable_until_seconds": MetricDefinition(
         "Unix time of the vaults' newest catalog snapshot; 0 if there is none",
         _unlabelled(lambda now: now.vaults.until_ms / 1000),
     ),
-    "dfs_vaults_missing_chunks": Figure(
+    "dfs_vaults_missing_chunks": MetricDefinition(
         "chunks on no reachable vault; -1 if not counted", _unlabelled(lambda now: now.vaults.missing_chunks)
     ),
-    "dfs_repair_left_copies": Figure("copies still to be made or moved", _unlabelled(lambda now: now.repair.left)),
-    "dfs_repair_left_bytes": Figure(
+    "dfs_repair_left_copies": MetricDefinition(
+        "copies still to be made or moved", _unlabelled(lambda now: now.repair.left)
+    ),
+    "dfs_repair_left_bytes": MetricDefinition(
         "bytes still to be copied or moved", _unlabelled(lambda now: now.repair.left_bytes)
     ),
-    "dfs_repair_bytes_per_second": Figure("current repair rate", _unlabelled(lambda now: now.repair.rate)),
-    "dfs_repair_eta_seconds": Figure(
+    "dfs_repair_bytes_per_second": MetricDefinition("current repair rate", _unlabelled(lambda now: now.repair.rate)),
+    "dfs_repair_eta_seconds": MetricDefinition(
         "estimated time until repair is done; -1 if unknown", _unlabelled(lambda now: now.repair.eta_s)
     ),
-    "dfs_pending_free_bytes": Figure(
+    "dfs_pending_free_bytes": MetricDefinition(
         "bytes of unreferenced chunks that await garbage collection", _unlabelled(lambda now: now.pending_free.bytes)
     ),
-    "dfs_members": Figure("members by state, as seen by this node", _liveness, label="liveness"),
-    "dfs_leads": Figure("1 on the leader", _unlabelled(lambda now: now.leader == now.node)),
-    "dfs_log_commit_index": Figure(
+    "dfs_members": MetricDefinition("members by state, as seen by this node", _liveness, label="liveness"),
+    "dfs_leads": MetricDefinition("1 on the leader", _unlabelled(lambda now: now.leader == now.node)),
+    "dfs_log_commit_index": MetricDefinition(
         "log index up to which entries are committed", _unlabelled(lambda now: now.commit_index)
     ),
-    "dfs_log_applied_index": Figure(
+    "dfs_log_applied_index": MetricDefinition(
         "log index up to which entries are applied on this node", _unlabelled(lambda now: now.applied_index)
     ),
-    "dfs_keys": Figure("files in the cluster", _unlabelled(lambda now: now.keys)),
-    "dfs_node_chunks": Figure("chunks stored on this node", _unlabelled(lambda now: now.chunks)),
-    "dfs_node_bytes": Figure("bytes of chunks stored on this node", _unlabelled(lambda now: now.bytes)),
-    "dfs_node_capacity_bytes": Figure("space that this node offers", _unlabelled(lambda now: now.capacity)),
-    "dfs_node_free_bytes": Figure("free space on this node", _unlabelled(lambda now: now.free)),
-    "dfs_node_held_chunks": Figure(
+    "dfs_keys": MetricDefinition("files in the cluster", _unlabelled(lambda now: now.keys)),
+    "dfs_node_chunks": MetricDefinition("chunks stored on this node", _unlabelled(lambda now: now.chunks)),
+    "dfs_node_bytes": MetricDefinition("bytes of chunks stored on this node", _unlabelled(lambda now: now.bytes)),
+    "dfs_node_capacity_bytes": MetricDefinition("space that this node offers", _unlabelled(lambda now: now.capacity)),
+    "dfs_node_free_bytes": MetricDefinition("free space on this node", _unlabelled(lambda now: now.free)),
+    "dfs_node_held_chunks": MetricDefinition(
         "deleted chunks that this vault keeps under its deletion hold", _unlabelled(lambda now: now.held.chunks)
     ),
-    "dfs_node_held_bytes": Figure("bytes under this vault's deletion hold", _unlabelled(lambda now: now.held.bytes)),
-    "dfs_node_alarms": Figure("active alarms of this node", _unlabelled(lambda now: len(now.alarms))),
-    "dfs_node_queue": Figure(
+    "dfs_node_held_bytes": MetricDefinition(
+        "bytes under this vault's deletion hold", _unlabelled(lambda now: now.held.bytes)
+    ),
+    "dfs_node_alarms": MetricDefinition("active alarms of this node", _unlabelled(lambda now: len(now.alarms))),
+    "dfs_node_queue": MetricDefinition(
         "copies that this node still has to make or move", _unlabelled(lambda now: now.resync_length)
     ),
-    "dfs_node_up_seconds": Figure("time since the node became ready", _unlabelled(lambda now: now.up_s)),
-    "dfs_node_damaged": Figure("damaged copies found on this node", _unlabelled(lambda now: now.damaged), counts=True),
-    "dfs_node_stored_bytes": Figure(
-        "bytes of files stored through this node", _unlabelled(lambda now: now.stored_bytes), counts=True
+    "dfs_node_up_seconds": MetricDefinition("time since the node became ready", _unlabelled(lambda now: now.up_s)),
+    "dfs_node_damaged": MetricDefinition(
+        "damaged copies found on this node", _unlabelled(lambda now: now.damaged), is_counter=True
     ),
-    "dfs_node_served_bytes": Figure(
-        "bytes of files retrieved through this node", _unlabelled(lambda now: now.served_bytes), counts=True
+    "dfs_node_stored_bytes": MetricDefinition(
+        "bytes of files stored through this node", _unlabelled(lambda now: now.stored_bytes), is_counter=True
     ),
-    "dfs_worker_waiting": Figure(
+    "dfs_node_served_bytes": MetricDefinition(
+        "bytes of files retrieved through this node", _unlabelled(lambda now: now.served_bytes), is_counter=True
+    ),
+    "dfs_worker_waiting": MetricDefinition(
         "items waiting for a background worker",
         lambda scrape: {worker.name: worker.waiting for worker in scrape.workers},
         label="worker",
     ),
-    "dfs_worker_done": Figure(
+    "dfs_worker_done": MetricDefinition(
         "items that a background worker has processed",
         lambda scrape: {worker.name: worker.done for worker in scrape.workers},
         label="worker",
-        counts=True,
+        is_counter=True,
     ),
 }
 
@@ -142,19 +152,19 @@ FIGURES: dict[str, Figure] = {
 class _ScrapeCollector:
     """A Prometheus collector that yields the metrics of one scrape."""
 
-    def __init__(self, scrape: Seen) -> None:
+    def __init__(self, scrape: Scrape) -> None:
         self._scrape = scrape
 
     def collect(self) -> Iterator[Metric]:
-        for name, metric in FIGURES.items():
-            kind = CounterMetricFamily if metric.counts else GaugeMetricFamily
-            family = kind(name, metric.means, labels=[metric.label] if metric.label else [])
+        for name, metric in METRICS.items():
+            kind = CounterMetricFamily if metric.is_counter else GaugeMetricFamily
+            family = kind(name, metric.description, labels=[metric.label] if metric.label else [])
             for label, value in metric.read(self._scrape).items():
                 family.add_metric([label] if metric.label else [], float(value))
             yield family
 
 
-def text_of(scrape: Seen) -> bytes:
+def render_metrics(scrape: Scrape) -> bytes:
     """Render all metrics in the Prometheus text format."""
     registry = CollectorRegistry()
     registry.register(_ScrapeCollector(scrape))
@@ -205,10 +215,10 @@ class MetricsServer:
         if request_line[1].split(b"?")[0] != b"/metrics":
             return _response("404 Not Found", b"metrics are at /metrics\n")
         try:
-            scrape = Seen(await self._status(), self._workers())
+            scrape = Scrape(await self._status(), self._workers())
         except DfsError as error:
             return _response("503 Service Unavailable", f"{error}\n".encode())
-        return _response("200 OK", text_of(scrape))
+        return _response("200 OK", render_metrics(scrape))
 
 
 def _response(status: str, body: bytes) -> bytes:

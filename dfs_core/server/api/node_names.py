@@ -27,9 +27,9 @@ from dfs_core.model.node_names import (
     clean_name,
     folded,
     labels_of,
-    meant,
+    no_match_error,
     own_name,
-    why_nobody,
+    resolve_node,
     with_labels,
 )
 from dfs_core.replication.log.context import NodeContext
@@ -47,7 +47,7 @@ RECORDS_MAX = 1024  # counts members, and keys that may still become members
 SEQUENCES_PER_INCARNATION = 1 << 20
 
 
-class NameBook:
+class NameRegistry:
     """Keeps the newest signed name record of every member, and derives a unique display label for each."""
 
     def __init__(self, members: MemberList | None = None, saved: Sequence[bytes] = ()) -> None:
@@ -121,18 +121,18 @@ class NameBook:
         """
         return self._by_short().get(node.short, node.short)
 
-    def called(self, name: str) -> list[NodeId]:
+    def with_name(self, name: str) -> list[NodeId]:
         """Return the members that have this name."""
         return [node for node in self._listed() if node in self._records and folded(self._name(node)) == folded(name)]
 
-    def one(self, text: str) -> NodeId:
+    def resolve(self, text: str) -> NodeId:
         """Return the member that `text` refers to, by name or by id prefix.
 
         Raises InvalidInput if no member matches, or more than one.
         """
-        matching = self.meant(text)
+        matching = self.matching(text)
         if not matching:
-            raise InvalidInput(f"{self.why_nobody(text)}; 'dfs-core peers' lists the nodes")
+            raise InvalidInput(f"{self.no_match_error(text)}; 'dfs-core peers' lists the nodes")
         if len(matching) > 1:
             which = ", ".join(f"{self.label(node)} ({str(node)[: 2 * SHORT_HEX]})" for node in matching)
             raise InvalidInput(f"{text!r} matches {len(matching)} members: {which}; enter more of the name or id")
@@ -141,13 +141,13 @@ class NameBook:
     def _name(self, node: NodeId) -> str:
         return clean_name(self._records[node].name) if node in self._records else ""
 
-    def meant(self, text: str) -> list[NodeId]:
+    def matching(self, text: str) -> list[NodeId]:
         """Return the members, including operators, that match `text` by name or by id prefix."""
-        return [NodeId.parse(node) for node in meant(text, self._labelled())]
+        return [NodeId.parse(node) for node in resolve_node(text, self._labelled())]
 
-    def why_nobody(self, text: str) -> str:
+    def no_match_error(self, text: str) -> str:
         """Return the error text for a `text` that matches no member."""
-        return why_nobody(text, self._labelled())
+        return no_match_error(text, self._labelled())
 
     def in_text(self, text: str) -> str:
         """Return `text` with the ids of members replaced by their labels."""
@@ -181,24 +181,24 @@ class NamesApi:
         context: NodeContext,
         *,
         identity: Identity,
-        names: NameBook,
+        names: NameRegistry,
         state: NodeState,
         config: NodeConfig,
         boot: int,
-        spread: Callable[[bytes], None],
+        broadcast: Callable[[bytes], None],
     ) -> None:
         """`broadcast(record)` sends a name record to all peers."""
         self._peers, self._events, self._identity = context.peers, context.events, identity
         self._names, self._state, self._boot = names, state, boot
-        self._configured, self._broadcast = config.name, spread
+        self._configured, self._broadcast = config.name, broadcast
 
     @answers(RenameNode)
     async def _rename(self, exchange: Exchange, request: RenameNode) -> None:
         name = check_name(request.name)
-        node = self._names.one(request.node)
+        node = self._names.resolve(request.node)
         if self._names.is_operator(node):
             raise Refused("operator", f"{node.short} is an operator, whose name is set by 'dfs-core join --name'")
-        others = [other for other in self._names.called(name) if other != node]
+        others = [other for other in self._names.with_name(name) if other != node]
         if others:
             raise Refused("taken", f"another member is called {name!r}: choose another name")
         if node == self._identity.node_id:
@@ -227,13 +227,13 @@ class NamesApi:
         self._events.record("info", f"{before} was renamed to {name}")
 
 
-def saved_names(data_dir: Path, known: MembersKnown) -> NameBook:
+def saved_names(data_dir: Path, known: MembersKnown) -> NameRegistry:
     """Load the names of the members from the data directory of a stopped node. Does blocking I/O."""
     with closing(NodeState(data_dir / "state.sqlite")) as state:
-        return NameBook(MemberList(known), kept_names(state))
+        return NameRegistry(MemberList(known), saved_name_records(state))
 
 
-def kept_names(state: NodeState) -> list[bytes]:
+def saved_name_records(state: NodeState) -> list[bytes]:
     """Return the encoded name records that are saved in state.sqlite. Does blocking I/O."""
     return msgspec.msgpack.decode(state.get(NAMES_NAME) or b"\x90", type=list[bytes])
 

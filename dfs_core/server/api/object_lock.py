@@ -15,11 +15,11 @@ from dfs_core.encoding.commands import LockVersion
 from dfs_core.encoding.control_messages import FileStored
 from dfs_core.model.default_retention import DefaultLock
 from dfs_core.model.ids import FOLDER_PART, check_key
-from dfs_core.model.layout import LOCKS_VERSIONS, SERVES_OBJECTS
+from dfs_core.model.layout import LEVEL_OBJECT_LOCK, LEVEL_S3
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.context import FullContext
-from dfs_core.replication.log.feature_level import Levels
+from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.workers.s3_version_retention import BucketVersions
 from dfs_core.store.blocking_io import InlineRunner
 
@@ -29,14 +29,14 @@ _DAY_MS = 86_400_000
 class ObjectLockApi:
     """Sets the Object Lock of versions through the log."""
 
-    def __init__(self, context: FullContext, *, reader: FileReader, writer: FileWriter, levels: Levels) -> None:
+    def __init__(self, context: FullContext, *, reader: FileReader, writer: FileWriter, levels: FeatureLevels) -> None:
         self._catalog, self._clock = context.catalog, context.clock
         self._reader, self._writer, self._levels = reader, writer, levels
         self._inline = InlineRunner()
 
     async def lock(self, request: LockKeyVersion) -> None:
         """Set or change the Object Lock of a version. Raises Refused if that would shorten a lock that forbids it."""
-        await self._levels.reach(LOCKS_VERSIONS)
+        await self._levels.require(LEVEL_OBJECT_LOCK)
         for_ms = max(request.until_ms - int(self._clock.wall() * 1000), 0)
         command = LockVersion(
             id=self._writer.command_id(),
@@ -48,7 +48,7 @@ class ObjectLockApi:
             hold=request.hold,
             bypass=request.bypass,
         )
-        await self._writer.decide(command)
+        await self._writer.propose(command)
 
     async def lock_new(self, *stored: FileStored) -> None:
         """Apply the default retention of their buckets to newly stored versions that have no attributes."""
@@ -62,7 +62,7 @@ class ObjectLockApi:
         await asyncio.gather(*locks)
 
     def _default_retentions(self, buckets: Iterable[str]) -> dict[str, DefaultLock]:
-        if self._catalog.level() < SERVES_OBJECTS:
+        if self._catalog.level() < LEVEL_S3:
             return {}
         versions = BucketVersions(self._reader)
         return {bucket: rule for bucket in buckets if (rule := versions.default_lock(bucket))}

@@ -18,19 +18,19 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iter
 from contextlib import asynccontextmanager, contextmanager
 from typing import NamedTuple
 
-from dfs_core.advice import MAKE_ROOM, START, advised
+from dfs_core.advice import FREE_SPACE, START, with_advice
 from dfs_core.encoding.peer_messages import NodeReport
-from dfs_core.encoding.space_messages import KNOWS_SPACE, MakeRoom, PromiseRoom, RoomPromised
+from dfs_core.encoding.space_messages import PROTOCOL_SPACE_MESSAGES, MakeRoom, PromiseRoom, RoomPromised
 from dfs_core.errors import NO_ROOM, NotAllowed, NotEnoughCopies, PeerError, StaleLayout
 from dfs_core.limits import CHUNK_BYTES_MAX, FILE_BYTES_MAX, INLINE_BYTES_MAX, MIB
-from dfs_core.model.capacity import Fit, fit
+from dfs_core.model.capacity import CapacityEstimate, estimate_capacity
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
 from dfs_core.replication.files.chunk_batch import Progress
 from dfs_core.replication.files.writer import ByteSource
 from dfs_core.replication.log.context import FullContext
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.cluster_space import free_spaces, whole_spaces
+from dfs_core.server.cluster_space import free_spaces, spaces_if_empty
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.format import format_size
 
@@ -83,7 +83,7 @@ class SpaceReservations:
         self._written: deque[tuple[float, int]] = deque()
         self._small_budget, self._checked_at = 0, -POLL_INTERVAL_S  # what small uploads may use until the next check
 
-    def coming(self) -> int:
+    def reserved_bytes(self) -> int:
         """Return the bytes that this node's uploads have reserved and not yet written.
 
         Bytes written in the last second are included, because the reports of the receiving nodes may not show them yet.
@@ -92,14 +92,14 @@ class SpaceReservations:
             self._written.popleft()
         return sum(upload.left for upload in self._uploads) + self._batch_bytes + sum(size for _, size in self._written)
 
-    def wrote(self, size: int) -> None:
+    def record_written(self, size: int) -> None:
         """Record that an upload has just written `size` bytes."""
         self._written.append((self._clock.now(), size))
 
     # -- requesting reservations
 
     @contextmanager
-    def of_store(self, source: ByteSource, size: int, copies: int, wanted: int = 0) -> Iterator[ReservedSource]:
+    def for_upload(self, source: ByteSource, size: int, copies: int, wanted: int = 0) -> Iterator[ReservedSource]:
         """Wrap an upload's `source` so that space is reserved before it is read. The reservation ends with the block.
 
         `size` is -1 if it is unknown. `copies` is the upload's write quorum, and `wanted` its target number of copies
@@ -112,16 +112,16 @@ class SpaceReservations:
         finally:
             self._uploads.discard(upload)
 
-    async def check(self, size: int, copies: int, wanted: int = 0) -> None:
+    async def reserve(self, size: int, copies: int, wanted: int = 0) -> None:
         """Reserve space for a whole file or batch, unless it is small and there is plenty of free space.
 
         Raises NotEnoughCopies if it does not fit.
         """
         if size > SMALL_UPLOAD_BYTES or not await self._is_plenty(size, copies):
-            await self.ask(size, copies, size, wanted)
+            await self.request(size, copies, size, wanted)
 
     @asynccontextmanager
-    async def of_group(self, contents: Sequence[memoryview], copies: int, wanted: int = 0) -> AsyncIterator[None]:
+    async def for_batch(self, contents: Sequence[memoryview], copies: int, wanted: int = 0) -> AsyncIterator[None]:
         """Reserve space for a batch of small files for the duration of the block.
 
         Raises NotEnoughCopies if they do not fit, unless the cluster already stores the content of all of them.
@@ -129,7 +129,7 @@ class SpaceReservations:
         size = sum(map(len, contents))
         try:
             if size:
-                await self.check(size, copies, wanted)
+                await self.reserve(size, copies, wanted)
         except NotEnoughCopies:
             if not await self.is_stored(contents):
                 raise
@@ -138,9 +138,9 @@ class SpaceReservations:
             yield
         finally:
             self._batch_bytes -= size
-            self.wrote(size)
+            self.record_written(size)
 
-    async def ask(self, size: int, copies: int, least: int, wanted: int = 0) -> int:
+    async def request(self, size: int, copies: int, least: int, wanted: int = 0) -> int:
         """Request a reservation of `size` bytes from the leader. Return the bytes granted, at least `least`.
 
         Returns `size` if no leader can be queried. Raises NotEnoughCopies if not even `least` bytes fit.
@@ -148,7 +148,7 @@ class SpaceReservations:
         leader, request = self._context.consensus.leader, PromiseRoom(size, least, copies, wanted)
         if leader == self._context.node:
             return await self._grant(leader, request)
-        if leader is None or self._context.peers.protocol(leader) < KNOWS_SPACE:
+        if leader is None or self._context.peers.protocol(leader) < PROTOCOL_SPACE_MESSAGES:
             return size
         try:
             answer = await self._context.peers.call(leader, request, timeout_s=REQUEST_TIMEOUT_S)
@@ -201,7 +201,7 @@ class SpaceReservations:
         """
         peers, here = self._context.peers, self._context.node
         asked = [node for node in peers.alive() if self._context.members.layout.has_role(node, "full")]
-        able = [node for node in asked if peers.protocol(node) >= KNOWS_SPACE]
+        able = [node for node in asked if peers.protocol(node) >= PROTOCOL_SPACE_MESSAGES]
         calls = (peers.call(node, MakeRoom(), timeout_s=REQUEST_TIMEOUT_S / 4) for node in able)
         answers = await asyncio.gather(self._reclaim_space(here), *calls, return_exceptions=True)
         responded = {
@@ -214,7 +214,7 @@ class SpaceReservations:
         """Return whether the request could fit at best: in an empty cluster, with `in_flux` more bytes available."""
         layout, reports = self._context.members.layout, self._reports()
         whole = await asyncio.to_thread(
-            fit, layout, whole_spaces(layout, reports, layout), request.copies, request.wanted
+            estimate_capacity, layout, spaces_if_empty(layout, reports, layout), request.copies, request.wanted
         )
         return request.least <= whole.stored_bytes + in_flux
 
@@ -238,20 +238,20 @@ class SpaceReservations:
         """Return the nodes that are connected or are expected to reconnect shortly, including this one."""
         return self._context.peers.alive() | self._context.peers.returning() | {self._context.node}
 
-    async def _estimate_capacity(self, copies: int, wanted: int = 0) -> Fit:
+    async def _estimate_capacity(self, copies: int, wanted: int = 0) -> CapacityEstimate:
         layout, available = self._context.members.layout, self._available_nodes()
-        storing = layout.without_guests.storing()
+        storing = layout.without_intermittent.storing()
         if sum(each.node in available for each in storing) < min(copies, len(storing)):
             # Too few nodes are reachable, and the upload will report that itself.
-            return Fit(FILE_BYTES_MAX, frozenset(), 0)
+            return CapacityEstimate(FILE_BYTES_MAX, frozenset(), 0)
         spaces = {node: space for node, space in free_spaces(layout, self._reports()).items() if node in available}
-        estimate = await asyncio.to_thread(fit, layout, spaces, copies, wanted)
+        estimate = await asyncio.to_thread(estimate_capacity, layout, spaces, copies, wanted)
         return estimate._replace(stored_bytes=estimate.stored_bytes - estimate.stored_bytes // OVERHEAD_DIVISOR)
 
-    def _does_not_fit(self, request: PromiseRoom, estimate: Fit, needed: int) -> NotEnoughCopies:
+    def _does_not_fit(self, request: PromiseRoom, estimate: CapacityEstimate, needed: int) -> NotEnoughCopies:
         missing = request.least - max(0, estimate.stored_bytes - needed)
         full, available, layout = sorted(estimate.full), self._available_nodes(), self._context.members.layout
-        wanted = min(request.wanted or layout.copies, layout.wanted_copies())
+        wanted = min(request.wanted or layout.copies, layout.target_copies())
         even = f", even with {request.copies} of {wanted} copies" if request.copies < wanted else ""
         if request.least < request.size:  # a stream of unknown size
             problem = f"the rest of the upload does not fit{even}: {_names(full)} would be full"
@@ -260,9 +260,11 @@ class SpaceReservations:
             problem += f"{format_size(missing)} more are needed"
             if needed:
                 problem += f", and other uploads need {format_size(needed)}"
-        unreachable = [each for each in sorted(layout.keeping - available) if not _is_draining(layout.member(each))]
+        unreachable = [
+            each for each in sorted(layout.possible_holders - available) if not _is_draining(layout.member(each))
+        ]
         error = NotEnoughCopies(request.copies, 0, dict.fromkeys(map(str, full), NO_ROOM))
-        error.args = (advised(problem, START(it=_names(unreachable)) if unreachable else "", MAKE_ROOM()),)
+        error.args = (with_advice(problem, START(it=_names(unreachable)) if unreachable else "", FREE_SPACE()),)
         return error
 
 
@@ -281,12 +283,12 @@ class ReservedSource:
         """The bytes that are reserved but not yet durably stored."""
         return max(0, self._reserved - self._durable)
 
-    def following(self, progress: Progress) -> Progress:
+    def track_progress(self, progress: Progress) -> Progress:
         """Wrap the upload's `progress` callback so that the reservation shrinks as bytes become durable."""
 
         def moved(durable: int, holders: Collection[NodeId], copied: int) -> None:
             self._durable += durable
-            self._reservations.wrote(durable)
+            self._reservations.record_written(durable)
             progress(durable, holders, copied)
 
         return moved
@@ -298,7 +300,7 @@ class ReservedSource:
         """
         if self._size > INLINE_BYTES_MAX and not self._reserved:
             try:
-                await self._reservations.check(self._size, self._copies, self._wanted)
+                await self._reservations.reserve(self._size, self._copies, self._wanted)
             except NotEnoughCopies:  # content that is already stored needs no space; check the first chunk
                 count = await self._source.read_into(buffer)
                 if not await self._reservations.is_stored([buffer[:count]]):
@@ -310,7 +312,7 @@ class ReservedSource:
             least, size = (
                 (SMALL_UPLOAD_BYTES, STREAM_RESERVATION_BYTES) if self._read else (len(buffer), SMALL_UPLOAD_BYTES)
             )
-            self._reserved = self._read + await self._reservations.ask(size, self._copies, least, self._wanted)
+            self._reserved = self._read + await self._reservations.request(size, self._copies, least, self._wanted)
         count = await self._source.read_into(buffer)
         self._read += count
         return count

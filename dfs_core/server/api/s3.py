@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dfs_core.crypto.access_keys import (
     ID_RANDOM_BYTES,
     access_key_id,
-    check_given,
+    check_imported,
     open_secret,
     seal_secret,
     secret_access_key,
@@ -36,13 +36,13 @@ from dfs_core.encoding.control_messages import ComposeFile
 from dfs_core.errors import InvalidInput, KeyNotFound, NotAllowed, Refused, VersionNotFound
 from dfs_core.limits import PARTS_MAX
 from dfs_core.model.ids import VersionId, check_key
-from dfs_core.model.layout import LIMITS_RIGHTS, LOCKS_VERSIONS, SERVES_OBJECTS, TAKES_SECRETS
+from dfs_core.model.layout import LEVEL_IMPORTED_SECRETS, LEVEL_OBJECT_LOCK, LEVEL_PERMISSIONS, LEVEL_S3
 from dfs_core.model.manifest import attributes_of
 from dfs_core.model.version import stored_mode
 from dfs_core.replication.files.version_operations import FileCopier
-from dfs_core.replication.files.writer import FileWriter, StoreRequest
+from dfs_core.replication.files.writer import FileWriter, UploadRequest
 from dfs_core.replication.log.context import FullContext
-from dfs_core.replication.log.feature_level import Levels
+from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.files import Transfers
 from dfs_core.server.api.keys import Lookup, catch_up_or_fail
@@ -52,7 +52,7 @@ from dfs_core.transport.exchange import Exchange
 ADVICE = "'dfs-core access list' lists the access keys"
 
 
-class ObjectsApi:
+class S3Api:
     """Handles the S3 gateway's requests to compose files, create delete markers, and lock or delete versions."""
 
     def __init__(
@@ -63,10 +63,10 @@ class ObjectsApi:
         copier: FileCopier,
         writer: FileWriter,
         transfers: Transfers,
-        levels: Levels,
-        locking: ObjectLockApi,
+        levels: FeatureLevels,
+        object_lock: ObjectLockApi,
     ) -> None:
-        self._catalog, self._clock, self._object_lock = context.catalog, context.clock, locking
+        self._catalog, self._clock, self._object_lock = context.catalog, context.clock, object_lock
         self._lookup, self._copier, self._writer = lookup, copier, writer
         self._transfers, self._levels = transfers, levels
 
@@ -77,9 +77,9 @@ class ObjectsApi:
         attributes = attributes_of(request.attributes)
         key, version_id = check_key(request.key), VersionId(request.id)
         if attributes or len(request.parts) > 1:
-            await self._levels.reach(SERVES_OBJECTS)
+            await self._levels.require(LEVEL_S3)
         sources = await self._lookup.find_all([(part.key, part.version) for part in request.parts])
-        store = StoreRequest(
+        store = UploadRequest(
             key=key,
             version_id=version_id,
             size=sum(source.head.size for source in sources),
@@ -98,9 +98,9 @@ class ObjectsApi:
 
     @answers(MarkKeyRemoved)
     async def _mark_removed(self, exchange: Exchange, request: MarkKeyRemoved) -> None:
-        await self._levels.reach(LOCKS_VERSIONS)
+        await self._levels.require(LEVEL_OBJECT_LOCK)
         wall_ms = int(self._clock.wall() * 1000)
-        await self._writer.decide(
+        await self._writer.propose(
             MarkRemoved(self._writer.command_id(), check_key(request.key), wall_ms, request.expects)
         )
 
@@ -114,10 +114,10 @@ class ObjectsApi:
 
     @answers(ForgetVersion)
     async def _forget_version(self, exchange: Exchange, request: ForgetVersion) -> None:
-        await self._levels.reach(SERVES_OBJECTS)
+        await self._levels.require(LEVEL_S3)
         command = EndVersion(self._writer.command_id(), check_key(request.key), request.version, request.bypass)
         try:
-            await self._writer.decide(command)
+            await self._writer.propose(command)
         except Refused as error:
             if error.reason == "missing":
                 raise VersionNotFound(request.key, request.version) from error
@@ -128,7 +128,7 @@ class AccessApi:
     """Handles requests to create, list, revoke and look up S3 access keys."""
 
     def __init__(
-        self, context: FullContext, *, writer: FileWriter, secrets: Callable[[], ClusterSecrets], levels: Levels
+        self, context: FullContext, *, writer: FileWriter, secrets: Callable[[], ClusterSecrets], levels: FeatureLevels
     ) -> None:
         self._consensus, self._catalog, self._cluster = context.consensus, context.catalog, context.cluster
         self._clock, self._events = context.clock, context.events
@@ -140,7 +140,7 @@ class AccessApi:
             raise InvalidInput("a prefix needs a bucket: add --bucket")
         secrets, given, sealed = self._secrets(), request.access_key_id, b""
         if given or request.secret_access_key:
-            check_given(given, request.secret_access_key)
+            check_imported(given, request.secret_access_key)
             sealed = seal_secret(
                 request.secret_access_key,
                 key_id=given,
@@ -149,7 +149,7 @@ class AccessApi:
                 cluster_id=self._cluster,
             )
         limited = request.can or request.prefix
-        await self._levels.reach(TAKES_SECRETS if given else LIMITS_RIGHTS if limited else SERVES_OBJECTS)
+        await self._levels.require(LEVEL_IMPORTED_SECRETS if given else LEVEL_PERMISSIONS if limited else LEVEL_S3)
         command = GrantAccess(
             id=self._writer.command_id(),
             access_key_id=given or access_key_id(self._writer.command_id()[:ID_RANDOM_BYTES], request.public),
@@ -163,7 +163,7 @@ class AccessApi:
             made_by=exchange.link.peer.digest if exchange.link.peer else b"",
             sealed=sealed,
         )
-        await self._writer.decide(command)
+        await self._writer.propose(command)
         self._events.record("info", f"access key {command.access_key_id} was created for {command.name!r}")
         derived = secret_access_key(command.access_key_id, secrets=secrets, epoch=command.epoch)
         await exchange.respond(
@@ -206,7 +206,7 @@ class AccessApi:
         ]
         if not found:
             raise KeyNotFound(request.key, ADVICE)
-        await self._writer.decide(RevokeAccess(self._writer.command_id(), found[0].access_key_id))
+        await self._writer.propose(RevokeAccess(self._writer.command_id(), found[0].access_key_id))
         self._events.record("info", f"access key {found[0].access_key_id} of {found[0].name!r} was revoked")
 
     @answers(FindAccess)

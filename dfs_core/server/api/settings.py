@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 
-from dfs_core.catalog.settings import SETTINGS, unwise
+from dfs_core.catalog.settings import SETTINGS, user_refusal
 from dfs_core.encoding.commands import SetSetting
 from dfs_core.encoding.control_messages import ChangeSetting, GetSettings, SettingEntry, SettingsListed
 from dfs_core.encoding.peer_messages import NodeReport
@@ -47,9 +47,9 @@ class SettingsApi:
 
     @answers(ChangeSetting)
     async def _change(self, exchange: Exchange, request: ChangeSetting) -> None:
-        if why := unwise(request.name, request.value):
+        if why := user_refusal(request.name, request.value):
             raise InvalidInput(why)
-        await self._writer.decide(SetSetting(self._writer.command_id(), request.name, request.value))
+        await self._writer.propose(SetSetting(self._writer.command_id(), request.name, request.value))
         await self._reload()
         self._events.record("info", f"the cluster setting {request.name} was set to {request.value:,}")
 
@@ -57,7 +57,7 @@ class SettingsApi:
 REPAIR, SCRUB = "repair_bytes_s", "scrub_ms"
 
 
-class AgreedSettings:
+class SharedSettings:
     """The cluster settings that every node needs, including vaults: the repair rate limit and the scrub period.
 
     A full node reads them from its catalog. A vault takes them from the latest report of the full node that is furthest

@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from dfs_core import __version__
-from dfs_core.advice import ALLOW, advised
+from dfs_core.advice import ALLOW, with_advice
 from dfs_core.catalog.query import Counts
 from dfs_core.encoding.admin_messages import AllowPeer, BanPeer, DisconnectPeer, HealthFound
 from dfs_core.encoding.control_messages import (
@@ -40,7 +40,7 @@ from dfs_core.encoding.space_messages import HeldHere, Room
 from dfs_core.errors import InvalidInput, NotFound, Refused
 from dfs_core.limits import BAN_S_MAX
 from dfs_core.model.ids import ClusterId, NodeId
-from dfs_core.model.layout import LEVEL
+from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.liveness import BrokenLink, broken_links
 from dfs_core.model.member import Member
 from dfs_core.replication.events import EventBus
@@ -48,16 +48,16 @@ from dfs_core.replication.log.context import FullContext, NodeContext
 from dfs_core.replication.log.members import MemberList
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.files import Transfers
-from dfs_core.server.api.node_names import NameBook
-from dfs_core.server.api.settings import AgreedSettings
-from dfs_core.server.cluster_space import room_in
+from dfs_core.server.api.node_names import NameRegistry
+from dfs_core.server.api.settings import SharedSettings
+from dfs_core.server.cluster_space import cluster_capacity
 from dfs_core.server.config import NodeConfig
 from dfs_core.store.base import ChunkStore, Usage
 from dfs_core.transport.exchange import Exchange
 
 
 @dataclass(slots=True)
-class NodeFacts:
+class NodeInfo:
     """A node's identity, state and counters, and its peers' latest reports. Many parts of the node update it."""
 
     node: NodeId
@@ -83,7 +83,7 @@ class NodeFacts:
     authority_epoch: int = 0  # the epoch whose recovery authority is saved durably
     reports: dict[NodeId, NodeReport] = field(default_factory=dict)
     own_report: NodeReport | None = None  # the latest one, at most a second old
-    names: NameBook = field(default_factory=NameBook)
+    names: NameRegistry = field(default_factory=NameRegistry)
     gateways: list[str] = field(default_factory=list)  # addresses of the S3 gateways that are registered here
     past_ms: int = 0  # as in NodeReport
     alerts: str = ""  # as in NodeReport
@@ -91,12 +91,12 @@ class NodeFacts:
     folders: list[WatchedFolder] = field(default_factory=list)  # folders that clients are currently syncing
     load: Load = field(default_factory=Load)
 
-    def moved(self, stored: int, served: int) -> None:
+    def count_bytes(self, stored: int, served: int) -> None:
         """Add to the counters of bytes that this node has stored and served."""
         self.stored_bytes += stored
         self.served_bytes += served
 
-    def keeps(self, snapshot: int, authority_epoch: int) -> None:
+    def record_saved(self, snapshot: int, authority_epoch: int) -> None:
         """Record the newest snapshot pointer and the recovery authority's epoch that this node has saved durably."""
         self.snapshot, self.authority_epoch = snapshot, authority_epoch
 
@@ -113,7 +113,7 @@ _SUGGESTED_MAX = 3  # how many full nodes a redirection suggests
 GATEWAYS_MAX, ADDRESS_LENGTH_MAX, FOLDERS_MAX, OPERATORS_MAX = 8, 200, 32, 32  # limits for each node's report
 
 
-def ask_elsewhere(info: NodeFacts, members: MemberList, has_no_catalog: bool = False) -> str:
+def redirect_to_full_node(info: NodeInfo, members: MemberList, has_no_catalog: bool = False) -> str:
     """Return the error text that refers a client to a full node, for requests that this node cannot handle.
 
     This applies to vaults and to full nodes that have lost their catalog. Returns "" on any other node.
@@ -137,11 +137,11 @@ class StatusSource:
         self,
         context: NodeContext,
         *,
-        facts: NodeFacts,
+        info: NodeInfo,
         store: ChunkStore,
         transfers: Transfers,
-        agreed: AgreedSettings,
-        seen: Callable[[], HealthFound],
+        agreed: SharedSettings,
+        health: Callable[[], HealthFound],
         met_voters: Callable[[Sequence[bytes]], list[Met]],
         alarms: Sequence[Callable[[], list[str]]],
         pending: Callable[[], PendingFree],
@@ -161,8 +161,8 @@ class StatusSource:
         self._mesh, self._members, self._clock = context.peers, context.members, context.clock
         full = context if isinstance(context, FullContext) else None
         self._catalog, self._consensus = full and full.catalog, full and full.consensus
-        self._info, self._store, self._transfers, self._agreed = facts, store, transfers, agreed
-        self._health, self._pending, self._awaited, self._witnessed = seen, pending, awaited, witnessed
+        self._info, self._store, self._transfers, self._agreed = info, store, transfers, agreed
+        self._health, self._pending, self._awaited, self._witnessed = health, pending, awaited, witnessed
         self._met_voters, self._alarms, self._digests = met_voters, alarms, digests
         self._coming, self._left_over = coming, left_over
 
@@ -211,7 +211,7 @@ class StatusSource:
             scrub_ms=self._agreed.scrub_ms,
             log_term=consensus.durable_term if consensus else 0,
             met=self._met_voters(consensus.configuration.voters) if consensus else [],
-            level=LEVEL,
+            level=FEATURE_LEVEL,
             gateways=info.gateways[:GATEWAYS_MAX],
             operators=[
                 OperatorSeen(node.digest, wall_s)
@@ -220,7 +220,7 @@ class StatusSource:
             digests=self._digests(),
             past_ms=info.past_ms,
             alerts=info.alerts,
-            detours=[node.digest for node in self._mesh.detours()],
+            detours=[node.digest for node in self._mesh.relayed_peers()],
             load=info.load,
             disk=usage.disk,
             disk_free=usage.disk_free_bytes,
@@ -248,7 +248,7 @@ class StatusSource:
         usage, pending = await self._store.usage(), await asyncio.to_thread(self._pending)
         counts = await asyncio.to_thread(self._catalog.counts) if self._catalog else None
         reports = info.all_reports()  # read once, so that the free space and the node list are consistent
-        room = await asyncio.to_thread(room_in, layout, reports)
+        room = await asyncio.to_thread(cluster_capacity, layout, reports)
         health, missing, named = self._health(), self._broken_links(), info.names.in_text
         return NodeStatus(
             node=str(info.node),
@@ -265,7 +265,7 @@ class StatusSource:
             up_s=self._clock.now() - info.ready_at,
             health=health.state,
             reasons=health.reasons,
-            copies=layout.wanted_copies(),
+            copies=layout.target_copies(),
             wanted_copies=layout.copies,
             durable_copies=layout.durable_copies(),
             leader=str(consensus.leader) if consensus and consensus.leader else "",
@@ -338,8 +338,8 @@ class StatusSource:
             unheard_by=[
                 str(deaf)
                 for gap in missing
-                for deaf, unheard in ((gap.deaf, gap.unheard), (gap.unheard, gap.deaf))
-                if unheard == member.node and (gap.mutual or deaf == gap.deaf)
+                for deaf, unheard in ((gap.receiver, gap.sender), (gap.sender, gap.receiver))
+                if unheard == member.node and (gap.mutual or deaf == gap.receiver)
             ],
             name=info.names.label(member.node),
             invited_by=str(member.invited_by or ""),
@@ -371,12 +371,12 @@ class StatusApi:
         status: Callable[[], Awaitable[NodeStatus]],
         events: EventBus,
         transfers: Transfers,
-        facts: NodeFacts,
+        info: NodeInfo,
         operators: Callable[[], list[OperatorStatus]] = list,
         missed: Callable[[int], AsyncGenerator[KeyChanged, None]] | None = None,
     ) -> None:
         """`missed(since)` yields the changes of keys after the version number `since`, for a watcher that resumes."""
-        self._status, self._events, self._transfers, self._info = status, events, transfers, facts
+        self._status, self._events, self._transfers, self._info = status, events, transfers, info
         self._operators, self._missed = operators, missed
 
     @answers(GetStatus)
@@ -411,7 +411,7 @@ class StatusApi:
         # With the arguments in this order, NaN becomes the minimum.
         interval = min(max(WATCH_INTERVAL_S_MIN, request.interval_s), WATCH_INTERVAL_S_MAX)
         quiet = min(max(0.0, request.quiet_s), WATCH_INTERVAL_S_MAX)
-        past = [*self._events.past] if request.recorded else []
+        past = [*self._events.recent] if request.recorded else []
         subscription = self._events.subscribe()
         try:
             await exchange.event(WatchStarted())
@@ -513,7 +513,7 @@ class LinksApi:
         """Return an alarm for each active ban, with its remaining time, for `dfs-core status`."""
         bans = [(member.node, self._mesh.status(member.node).banned_s) for member in self._members.layout.members]
         return [
-            advised(
+            with_advice(
                 f"{node.short} is banned on this node for another "
                 f"{f'{left_s // 60:.0f} min' if left_s >= 90 else f'{left_s:.0f} s'}",
                 ALLOW(node=node.short),

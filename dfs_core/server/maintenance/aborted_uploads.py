@@ -20,16 +20,16 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from itertools import compress, islice
 
-from dfs_core.clock import awake
+from dfs_core.clock import awake_timeout
 from dfs_core.encoding.commands import Condemn
 from dfs_core.encoding.message import Done
 from dfs_core.encoding.space_messages import AskRelied, MakeRoom, ReliedTold
 from dfs_core.errors import DfsError, RemoteProtocolError
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.replication.chunks.manager import ChunkManager
-from dfs_core.replication.chunks.pins import answer, ask_all
+from dfs_core.replication.chunks.pins import approve_locally, approve_on_all_nodes
 from dfs_core.replication.log.context import FullContext
-from dfs_core.replication.workers.gc import CONDEMNED_AT_ONCE, ID_BYTES
+from dfs_core.replication.workers.gc import CONDEMN_BATCH_CHUNKS, ID_BYTES
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.peer_api import addresses_in
 from dfs_core.transport.exchange import Exchange
@@ -59,10 +59,10 @@ class AbortedUploads:
     @answers(MakeRoom)
     async def _make_room_for_peer(self, exchange: Exchange, _: MakeRoom) -> None:
         assert exchange.link.peer is not None, "only full nodes send this request"
-        await self.make_room(exchange.link.peer)
+        await self.free_up_space(exchange.link.peer)
         await exchange.respond(Done())
 
-    async def make_room(self, node: NodeId) -> None:
+    async def free_up_space(self, node: NodeId) -> None:
         """Delete all leftover chunks now, then report this node's free space to `node`, which may be this node."""
         self.hurry()
         for _ in range(DELETED_POLLS):
@@ -78,24 +78,24 @@ class AbortedUploads:
 
     @answers(AskRelied)
     async def _ask_pinned(self, exchange: Exchange, request: AskRelied) -> None:
-        addresses = addresses_in(request.addresses, CONDEMNED_AT_ONCE)
+        addresses = addresses_in(request.addresses, CONDEMN_BATCH_CHUNKS)
         if request.copies and len(request.copies) != len(addresses):
             raise RemoteProtocolError(f"{len(addresses)} addresses but {len(request.copies)} copy counts")
-        await exchange.respond(ReliedTold(bytes(await answer(self._chunks, request))))
+        await exchange.respond(ReliedTold(bytes(await approve_locally(self._chunks, request))))
 
-    async def discard(self, chunks: Mapping[bytes, int], *, at_once: bool, insists: bool = False) -> None:
+    async def discard(self, chunks: Mapping[bytes, int], *, immediately: bool, insists: bool = False) -> None:
         """Delete chunks that no file needs, either immediately or after a delay. `chunks` maps addresses to sizes.
 
         If `insists` is set, they are deleted even while a full node is unreachable. An upload of the same content on
         that node may then fail, and can be retried.
         """
         delete_now = asyncio.Event()
-        if at_once or sum(not other.is_set() for other in self._leftover_bytes) >= KEPT_MAX:
+        if immediately or sum(not other.is_set() for other in self._leftover_bytes) >= KEPT_MAX:
             delete_now.set()
         self._leftover_bytes[delete_now] = sum(chunks.values())
         try:
             with suppress(TimeoutError):
-                async with awake(KEPT_S):
+                async with awake_timeout(KEPT_S):
                     await delete_now.wait()
             await self._delete(
                 {Address(each): size for each, size in sorted(chunks.items())}, delete_now, insists=insists
@@ -107,7 +107,7 @@ class AbortedUploads:
         """Delete `chunks`, including copies that arrive late. `upload` is the key of their entry in
         `_leftover_bytes`.
         """
-        self._chunks.late.forget(chunks)
+        self._chunks.deferred.forget(chunks)
         left = chunks
         for attempt, late_s in enumerate(LATE_COPY_DELAYS_S):
             if left:
@@ -125,11 +125,18 @@ class AbortedUploads:
 
     async def _condemn(self, chunks: Mapping[Address, int], upload: asyncio.Event, *, insists: bool) -> None:
         rest = iter(chunks.items())
-        while part := dict(islice(rest, CONDEMNED_AT_ONCE)):
+        while part := dict(islice(rest, CONDEMN_BATCH_CHUNKS)):
             for attempt in range(ATTEMPTS_MAX):
                 try:
                     request = AskRelied(b"".join(address.digest for address in part))
-                    if free := [*compress(part, await ask_all(self._chunks, request, insists=insists, only_here=True))]:
+                    if free := [
+                        *compress(
+                            part,
+                            await approve_on_all_nodes(
+                                self._chunks, request, ignore_errors=insists, only_reachable=True
+                            ),
+                        )
+                    ]:
                         packed = b"".join(address.digest for address in free)
                         command = Condemn(self._context.token(ID_BYTES), packed, [part[address] for address in free])
                         await self._context.consensus.propose(command)

@@ -21,7 +21,7 @@ from typing import NamedTuple
 import msgspec
 from blake3 import blake3
 
-from dfs_core.advice import MAKE_ROOM, SEE_FOLDERS, START, advised
+from dfs_core.advice import FREE_SPACE, SEE_FOLDERS, START, with_advice
 from dfs_core.encoding.admin_messages import HealthFound
 from dfs_core.encoding.alert_messages import (
     AddAlert,
@@ -40,18 +40,18 @@ from dfs_core.encoding.alert_messages import (
 from dfs_core.encoding.control_messages import EventRecorded
 from dfs_core.errors import DfsError, InvalidInput, NotFound
 from dfs_core.limits import DOWN_AFTER_S
-from dfs_core.model.alerts import AlertJudge, Problem, Told
+from dfs_core.model.alerts import AlertEvaluator, Problem, ReportedProblem
 from dfs_core.model.health import STATES
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.context import FullContext
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.status import NodeFacts
-from dfs_core.server.maintenance.alert_delivery import TEXT_LETTERS_MAX, checked_address, send, without_secrets
+from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.maintenance.alert_delivery import TEXT_CHARS_MAX, checked_address, send, without_secrets
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.exchange import Exchange
 
 BOOK, COMMANDS, PENDING = "alerts", "alert commands", "alerts owed"  # node state keys; only BOOK is shared with peers
-LOOK_S = 2.0
+CHECK_INTERVAL_S = 2.0
 SUSPEND_GAP_S = 30.0  # a longer gap between checks means that this machine slept, and its view of the peers is stale
 AT_RISK_S = 120.0  # longer than a congested network link or a leader election lasts
 FULL_FRACTION, RESOLVED_FRACTION = 0.1, 0.15  # the free fraction at which the alert fires, and resolves
@@ -99,7 +99,7 @@ class Alerts:
         self,
         context: FullContext,
         *,
-        facts: NodeFacts,
+        facts: NodeInfo,
         state: NodeState,
         health: Callable[[], HealthFound],
         out_s: Callable[[], float],
@@ -117,7 +117,7 @@ class Alerts:
         self._pending = (
             msgspec.msgpack.decode(pending, type=dict[str, list[PendingAlert]]) if pending else {}
         )  # by the receiver's id
-        self._evaluator, self._checked_at = AlertJudge(), context.clock.now()
+        self._evaluator, self._checked_at = AlertEvaluator(), context.clock.now()
         self._in_sync_at = context.clock.now() - ALERT_AGE_MAX_S  # when a peer last had the same book
         self._sending: dict[str, asyncio.Task[None]] = {}  # by the receiver's id
         facts.alerts = book_digest(self._book)
@@ -129,7 +129,7 @@ class Alerts:
         self._deliver_all()
         try:
             while True:
-                await self._clock.sleep(LOOK_S)
+                await self._clock.sleep(CHECK_INTERVAL_S)
                 await self._compare_books()
                 await self.send_due()
         finally:
@@ -140,19 +140,19 @@ class Alerts:
         """Send an alert if one is due and this node is the cluster's sender."""
         now = self._clock.now()
         if now - self._checked_at > SUSPEND_GAP_S:
-            self._evaluator = AlertJudge()
+            self._evaluator = AlertEvaluator()
         self._checked_at = now
         reported = {
-            name: Told(each.level, each.over)
+            name: ReportedProblem(each.level, each.over)
             for name, each in self._reported_problems().items()
             if self._still_applies(name)
         }
-        notification = self._evaluator.judge(now, self._problems(reported), reported)
+        notification = self._evaluator.evaluate(now, self._problems(reported), reported)
         if notification is None or not self._receivers() or not self._is_sender():
             return
         number = self._book.sent[-1].number + 1 if self._book.sent else 1
-        known = {name: Known(each.level, each.over) for name, each in notification.told.items()}
-        text, wall_ms = "\n".join(notification.lines)[:TEXT_LETTERS_MAX], int(self._clock.wall() * 1000)
+        known = {name: Known(each.level, each.resolved_text) for name, each in notification.reported.items()}
+        text, wall_ms = "\n".join(notification.lines)[:TEXT_CHARS_MAX], int(self._clock.wall() * 1000)
         message = AlertSent(number, self._facts.node.digest, wall_ms, text, notification.is_good, known)
         _log.info("%s", message.line)
         await self._try_merge_book(AlertBook([], [message]))
@@ -165,7 +165,7 @@ class Alerts:
         _, _, node = problem.partition(" ")
         return not node or self._is_listed(NodeId.parse(node))
 
-    def _problems(self, reported: Mapping[str, Told]) -> dict[str, Problem]:
+    def _problems(self, reported: Mapping[str, ReportedProblem]) -> dict[str, Problem]:
         found: dict[str, Problem] = {}
         out_s, seen, label = self._out_s(), self._health(), self._facts.names.label
         if level := STATES.index(seen.state):
@@ -179,7 +179,7 @@ class Alerts:
                 known_by = "health" if name in " ".join(seen.reasons) else ""
                 delay_s = max(out_s, member.away_ms / 1000)
                 found[f"away {node}"] = Problem(
-                    advised(f"{name} is offline", START(it="it")), delay_s, f"{name} is back", part_of=known_by
+                    with_advice(f"{name} is offline", START(it="it")), delay_s, f"{name} is back", part_of=known_by
                 )
         reports = (*self._facts.reports.values(), *filter(None, [self._facts.own_report]))
         with_report = {report.node for report in reports}
@@ -188,13 +188,13 @@ class Alerts:
             problem, threshold = f"full {node}", RESOLVED_FRACTION if f"full {node}" in reported else FULL_FRACTION
             if self._is_listed(node) and report.free < threshold * report.capacity:
                 text = f"{label(node)} is nearly full: {report.free >> 20:,} of {report.capacity >> 20:,} MiB are free"
-                found[problem] = Problem(advised(text, MAKE_ROOM()), out_s, f"{label(node)} has free space again")
+                found[problem] = Problem(with_advice(text, FREE_SPACE()), out_s, f"{label(node)} has free space again")
         for name, known in reported.items():  # without a report, assume that the node is still full
             if name.startswith("full ") and NodeId.parse(name[5:]).digest not in with_report:
-                found[name] = Problem("", out_s, known.over, known.level)
+                found[name] = Problem("", out_s, known.resolved_text, known.level)
         for machine in {machine for report in reports for machine in report.waiting}:
             name = f"folders-{blake3(machine.encode()).hexdigest(8)}"
-            text = advised(f"a synced folder on {machine} is waiting for confirmation", SEE_FOLDERS())
+            text = with_advice(f"a synced folder on {machine} is waiting for confirmation", SEE_FOLDERS())
             over = f"no synced folder on {machine} is waiting for confirmation any more, or the machine is off"
             found[name] = Problem(text, out_s, over)
         drilled = seen.report.vaults.drilled
@@ -300,7 +300,7 @@ class Alerts:
         while pending := self._pending.get(name, [])[-SENT_MAX:]:
             receiver = next((each for each in self._receivers() if each.id == name and self._sends_to(each)), None)
             text, is_good = "\n".join(each.text for each in pending), all(each.is_good for each in pending)
-            error = "" if receiver is None else await self._send(receiver, text[-TEXT_LETTERS_MAX:], is_good)
+            error = "" if receiver is None else await self._send(receiver, text[-TEXT_CHARS_MAX:], is_good)
             if receiver is not None and error:
                 pause_s = next(pauses)
                 if pause_s == RETRY_DELAYS_S[0]:

@@ -13,15 +13,15 @@ from dfs_core.encoding.admin_messages import AskItems, ItemsListed, ListItems
 from dfs_core.encoding.control_messages import Drilled
 from dfs_core.errors import InvalidInput, NotLeader
 from dfs_core.limits import LIST_PAGE_MAX
-from dfs_core.model.health import SealedCatalog
+from dfs_core.model.health import LatestSnapshot
 from dfs_core.model.ids import NodeId
-from dfs_core.replication.chunks.inventory import Reports
-from dfs_core.replication.files.under_replicated import short_versions
+from dfs_core.replication.chunks.inventory import InventoryReports
+from dfs_core.replication.files.under_replicated import under_replicated_versions
 from dfs_core.replication.log.context import FullContext
-from dfs_core.replication.workers.audit import Audit, Notices
+from dfs_core.replication.workers.audit import Audit, RepairNotices
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.maintenance.chunk_service import ChunkService
-from dfs_core.server.maintenance.follower_lag import Followers
+from dfs_core.server.maintenance.follower_lag import FollowerLag
 from dfs_core.server.maintenance.health import HealthSharer
 from dfs_core.transport.exchange import Exchange
 
@@ -39,9 +39,9 @@ class AuditService:
         self,
         context: FullContext,
         *,
-        healing: ChunkService,
+        chunk_service: ChunkService,
         applier: Applier,
-        sealed: Callable[[], SealedCatalog] = SealedCatalog,
+        sealed: Callable[[], LatestSnapshot] = LatestSnapshot,
         drilled: Callable[[], Drilled] = Drilled,
         spares: Callable[[], frozenset[NodeId]] = frozenset,
     ) -> None:
@@ -50,21 +50,23 @@ class AuditService:
         """
         self._consensus, self._catalog = context.consensus, context.catalog
         self._members, self._peers = context.members, context.peers
-        reports = Reports(node=context.node, inventory=healing.inventory, store=healing.store, peers=context.peers)
+        reports = InventoryReports(
+            node=context.node, inventory=chunk_service.inventory, store=chunk_service.store, peers=context.peers
+        )
         sharer = HealthSharer(
             context,
-            healing.board,
-            without_space=healing.without_space,
-            behind=Followers(context).behind,
+            chunk_service.health_board,
+            without_space=chunk_service.without_space,
+            behind=FollowerLag(context).behind,
             sealed=sealed,
             drilled=drilled,
         )
-        notices = Notices(
+        notices = RepairNotices(
             context,
-            own=healing.take,
+            own=chunk_service.receive_notice,
             nonce=reports.nonce_of,
             condemned_at=lambda: applier.condemned_at,
-            chooses_copies=lambda: applier.chooses_copies,
+            has_folder_copies=lambda: applier.chooses_copies,
         )
         self.audit = Audit(
             context,
@@ -72,8 +74,8 @@ class AuditService:
             reports=reports,
             notices=notices,
             audited=sharer.share,
-            without_space=healing.without_space,
-            spares=spares,
+            without_space=chunk_service.without_space,
+            keeping_surplus=spares,
         )
 
     @answers(AskItems)
@@ -115,13 +117,13 @@ class AuditService:
             node = NodeId.parse(request.only_on)
             under_replicated = {address.digest: 1 for address in await self.audit.only_on({node}, ONLY_ON_CHUNKS_MAX)}
         else:
-            under_replicated, lost = self.audit.short(), self.audit.lost()
+            under_replicated, lost = self.audit.under_replicated(), self.audit.lost()
         return await asyncio.to_thread(
-            short_versions,
+            under_replicated_versions,
             self._catalog,
             under_replicated,
             lost=lost,
-            wanted=self._members.layout.copies,
+            target_copies=self._members.layout.copies,
             key=request.key,
             version=request.version,
             limit=request.limit,

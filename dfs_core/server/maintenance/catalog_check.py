@@ -17,7 +17,7 @@ from collections import Counter
 from pathlib import Path
 
 from dfs_core.catalog.apply import Applier
-from dfs_core.db.connection import damaged
+from dfs_core.db.connection import record_damage
 from dfs_core.encoding.peer_messages import CatalogDigest
 from dfs_core.errors import FileDamaged, StoreError
 from dfs_core.model.ids import NodeId
@@ -26,8 +26,8 @@ from dfs_core.replication.log.context import FullContext
 _log = logging.getLogger(__name__)
 
 COMPARE_INTERVAL_S = 1.0
-CHECK_S = 600.0  # the minimum time between two scans of all rows
-ONCE_IN_S = 3600.0  # the minimum time between two rebuilds of the catalog
+SCAN_INTERVAL_S = 600.0  # the minimum time between two scans of all rows
+REBUILD_INTERVAL_S = 3600.0  # the minimum time between two rebuilds of the catalog
 _DIVERGED_LOGS = (
     "a node's disk was rolled back, and it voted while all up-to-date nodes were offline. Files stored since then are"
     " on one side only: retrieve them there, and keep all data directories ('Two histories' in emergencies.md)"
@@ -88,15 +88,19 @@ class CatalogComparison:
             alike = votes[own] + 1  # including this node
             if others > alike:
                 self._rebuild(index, [node for node, digest in digests.items() if digest != own])
-            if others == alike and index > self._checked and self._context.clock.now() - self._checked_at >= CHECK_S:
+            if (
+                others == alike
+                and index > self._checked
+                and self._context.clock.now() - self._checked_at >= SCAN_INTERVAL_S
+            ):
                 self._checked, self._checked_at = index, self._context.clock.now()
                 await self._check(index, [node for node, digest in digests.items() if digest != own])
 
     def _rebuild(self, index: int, others: list[NodeId]) -> None:
         now = self._context.clock.now()
-        if now - _rebuilt_at.get(self._path, float("-inf")) >= ONCE_IN_S:
+        if now - _rebuilt_at.get(self._path, float("-inf")) >= REBUILD_INTERVAL_S:
             _rebuilt_at[self._path] = now
-            raise damaged(self._path, f"{len(others)} nodes have different rows after log entry {index}")
+            raise record_damage(self._path, f"{len(others)} nodes have different rows after log entry {index}")
         names = ", ".join(node.short for node in others)
         self._set_alarm(
             f"the catalogs of this node and {names} differ, even after this one was rebuilt: {_DIVERGED_LOGS}"

@@ -9,7 +9,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 
-from dfs_core.advice import FREE_DISK, RESUME, advised
+from dfs_core.advice import FREE_DISK, RESUME, with_advice
 from dfs_core.catalog.apply_context import Applied
 from dfs_core.encoding.control_messages import ChunkDamaged
 from dfs_core.encoding.peer_messages import MembersKnown, NodeReport
@@ -18,17 +18,17 @@ from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.budget import Bandwidth
-from dfs_core.replication.chunks.gc_fence import Fence, OwnVerdicts, VoterVerdicts
+from dfs_core.replication.chunks.gc_fence import CatalogRecordSource, GcFence, VoterRecordSource
 from dfs_core.replication.chunks.inventory import Inventory
 from dfs_core.replication.chunks.manager import ChunkManager
 from dfs_core.replication.chunks.verify import AddressLocks, Verifier, reread
 from dfs_core.replication.log.context import NodeContext
 from dfs_core.replication.log.members import MemberList
-from dfs_core.replication.workers.resync import Mover, PendingCopies, Rebalance, Resync, Surplus
+from dfs_core.replication.workers.resync import ChunkMover, PendingCopies, Rebalance, Resync, SurplusCopies
 from dfs_core.replication.workers.scrub import Scrub
 from dfs_core.replication.workers.worker import WorkerPool
-from dfs_core.server.api.settings import AgreedSettings
-from dfs_core.server.api.status import NodeFacts
+from dfs_core.server.api.settings import SharedSettings
+from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.maintenance.health import HealthBoard
 from dfs_core.server.maintenance.repair import WorkersApi
@@ -40,10 +40,10 @@ from dfs_core.store.node_state import NodeState, ResyncQueue
 _log = logging.getLogger(__name__)
 
 
-LOOK_S = 1.0
+CHECK_INTERVAL_S = 1.0
 
 
-class DiskSpace:
+class DiskSpaceMonitor:
     """Monitor the free space for chunks, and report when the disk fills up or has space again.
 
     A full disk does not stop the node: new chunks go to other nodes, the log uses the disk reserve
@@ -71,16 +71,16 @@ class DiskSpace:
     def alarm(self) -> list[str]:
         """Return a warning if the disk is full, otherwise an empty list."""
         if self._reserve_released:
-            return [advised("the disk or quota of this node is full of other data", FREE_DISK())]
+            return [with_advice("the disk or quota of this node is full of other data", FREE_DISK())]
         return ["this node has no free space for chunks; new chunks go to other nodes"] if self._full else []
 
     async def run(self) -> None:
         """Check the free space every second until cancelled."""
         while True:
-            await self._clock.sleep(LOOK_S)
-            await self.look()
+            await self._clock.sleep(CHECK_INTERVAL_S)
+            await self.try_check()
 
-    async def look(self) -> None:
+    async def try_check(self) -> None:
         """Check the free space now, and log an error instead of raising it.
 
         Call this before the node's first report: it allocates the disk reserve, which peers would otherwise count as
@@ -125,7 +125,7 @@ class ChunkService:
         self,
         context: NodeContext,
         *,
-        facts: NodeFacts,
+        facts: NodeInfo,
         state: NodeState,
         store: ChunkStore,
         inventory: Inventory,
@@ -140,26 +140,26 @@ class ChunkService:
         self._context, self._facts, self._capacity_bytes = context, facts, capacity_bytes
         self._events, self._peers, self._members = context.events, context.peers, context.members
         self.state, self.store, self.inventory = state, store, inventory
-        self.board = HealthBoard(context, replica.consensus.why_undecided if replica else None)
-        self.owed = PendingCopies(context, ResyncQueue(state), self._set_resync_length)
-        self.fence = Fence(
+        self.health_board = HealthBoard(context, replica.consensus.why_unavailable if replica else None)
+        self.pending_copies = PendingCopies(context, ResyncQueue(state), self._set_resync_length)
+        self.fence = GcFence(
             store=store,
-            kept=state,
+            state=state,
             clock=context.clock,
             source=(
-                OwnVerdicts(replica.applier, replica.catalog, replica.consensus.catch_up)
+                CatalogRecordSource(replica.applier, replica.catalog, replica.consensus.catch_up)
                 if replica
-                else VoterVerdicts(context.peers, context.members)
+                else VoterRecordSource(context.peers, context.members)
             ),
             slowest=self._slowest_fence,
-            carried_out=self._deletions_done,
-            forget=self.owed.forget,
+            on_advanced=self._deletions_done,
+            before_delete=self.pending_copies.discard,
         )
         facts.fence = self.fence.up_to
         self._replacing: dict[Address, None] = {}
         self._catalog = replica.catalog if replica else None
         self._on_hurry: list[Callable[[], None]] = []
-        self.agreed = AgreedSettings(lambda: _full_node_reports(facts, context.members))
+        self.agreed = SharedSettings(lambda: _full_node_reports(facts, context.members))
         self.locks = AddressLocks()
         self.chunks = ChunkManager(
             node=context.node,
@@ -167,24 +167,24 @@ class ChunkService:
             peers=context.peers,
             layout=lambda: context.members.layout,
             fence=self.fence,
-            damaged=self._damaged,
-            missed=self._queue_missing_copy,
+            on_damaged=self._damaged,
+            on_missing=self._queue_missing_copy,
         )
-        self.crew = WorkerPool(context, state)
+        self.worker_pool = WorkerPool(context, state)
         self._add_workers()
         repair = self._repair_api()
-        self.take = repair.take  # receives the repair notices that the leader addresses to itself
-        self.handlers = (self.board, self._workers_api(), repair)
-        self.room = DiskSpace(context, reserve, store, self.hurry) if reserve else None
+        self.receive_notice = repair.handle_notice  # receives the repair notices that the leader addresses to itself
+        self.handlers = (self.health_board, self._workers_api(), repair)
+        self.disk_space = DiskSpaceMonitor(context, reserve, store, self.hurry) if reserve else None
         if replica is not None:
-            self.chunks.wanted.follow(replica.applier, replica.catalog)
-            self.scrub.follow(replica.catalog.check)
-            self.scrub.follow(replica.log.check)
+            self.chunks.target_copies.use_catalog(replica.applier, replica.catalog)
+            self.scrub.add_database_check(replica.catalog.check)
+            self.scrub.add_database_check(replica.log.check)
             replica.observe(self)
         context.members.listen(self._layout_changed)
 
     def alarms(self) -> list[str]:
-        return [*self.scrub.alarm(), *self._paused_alarms(), *(self.room.alarm() if self.room else [])]
+        return [*self.scrub.alarm(), *self._paused_alarms(), *(self.disk_space.alarm() if self.disk_space else [])]
 
     def applied(self, results: Sequence[Applied]) -> None:
         """Check for new deletion records after log entries were applied."""
@@ -200,8 +200,8 @@ class ChunkService:
 
     def _paused_alarms(self) -> list[str]:
         """Return a warning for each paused worker, because a pause survives restarts and is easily forgotten."""
-        paused = [each.name for each in self.crew.listing() if each.paused and each.name not in OVERDUE_SHOWN]
-        return [advised(f"the worker {name} is paused", RESUME(name=name)) for name in paused]
+        paused = [each.name for each in self.worker_pool.listing() if each.paused and each.name not in OVERDUE_SHOWN]
+        return [with_advice(f"the worker {name} is paused", RESUME(name=name)) for name in paused]
 
     def _repair_api(self) -> CopiesApi:
         return CopiesApi(
@@ -209,15 +209,15 @@ class ChunkService:
             store=self.store,
             inventory=self.inventory,
             locks=self.locks,
-            owed=self.owed,
+            pending_copies=self.pending_copies,
             release=self._release,
-            damaged_here=self.damaged_here,
-            fence=self.fence.reach,
+            report_damage=self.damaged_here,
+            fence=self.fence.wait_for,
             hurry=self.hurry,
         )
 
     def _workers_api(self) -> WorkersApi:
-        return WorkersApi(self._context, scrub=self.scrub, crew=self.crew, hurry=self.hurry)
+        return WorkersApi(self._context, scrub=self.scrub, worker_pool=self.worker_pool, hurry=self.hurry)
 
     def _layout_changed(self, known: MembersKnown) -> None:
         """Update the chunk store's capacity if the layout has changed it."""
@@ -227,7 +227,7 @@ class ChunkService:
             self.store.set_capacity(member.capacity)
 
     def _add_workers(self) -> None:
-        mover = Mover(
+        mover = ChunkMover(
             self._context,
             store=self.store,
             chunks=self.chunks,
@@ -235,18 +235,20 @@ class ChunkService:
             restored=self._restored,
             referenced=self._referenced,
         )
-        self.surplus = Surplus(
+        self.surplus = SurplusCopies(
             self._context,
             store=self.store,
             locks=self.locks,
             newest=lambda: self.fence.newest,
-            owe=self.owed.owe,
+            report_missing=self.pending_copies.add,
             referenced=self._referenced,
             chunks=self.chunks,
         )
-        self.resync = Resync(owed=self.owed, mover=mover, members=self._members)
-        self.rebalance = Rebalance(owed=self.owed, mover=mover, surplus=self.surplus, members=self._members)
-        self.crew.add(self.resync, pace=0.0)  # missing copies are the most urgent work
+        self.resync = Resync(pending=self.pending_copies, mover=mover, members=self._members)
+        self.rebalance = Rebalance(
+            pending=self.pending_copies, mover=mover, surplus=self.surplus, members=self._members
+        )
+        self.worker_pool.add(self.resync, pace=0.0)  # missing copies are the most urgent work
         self.scrub = Scrub(
             self._context,
             store=self.store,
@@ -255,18 +257,18 @@ class ChunkService:
             damaged_here=self.damaged_here,
             passed=self.inventory.compare,
         )
-        self.scrub.follow(self.state.check)
+        self.scrub.add_database_check(self.state.check)
         self.verifier = Verifier(
             node=self._facts.node,
             store=self.store,
             chunks=self.chunks,
             peers=self._peers,
             members=self._members,
-            damaged_here=self.damaged_here,
-            owe=self.owed.owe,
+            on_damaged=self.damaged_here,
+            on_missing=self.pending_copies.add,
         )
-        self.crew.add(self.rebalance)
-        self.crew.add(self.scrub, pace=SCRUB_PACE)
+        self.worker_pool.add(self.rebalance)
+        self.worker_pool.add(self.scrub, pace=SCRUB_PACE)
 
     async def damaged_here(self, address: Address, text: str) -> None:
         """Quarantine this node's damaged copy of a chunk, and queue the fetch of a good one."""
@@ -276,16 +278,16 @@ class ChunkService:
         try:
             await self.store.quarantine(address)
         finally:  # if the quarantine failed, for example on a full disk, the repair retries it
-            self.owed.owe(address, self._facts.node)
+            self.pending_copies.add(address, self._facts.node)
 
-    async def examine(self, address: Address) -> None:
+    async def verify_copy(self, address: Address) -> None:
         """Verify this node's copy of a chunk, and replace it if it is damaged.
 
         Raises StoreError if the disk cannot be read.
         """
         await reread(self.store, address, self.damaged_here)
 
-    def pass_on(self, addresses: Sequence[Address], sender: NodeId | None, copies: int = 0) -> None:
+    def forward_chunks(self, addresses: Sequence[Address], sender: NodeId | None, copies: int = 0) -> None:
         """Queue chunks for forwarding to their other holders, except `sender`.
 
         A holder that has a chunk by then is skipped. `copies` has the same meaning as in StoreChunk.
@@ -297,10 +299,10 @@ class ChunkService:
 
     async def hurry(self) -> None:
         """Start all pending repairs now. On the leader, also start a full audit."""
-        self.owed.hurry()
-        self.surplus.hurry()
+        self.pending_copies.retry_now()
+        self.surplus.retry_now()
         for worker in (self.resync, self.rebalance):
-            self.crew.hurry(worker.name)
+            self.worker_pool.run_now(worker.name)
         for callback in self._on_hurry:
             callback()
 
@@ -326,7 +328,7 @@ class ChunkService:
         )
 
     def _restored(self, address: Address, size: int) -> None:
-        self._facts.moved(size, 0)  # the sending node counts these bytes as served
+        self._facts.count_bytes(size, 0)  # the sending node counts these bytes as served
         if self._replacing.pop(address, self) is None:
             self._events.record("info", f"the damaged copy of chunk {address.short} on this node was replaced")
 
@@ -335,8 +337,8 @@ class ChunkService:
 
         An intermittent node that is offline is skipped: the audit reports its missing chunks to it when it returns.
         """
-        if holder not in self._members.layout.guests or holder in self._peers.alive():
-            self.owed.owe(address, holder)
+        if holder not in self._members.layout.intermittent or holder in self._peers.alive():
+            self.pending_copies.add(address, holder)
 
     def _slowest_fence(self) -> int:
         """Return the lowest GC fence among this node and the reachable nodes that store chunks, by their reports."""
@@ -350,12 +352,12 @@ class ChunkService:
 
     def without_space(self) -> list[NodeId]:
         """Return the reachable nodes that have reported no free space for chunks."""
-        reports = self.reports_here()
+        reports = self.reachable_reports()
         return [
             each.node for each in self._members.layout.storing() if each.node in reports and not reports[each.node].free
         ]
 
-    def reports_here(self) -> dict[NodeId, NodeReport]:
+    def reachable_reports(self) -> dict[NodeId, NodeReport]:
         """Return the latest report of this node and of each reachable peer."""
         alive = self._peers.alive()
         reports = {node: report for node, report in self._facts.reports.items() if node in alive}
@@ -370,7 +372,7 @@ class ChunkService:
         self._facts.resync_length = length
 
 
-def _full_node_reports(facts: NodeFacts, members: MemberList) -> list[NodeReport]:
+def _full_node_reports(facts: NodeInfo, members: MemberList) -> list[NodeReport]:
     """Return the reports of the full nodes, going by the member list because a report's own role is not trusted."""
     full = {member.node for member in members.layout.members if member.holds_secrets}
     return [report for node, report in facts.reports.items() if node in full]

@@ -8,7 +8,7 @@ from dfs_core.replication.log.context import FullContext
 STUCK_S = 15.0  # longer than a node needs to start, or to receive the most recent entries
 
 
-class Followers:
+class FollowerLag:
     """Track how far each follower has come in the log.
 
     A full node's progress is the applied index in its reports. A witness applies nothing, so its progress is the index

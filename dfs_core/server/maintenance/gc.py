@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from dfs_core.encoding.control_messages import CollectNow, CollectReported, PendingFree
 from dfs_core.encoding.peer_messages import AskVerdicts, VerdictTold
 from dfs_core.model.ids import Address
-from dfs_core.replication.chunks.gc_fence import Fence
+from dfs_core.replication.chunks.gc_fence import GcFence
 from dfs_core.replication.log.context import FullContext
 from dfs_core.replication.workers.gc import GcWorker
 from dfs_core.replication.workers.orphans import OrphanTracker
@@ -26,9 +26,9 @@ class GcService:
         self,
         context: FullContext,
         *,
-        fence: Fence,
+        fence: GcFence,
         state: NodeState,
-        unknown: Callable[[int, Address | None], Sequence[tuple[Address, int]]],
+        list_orphans: Callable[[int, Address | None], Sequence[tuple[Address, int]]],
         forbidden: Callable[[], str],
     ) -> None:
         """`list_orphans` is passed on to `GcWorker`.
@@ -38,10 +38,10 @@ class GcService:
         self._context, self._catalog, self._fence, self._forbidden = context, context.catalog, fence, forbidden
         orphan_tracker = OrphanTracker(state, context.catalog, context.clock)
         self.worker = GcWorker(
-            context, unknown=unknown, strays=orphan_tracker, slowest=self.slowest, forbidden=forbidden
+            context, list_orphans=list_orphans, orphans=orphan_tracker, slowest=self.slowest_fence, forbidden=forbidden
         )
 
-    def slowest(self) -> int:
+    def slowest_fence(self) -> int:
         """Return the log index up to which all storage nodes have carried out deletions, ignoring out and removed
         nodes.
 
@@ -59,7 +59,7 @@ class GcService:
 
         Raises StoreError if the catalog cannot be read.
         """
-        pending = self._catalog.pending(self.slowest())
+        pending = self._catalog.pending(self.slowest_fence())
         next_s = -1.0
         cluster = self._catalog.cluster() if pending.oldest_ms >= 0 else None
         if cluster is not None:
@@ -74,7 +74,7 @@ class GcService:
 
     @answers(AskVerdicts)
     async def _ask_deletion_records(self, exchange: Exchange, request: AskVerdicts) -> None:
-        record = await asyncio.to_thread(self._catalog.verdict, request.since)
+        record = await asyncio.to_thread(self._catalog.next_deletion_record, request.since)
         await exchange.respond(VerdictTold(record.index, b"".join(record.addresses)))
 
     @answers(CollectNow)

@@ -11,10 +11,19 @@ from collections.abc import Callable
 
 import msgspec
 
-from dfs_core.advice import RESTORE, START, advised
+from dfs_core.advice import RESTORE, START, with_advice
 from dfs_core.encoding.admin_messages import GetHealth, HealthChanged, HealthFound, HealthReport, ShareHealth
 from dfs_core.encoding.control_messages import Drilled, Repair, VaultCover
-from dfs_core.model.health import HEALTHY, LOST, STATES, SealedCatalog, Totals, as_seen, judge_cluster, restorable
+from dfs_core.model.health import (
+    HEALTHY,
+    LOST,
+    STATES,
+    LatestSnapshot,
+    Totals,
+    cluster_health,
+    displayed_health,
+    restorable,
+)
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.context import FullContext, NodeContext
 from dfs_core.replication.workers.audit import Audit, RepairProgress
@@ -27,7 +36,7 @@ REPEAT_S = 3.0  # an unchanged report is repeated this often, to show that the l
 
 SILENT_S = 12.0  # after this long without a report, a vault assumes that there is no leader
 
-LOOK_S = 1.0
+CHECK_INTERVAL_S = 1.0
 
 WORSE_STATE_DELAY_S = 10.0  # a worse state must last this long before it is recorded as an event
 
@@ -53,26 +62,26 @@ class HealthBoard:
             return
         self._report, self._received_at = report, self._clock.now()
 
-    def seen(self) -> HealthFound:
+    def current(self) -> HealthFound:
         """Return the latest report, its age, and the health state to display given that age."""
         has_report = bool(self._report.state)
         silent_s = self._clock.now() - self._received_at
-        state, reasons = as_seen(
+        state, reasons = displayed_health(
             self._report.state, self._report.reasons, silent_s, leaderless=self._why_leaderless(silent_s)
         )
-        reasons = [self._events.named(reason) for reason in reasons]
+        reasons = [self._events.name_nodes(reason) for reason in reasons]
         return HealthFound(self._report, state, reasons, silent_s if has_report else -1.0)
 
     @answers(GetHealth)
     async def _get_health(self, exchange: Exchange, _: GetHealth) -> None:
-        await exchange.respond(self.seen())
+        await exchange.respond(self.current())
 
     def _why_leaderless(self, silent_s: float) -> str:
         if self._leaderless is not None:
             return self._leaderless()
         if silent_s < SILENT_S:
             return ""
-        return advised(f"no leader has reported for {silent_s:.0f} s", START(it="the full nodes"), RESTORE())
+        return with_advice(f"no leader has reported for {silent_s:.0f} s", START(it="the full nodes"), RESTORE())
 
     async def run(self) -> None:
         """Notify watchers of each change in the health state until cancelled.
@@ -82,7 +91,7 @@ class HealthBoard:
         """
         recorded, worse_at = "", self._clock.now()
         while True:
-            found, now = self.seen(), self._clock.now()
+            found, now = self.current(), self._clock.now()
             if found.state != self._shown:
                 if self._shown:
                     self._events.publish(HealthChanged(self._shown, found.state, found.reasons))
@@ -97,7 +106,7 @@ class HealthBoard:
                 recorded = found.state
             elif found.state == HEALTHY:
                 recorded = HEALTHY
-            await self._clock.sleep(LOOK_S)
+            await self._clock.sleep(CHECK_INTERVAL_S)
 
 
 def describe_drill(drilled: Drilled) -> str:
@@ -117,7 +126,7 @@ class HealthSharer:
         board: HealthBoard,
         *,
         without_space: Callable[[], list[NodeId]],
-        sealed: Callable[[], SealedCatalog] = SealedCatalog,
+        sealed: Callable[[], LatestSnapshot] = LatestSnapshot,
         drilled: Callable[[], Drilled] = Drilled,
         behind: Callable[[], list[NodeId]] = list,
     ) -> None:
@@ -158,8 +167,8 @@ class HealthSharer:
     def _build_report(self, audit: Audit, now: float) -> HealthReport:
         totals = audit.totals()
         reachable = self._peers.alive() | {self._node}
-        state, reasons = judge_cluster(
-            totals, self._members.layout, reachable, audit.counting(), self._without_space(), self._behind()
+        state, reasons = cluster_health(
+            totals, self._members.layout, reachable, audit.counted_nodes(), self._without_space(), self._behind()
         )
         return HealthReport(
             state=state,
@@ -169,22 +178,24 @@ class HealthSharer:
             chunks=totals.chunks,
             bytes=totals.chunk_bytes,
             copies_found=totals.histogram(),
-            under_chunks=totals.under,
+            under_chunks=totals.under_chunks,
             under_bytes=totals.under_bytes,
             absent_chunks=totals.absent,
             lost_chunks=totals.lost,
             surplus_copies=totals.surplus,
-            unknown_chunks=totals.unknown_chunks,
-            unknown_bytes=totals.unknown_bytes,
-            uncounted_buckets=totals.uncounted_buckets,
-            repair=self._progress.at(now, totals.left, totals.left_bytes) if not totals.uncounted_buckets else Repair(),
+            unknown_chunks=totals.orphan_chunks,
+            unknown_bytes=totals.orphan_bytes,
+            uncounted_buckets=totals.uncounted_partitions,
+            repair=self._progress.at(now, totals.left, totals.left_bytes)
+            if not totals.uncounted_partitions
+            else Repair(),
             vaults=self._vault_cover(totals),
         )
 
     def _vault_cover(self, totals: Totals) -> VaultCover:
         layout, sealed = self._members.layout, self._sealed()
         full = sum(each.holds_secrets for each in layout.members)
-        missing = -1 if totals.uncounted_buckets else totals.off_vaults
+        missing = -1 if totals.uncounted_partitions else totals.off_vaults
         answer, text = restorable(len(layout.vaults), full, missing, sealed)
         drilled, vaults = self._drilled(), len(layout.vaults)
         if drilled.at_ms and vaults:

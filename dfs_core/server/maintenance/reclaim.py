@@ -16,15 +16,15 @@ from dfs_core.encoding.space_messages import Freeable, FreeableFound, FreeSpace,
 from dfs_core.errors import InvalidInput, NoMajority, Refused
 from dfs_core.limits import ENTRY_COMMANDS_MAX
 from dfs_core.model.ids import is_hidden
-from dfs_core.model.layout import SERVES_OBJECTS
+from dfs_core.model.layout import LEVEL_S3
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.context import FullContext
-from dfs_core.replication.log.feature_level import Levels
-from dfs_core.replication.workers.gc import ID_BYTES, without
+from dfs_core.replication.log.feature_level import FeatureLevels
+from dfs_core.replication.workers.gc import ID_BYTES, without_kept
 from dfs_core.replication.workers.s3_version_retention import BucketVersions
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.maintenance.aborted_uploads import AbortedUploads
-from dfs_core.server.members.return_grace import Returns
+from dfs_core.server.members.return_grace import ReturnGrace
 from dfs_core.transport.exchange import Exchange
 
 DELETED, UNFINISHED, COPIES, REMOVED, VERSIONS = "deleted", "unfinished", "copies", "removed", "versions"
@@ -52,9 +52,9 @@ class ReclaimApi:
         context: FullContext,
         *,
         reader: FileReader,
-        levels: Levels,
-        discarding: AbortedUploads,
-        returns: Returns,
+        levels: FeatureLevels,
+        aborted_uploads: AbortedUploads,
+        return_grace: ReturnGrace,
         surplus: Callable[[], int],
         forbidden: Callable[[], str],
         in_background: Callable[[asyncio.Task[None]], None],
@@ -65,7 +65,7 @@ class ReclaimApi:
         """
         self._forbidden = forbidden
         self._context, self._catalog, self._reader, self._levels = context, context.catalog, reader, levels
-        self._aborted_uploads, self._return_grace, self._surplus = discarding, returns, surplus
+        self._aborted_uploads, self._return_grace, self._surplus = aborted_uploads, return_grace, surplus
         self._in_background = in_background
 
     @answers(FreeSpace)
@@ -96,7 +96,7 @@ class ReclaimApi:
         assert cluster is not None, "the leader has applied the first entry"
         counts = catalog.counts()
         average = counts.chunk_bytes // max(1, counts.chunks)
-        parts = catalog.silent_parts(cluster.log_ms - ABANDONED_AFTER_MS, PARTS_MAX)
+        parts = catalog.stale_multipart_parts(cluster.log_ms - ABANDONED_AFTER_MS, PARTS_MAX)
         of_parts = ((part, version.number) for part in parts if (version := catalog.current(part)) is not None)
         kinds = [
             Freeable(DELETED, counts.unreferenced, counts.unreferenced_bytes),
@@ -138,7 +138,7 @@ class ReclaimApi:
                 is_removed = rows[-1].removed
                 numbers = [row.number for row in (rows if is_removed else rows[:-1])]
                 kept = {row.number for row in rows if row.number in locked} | buckets.kept(key, rows)
-                if numbers := without(numbers, rows, kept):
+                if numbers := without_kept(numbers, rows, kept):
                     yield _OldVersions(REMOVED if is_removed else VERSIONS, key, numbers)
             if not after:
                 return
@@ -148,15 +148,17 @@ class ReclaimApi:
         assert cluster is not None, "it was read before"
         if UNFINISHED in kinds:
             wall_ms = int(self._context.clock.wall() * 1000)
-            parts = await asyncio.to_thread(self._catalog.silent_parts, cluster.log_ms - ABANDONED_AFTER_MS, PARTS_MAX)
+            parts = await asyncio.to_thread(
+                self._catalog.stale_multipart_parts, cluster.log_ms - ABANDONED_AFTER_MS, PARTS_MAX
+            )
             await self._propose([Remove(self._context.token(ID_BYTES), part, wall_ms, purge=True) for part in parts])
         if REMOVED in kinds or VERSIONS in kinds:
-            await self._levels.reach(SERVES_OBJECTS)
+            await self._levels.require(LEVEL_S3)
             old = await asyncio.to_thread(lambda: [each for each in self._old_versions() if each.kind in kinds])
             numbers = [(each.key, number) for each in old for number in each.numbers]
             await self._propose([EndVersion(self._context.token(ID_BYTES), key, number) for key, number in numbers])
         if COPIES in kinds:
-            self._return_grace.spare_no_more()
+            self._return_grace.end_grace_period()
         self._in_background(asyncio.create_task(self._delete_unreferenced(), name="free"))
 
     async def _propose(self, commands: Sequence[AnyCommand]) -> None:
@@ -170,6 +172,6 @@ class ReclaimApi:
         self._aborted_uploads.hurry()
         while rows := await asyncio.to_thread(self._catalog.unreferenced, DELETE_BATCH_CHUNKS):
             chunks = {address: size for address, size, _ in rows}
-            await self._aborted_uploads.discard(chunks, at_once=True, insists=True)
+            await self._aborted_uploads.discard(chunks, immediately=True, insists=True)
             if set(chunks) <= await asyncio.to_thread(self._catalog.known_chunks, list(chunks)):
                 return  # no progress: GC is paused, or uploads have pinned all of these chunks

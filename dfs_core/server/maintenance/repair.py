@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from dfs_core.advice import RESUME, advised
+from dfs_core.advice import RESUME, with_advice
 from dfs_core.encoding.admin_messages import (
     GetScrub,
     GetWorkers,
@@ -31,7 +31,7 @@ from dfs_core.replication.log.context import FullContext, NodeContext
 from dfs_core.replication.workers.scrub import Scrub
 from dfs_core.replication.workers.worker import WorkerPool
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.keys import KeyFacts, Lookup, catch_up_or_fail
+from dfs_core.server.api.keys import KeyDescriber, Lookup, catch_up_or_fail
 from dfs_core.transport.exchange import Exchange
 
 HURRY_TIMEOUT_S = 5.0
@@ -43,11 +43,11 @@ class WorkersApi:
     """Handle requests that show or control this node's background workers. Vaults serve them too."""
 
     def __init__(
-        self, context: NodeContext, *, scrub: Scrub, crew: WorkerPool, hurry: Callable[[], Awaitable[None]]
+        self, context: NodeContext, *, scrub: Scrub, worker_pool: WorkerPool, hurry: Callable[[], Awaitable[None]]
     ) -> None:
         """`hurry` starts all pending repairs of this node."""
         self._node, self._peers, self._members = context.node, context.peers, context.members
-        self._events, self._scrub, self._worker_pool, self._hurry = context.events, scrub, crew, hurry
+        self._events, self._scrub, self._worker_pool, self._hurry = context.events, scrub, worker_pool, hurry
 
     @answers(GetScrub)
     async def _get_scrub(self, exchange: Exchange, _: GetScrub) -> None:
@@ -56,9 +56,9 @@ class WorkersApi:
     @answers(StartScrub)
     async def _start_scrub(self, exchange: Exchange, _: StartScrub) -> None:
         if self._worker_pool.status(self._scrub.name).paused:
-            raise InvalidInput(advised("scrub is paused on this node", RESUME(name="scrub")))
+            raise InvalidInput(with_advice("scrub is paused on this node", RESUME(name="scrub")))
         status = await self._scrub.start_now()
-        self._worker_pool.hurry(self._scrub.name)
+        self._worker_pool.run_now(self._scrub.name)
         self._events.record("info", f"scrub: checking all {status.total:,} chunks of this node now, on request")
         await exchange.respond(status)
 
@@ -96,15 +96,26 @@ class VersionRepairApi:
     """Handle requests about one key on a full node: verify its copies, restore lost chunks, or give up versions."""
 
     def __init__(
-        self, context: FullContext, *, lookup: Lookup, facts: KeyFacts, verifier: Verifier, mender: FileRepairer
+        self,
+        context: FullContext,
+        *,
+        lookup: Lookup,
+        describer: KeyDescriber,
+        verifier: Verifier,
+        repairer: FileRepairer,
     ) -> None:
-        self._consensus, self._events, self._lookup, self._describer = context.consensus, context.events, lookup, facts
-        self._verifier, self._repairer = verifier, mender
+        self._consensus, self._events, self._lookup, self._describer = (
+            context.consensus,
+            context.events,
+            lookup,
+            describer,
+        )
+        self._verifier, self._repairer = verifier, repairer
 
     @answers(MendFile)
     async def _repair_file(self, exchange: Exchange, request: MendFile) -> None:
         opened = await self._lookup.find_for_change(check_key(request.key), request.version)
-        await exchange.respond(await self._repairer.mend(opened, exchange))
+        await exchange.respond(await self._repairer.repair(opened, exchange))
 
     @answers(GiveUpVersions)
     async def _give_up(self, exchange: Exchange, request: GiveUpVersions) -> None:
@@ -112,7 +123,7 @@ class VersionRepairApi:
         if not 0 < len(request.versions) <= LIST_PAGE_MAX or min(request.versions) < 1:
             raise InvalidInput(f"give 1 to {LIST_PAGE_MAX} version numbers")
         await catch_up_or_fail(self._consensus)
-        gone = await self._repairer.give_up(key, request.versions)
+        gone = await self._repairer.delete_versions(key, request.versions)
         if gone:
             self._events.record("warning", f"{len(gone)} versions of {key!r} were given up, on request")
         await exchange.respond(VersionsGivenUp(key, gone))

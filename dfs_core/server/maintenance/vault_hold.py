@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from dfs_core.advice import FIT_CAPACITY, HOLD, SEE_HELD, advised
+from dfs_core.advice import FIT_CAPACITY, HOLD, SEE_HELD, with_advice
 from dfs_core.clock import Clock
 from dfs_core.encoding.admin_messages import FindHeld, HeldDay, HeldFound
 from dfs_core.encoding.peer_messages import Arrival, ArrivalsTold, AskArrivals
@@ -21,19 +21,19 @@ from dfs_core.replication.events import EventBus
 from dfs_core.replication.log.context import NodeContext
 from dfs_core.replication.workers.catalog_snapshots import BYTES_S
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.status import NodeFacts
+from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.config import CONFIG_NAME, NodeConfig
 from dfs_core.store.base import ChunkStore
-from dfs_core.store.data_dir import HOLDING, DataFolder
-from dfs_core.store.deletion_hold import HoldingStore
-from dfs_core.store.deletion_hold_index import HELD_NAME, HeldIndex, Root, open_held, read_roots
-from dfs_core.store.snapshot_arrivals import Noted
-from dfs_core.store.vault_reader import open_past
+from dfs_core.store.data_dir import FORMAT_DELETION_HOLD, DataDir
+from dfs_core.store.deletion_hold import DeletionHoldStore
+from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex, SnapshotRoot, open_hold_index, read_roots
+from dfs_core.store.snapshot_arrivals import RootArrival
+from dfs_core.store.vault_reader import open_vault_reader
 from dfs_core.transport.exchange import Exchange
 
 DAY_S = 86_400.0
 HOLD_S_DEFAULT = 30 * DAY_S  # for a new vault
-LOOK_S = 60.0
+CHECK_INTERVAL_S = 60.0
 MASS_DELETION_FRACTION = 0.1  # the fraction of the vault's data whose deletion within a day raises an alarm
 SNAPSHOTS_BYTES = int(BYTES_S * DAY_S)  # normal daily deletions: superseded catalog snapshots
 NO_SNAPSHOT_S = 2 * DAY_S
@@ -42,26 +42,28 @@ SEARCH_PACE = 2.0  # each step of the search for snapshots is followed by a paus
 _END = object()
 
 
-async def with_hold(store: ChunkStore, folder: DataFolder, config: NodeConfig, clock: Clock) -> ChunkStore:
+async def with_hold(store: ChunkStore, data_dir: DataDir, config: NodeConfig, clock: Clock) -> ChunkStore:
     """Wrap `store` in a `DeletionHoldStore` if this node is a vault with a deletion hold; otherwise return it as is.
 
     New vaults have a hold. A vault created by an older release gets one through the setting `hold`. Nodes without a
     hold ignore the setting `capacity`, because DFS_CAPACITY may still be set from their 'init' or 'join'. Raises
     ConfigError if `hold` is set on a node that is not a vault.
     """
-    marker = folder.marker
+    marker = data_dir.marker
     if marker.role != "vault":
         if config.hold:
-            raise ConfigError(f"{folder.path}: the setting 'hold' is only for vaults, and this is a {marker.role} node")
+            raise ConfigError(
+                f"{data_dir.path}: the setting 'hold' is only for vaults, and this is a {marker.role} node"
+            )
         return store
-    if marker.format < HOLDING and not config.hold_s:
+    if marker.format < FORMAT_DELETION_HOLD and not config.hold_s:
         return store
-    await asyncio.to_thread(folder.hold)
-    index = await asyncio.to_thread(open_held, folder.path / HELD_NAME)
+    await asyncio.to_thread(data_dir.enable_deletion_hold)
+    index = await asyncio.to_thread(open_hold_index, data_dir.path / HELD_NAME)
     hold_s = HOLD_S_DEFAULT if index.hold_s is None else index.hold_s  # the hold must survive a lost config file
     await asyncio.to_thread(index.set_hold, hold_s if config.hold_s is None else config.hold_s)
     ceiling_bytes = marker.capacity if config.capacity_bytes is None else config.capacity_bytes
-    holding = HoldingStore(store, index, clock, ceiling_bytes=ceiling_bytes)
+    holding = DeletionHoldStore(store, index, clock, ceiling_bytes=ceiling_bytes)
     holding.set_capacity(ceiling_bytes)
     return holding
 
@@ -69,7 +71,7 @@ async def with_hold(store: ChunkStore, folder: DataFolder, config: NodeConfig, c
 class VaultHold:
     """Free a vault's held chunks when their deletion hold expires, and raise alarms on signs of an attack."""
 
-    def __init__(self, context: NodeContext, store: HoldingStore, facts: NodeFacts) -> None:
+    def __init__(self, context: NodeContext, store: DeletionHoldStore, facts: NodeInfo) -> None:
         self.store, self._index, self._facts = store, store.index, facts
         self._events, self._clock, self._members = context.events, context.clock, context.members
         self._peers, self._full_node_seen_at = context.peers, context.clock.now()
@@ -79,12 +81,12 @@ class VaultHold:
     def alarms(self) -> list[str]:
         return list(self._alarms.values())
 
-    async def note_known_roots(self, roots: Mapping[Address, int]) -> None:
+    async def record_known_roots(self, roots: Mapping[Address, int]) -> None:
         """Record those of `roots` that the vault has but whose arrival it has not recorded yet.
 
         `roots` maps the root addresses of catalog snapshots to their sizes. `run` searches for any other roots.
         """
-        await self.store.take_over_notes()
+        await self.store.import_arrival_files()
         for root, size_bytes in roots.items():
             if await self.store.has(root):  # an existing record is not overwritten
                 now = self.store.up_s, self._clock.wall()
@@ -95,28 +97,30 @@ class VaultHold:
         async with asyncio.TaskGroup() as group:
             group.create_task(self.store.run(self._freed))
             group.create_task(self._watch())
-            if not self._index.notes.are_complete:
+            if not self._index.arrival_files.are_complete:
                 group.create_task(self._find_roots())
 
     async def _find_roots(self) -> None:
         """Scan all chunks once for snapshot roots and record them. Without a root, no file can be recovered."""
-        notes = self._index.notes
+        notes = self._index.arrival_files
         notes.begin()
         while not notes.are_complete:
             try:
-                reader = await asyncio.to_thread(open_past, self._facts.config.chunks or self._index.path.parent)
-                await self._record_roots(reader.look_through())
+                reader = await asyncio.to_thread(
+                    open_vault_reader, self._facts.config.chunks or self._index.path.parent
+                )
+                await self._record_roots(reader.scan_for_roots())
                 notes.finish()
             except DfsError as error:
                 self._events.record("warning", f"this vault cannot search for catalog snapshots yet: {error}")
-            await self._clock.sleep(LOOK_S)
+            await self._clock.sleep(CHECK_INTERVAL_S)
 
-    async def _record_roots(self, found: Iterator[Root | None]) -> None:
+    async def _record_roots(self, found: Iterator[SnapshotRoot | None]) -> None:
         while True:
             began = self._clock.now()
             root = await asyncio.to_thread(next, found, _END)
-            if isinstance(root, Root):
-                await self.store.note_older_roots({root.address: Noted(root.size_bytes, root.wall_s)})
+            if isinstance(root, SnapshotRoot):
+                await self.store.record_older_roots({root.address: RootArrival(root.size_bytes, root.wall_s)})
             elif root is None:
                 await self._clock.sleep(SEARCH_PACE * (self._clock.now() - began))
             else:
@@ -133,7 +137,7 @@ class VaultHold:
                 await self.update_alarms()
             except StoreError as error:
                 self._events.record("warning", f"this vault cannot check for suspicious deletions: {error}")
-            await self._clock.sleep(LOOK_S)
+            await self._clock.sleep(CHECK_INTERVAL_S)
 
     async def update_alarms(self) -> None:
         """Check for signs that an attacker is deleting this vault's data, filling its disk or isolating it.
@@ -144,7 +148,7 @@ class VaultHold:
         up_s, index = self.store.up_s, self._index
         await asyncio.to_thread(index.set_snapshot, self._facts.snapshot, up_s)
         self._facts.past_ms = int(await asyncio.to_thread(index.oldest_root) * 1000)
-        gone = await asyncio.to_thread(index.chosen, up_s - DAY_S)
+        gone = await asyncio.to_thread(index.count_matching, up_s - DAY_S)
         linked = [self._members.member(node) for node in self._peers.alive()]
         if any(member is not None and member.role == "full" for member in linked):
             self._full_node_seen_at = now
@@ -158,7 +162,7 @@ class VaultHold:
             "snapshots": "this vault has received no new catalog snapshot for two days"
             if up_s - index.snapshot_s > NO_SNAPSHOT_S
             else "",
-            "full": advised("this vault is full, partly with deleted chunks under its deletion hold", SEE_HELD())
+            "full": with_advice("this vault is full, partly with deleted chunks under its deletion hold", SEE_HELD())
             if usage.held_bytes and not usage.free_bytes
             else "",
             "alone": "no full node has connected to this vault for an hour"
@@ -166,7 +170,7 @@ class VaultHold:
             else "",
         }
         if offered > ceiling:
-            found["capacity"] = advised(
+            found["capacity"] = with_advice(
                 f"the layout expects {offered >> 20:,} MiB here, but this vault stores at most {ceiling >> 20:,} MiB",
                 FIT_CAPACITY(node=self._facts.node.short, mib=ceiling >> 20),
             )
@@ -179,15 +183,15 @@ class VaultHold:
 class HoldApi:
     """Handle requests about the deletion hold, from local clients and from the owner of the recovery sheet."""
 
-    def __init__(self, store: ChunkStore, folder: Path, events: EventBus) -> None:
-        self._store = store if isinstance(store, HoldingStore) else None
-        self._data_dir, self._events = folder, events
+    def __init__(self, store: ChunkStore, data_dir: Path, events: EventBus) -> None:
+        self._store = store if isinstance(store, DeletionHoldStore) else None
+        self._data_dir, self._events = data_dir, events
 
     @answers(FindHeld)
     async def _find(self, exchange: Exchange, request: FindHeld) -> None:
         if self._store is None:
             raise NotAllowed(
-                advised(
+                with_advice(
                     "this node has no deletion hold and deletes chunks immediately. Only vaults can have one",
                     HOLD(file=self._data_dir / CONFIG_NAME),
                 )
@@ -201,7 +205,7 @@ class HoldApi:
 
     @answers(AskArrivals)
     async def _ask_arrivals(self, exchange: Exchange, request: AskArrivals) -> None:
-        roots: list[Root] = []
+        roots: list[SnapshotRoot] = []
         if self._store is not None:
             roots = await asyncio.to_thread(read_roots, self._data_dir / HELD_NAME, max(0, request.skip), ARRIVALS_MAX)
         arrivals = [
@@ -210,14 +214,14 @@ class HoldApi:
         await exchange.respond(ArrivalsTold(arrivals))
 
 
-def _find_held(index: HeldIndex, request: FindHeld) -> HeldFound:
+def _find_held(index: DeletionHoldIndex, request: FindHeld) -> HeldFound:
     """Count the held chunks that match `request`, and end their hold if `request.release` is set. Does blocking I/O."""
     hold_s = index.hold_s or 0.0
     deleted_s, arrived_s = (
-        index.up_at(wall_ms / 1000) if wall_ms else None
+        index.running_time_at(wall_ms / 1000) if wall_ms else None
         for wall_ms in (request.deleted_after_ms, request.arrived_after_ms)
     )
-    found = index.chosen(deleted_s, arrived_s, release=request.release)
+    found = index.count_matching(deleted_s, arrived_s, release=request.release)
     days = [
         HeldDay(day * DAY_S, max(0.0, hold_s - day * DAY_S), held.chunks, held.size_bytes)
         for day, held in index.by_day()

@@ -16,10 +16,10 @@ from dfs_core.limits import ADDRESSES_MAX
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import check_listen, split_host_port
 from dfs_core.replication.log.context import NodeContext
-from dfs_core.server.api.status import NodeFacts
+from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.config import NodeConfig
 from dfs_core.transport.discovery import Announcement, Discovery, cluster_tag, interfaces_of, node_tag
-from dfs_core.transport.listener import check_tcp, why_no_listener
+from dfs_core.transport.listener import check_tcp, describe_listen_error
 
 _FAMILIES = {"0.0.0.0": socket.AF_INET, "::": socket.AF_INET6}  # wildcard hosts, which listen on all interfaces
 
@@ -31,7 +31,7 @@ _VIRTUAL_INTERFACES = ("docker", "br-", "veth", "virbr", "vmnet", "vboxnet", "lx
 
 RECORDS_SHARED_MAX = 128
 
-SEQUENCES_A_BOOT = 1 << 20
+SEQUENCES_PER_INCARNATION = 1 << 20
 
 
 def own_addresses(listen: str, port: int, advertise: Sequence[str]) -> tuple[str, ...]:
@@ -70,7 +70,7 @@ def check_listening(listen: str) -> None:
     try:
         check_tcp(host, port)
     except OSError as error:
-        raise ConfigError(why_no_listener(host, port, error)) from error
+        raise ConfigError(describe_listen_error(host, port, error)) from error
 
 
 def _join(host: str, port: int) -> str:
@@ -122,7 +122,7 @@ class AddressBook:
 
     def sign_own(self, identity: Identity, addresses: tuple[str, ...], boot: int) -> None:
         """Sign a new address record for this node. It supersedes all records of this and earlier incarnations."""
-        self._own = AddressRecord.signed(identity, addresses, boot * SEQUENCES_A_BOOT + self._signed)
+        self._own = AddressRecord.signed(identity, addresses, boot * SEQUENCES_PER_INCARNATION + self._signed)
         self._signed += 1
         self._records.pop(identity.node_id, None)
 
@@ -162,7 +162,7 @@ class AddressBook:
 _log = logging.getLogger(__name__)
 
 
-LOOK_S = 10.0
+CHECK_INTERVAL_S = 10.0
 
 
 class AddressAnnouncer:
@@ -177,7 +177,7 @@ class AddressAnnouncer:
         self,
         context: NodeContext,
         identity: Identity,
-        facts: NodeFacts,
+        facts: NodeInfo,
         book: AddressBook,
         outside: Callable[[], tuple[str, ...]] = tuple,
     ) -> None:
@@ -188,7 +188,7 @@ class AddressAnnouncer:
     async def run(self) -> None:
         """Check for changed addresses every ten seconds until cancelled."""
         while True:
-            await self._clock.sleep(LOOK_S)
+            await self._clock.sleep(CHECK_INTERVAL_S)
             if await self.announce():
                 _log.info("this node can now be reached at %s", ", ".join(self._facts.advertise))
 
@@ -250,7 +250,7 @@ class LanDiscovery:
                     self._own = replace(self._own, addresses=addresses)
                     discovery = Discovery(self._on_announcement, interfaces=interfaces_of(self._listen))
                     await discovery.start(self._own if addresses else None)
-                await asyncio.sleep(LOOK_S)
+                await asyncio.sleep(CHECK_INTERVAL_S)
         finally:
             if discovery is not None:
                 await discovery.close()

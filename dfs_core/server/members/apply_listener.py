@@ -18,7 +18,7 @@ from dfs_core.model.ids import is_hidden
 from dfs_core.model.version import Version
 from dfs_core.replication.log.context import FullContext
 from dfs_core.replication.log.members import members_in
-from dfs_core.server.api.keys import KeyFacts
+from dfs_core.server.api.keys import KeyDescriber
 
 _MISSED_PAGE_ROWS = 256
 
@@ -27,7 +27,7 @@ class ApplyListener:
     """Propagate catalog changes to the member list, the settings and the event bus."""
 
     def __init__(
-        self, context: FullContext, describer: KeyFacts, settings: Callable[[Mapping[str, int]], None]
+        self, context: FullContext, describer: KeyDescriber, settings: Callable[[Mapping[str, int]], None]
     ) -> None:
         """`settings` is called with the cluster's settings at startup and after each change."""
         self._catalog, self._members, self._events = context.catalog, context.members, context.events

@@ -17,20 +17,20 @@ from dfs_core.errors import DfsError
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.context import NodeContext
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.node_names import NameBook
+from dfs_core.server.api.node_names import NameRegistry
 from dfs_core.transport.exchange import Exchange
 
 DIAL_TIMEOUT_S = 6.0
 RESPONSE_TIMEOUT_S = 8.0
 
 
-class ExaminingApi:
+class ConnectivityApi:
     """Handle a client's request for a connectivity test, and a peer's request to dial it back. Vaults serve both."""
 
     def __init__(
         self,
         context: NodeContext,
-        names: NameBook,
+        names: NameRegistry,
         is_often_offline: Callable[[NodeId], bool],
         forwarded: Callable[[], Collection[str]],
     ) -> None:

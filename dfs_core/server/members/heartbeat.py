@@ -24,14 +24,14 @@ from dfs_core.errors import DfsError
 from dfs_core.limits import COPIES_DEFAULT, DOWN_AFTER_S, PING_INTERVAL_S
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.context import NodeContext
-from dfs_core.server.api.node_names import NAMES_NAME, NameBook
+from dfs_core.server.api.node_names import NAMES_NAME, NameRegistry
 from dfs_core.server.config import MEMBERS_NAME
 from dfs_core.server.members.addresses import AddressBook
 from dfs_core.store.node_state import NodeState
 
 ASK_MEMBERS_TIMEOUT_S = 5.0
 
-TOLD_AT_ONCE = 10  # the number of peers that receive a routine report
+ROUTINE_RECIPIENTS = 10  # the number of peers that receive a routine report
 
 
 class Heartbeat:
@@ -42,7 +42,7 @@ class Heartbeat:
         context: NodeContext,
         *,
         book: AddressBook,
-        names: NameBook,
+        names: NameRegistry,
         report: Callable[[], Awaitable[NodeReport]],
         follows_log: Callable[[], bool],
     ) -> None:
@@ -63,7 +63,7 @@ class Heartbeat:
         if self._last is not None:
             self._peers.notify(node, ReportNode(self._last))
 
-    async def tell(self, node: NodeId) -> None:
+    async def send_report(self, node: NodeId) -> None:
         """Refresh this node's report now, and send it to `node` if that is a reachable peer."""
         report = await self._report()
         if node in self._peers.alive():
@@ -84,10 +84,10 @@ class Heartbeat:
         alive = sorted(self._peers.alive())
         urgent = self._last is None or _relevant(report) != _relevant(self._last)
         self._last = report
-        if urgent or len(alive) <= TOLD_AT_ONCE:
+        if urgent or len(alive) <= ROUTINE_RECIPIENTS:
             return alive
         served = [node for node in alive if self._last_recipient is not None and node <= self._last_recipient]
-        chosen = [*alive[len(served) :], *served][:TOLD_AT_ONCE]
+        chosen = [*alive[len(served) :], *served][:ROUTINE_RECIPIENTS]
         self._last_recipient = chosen[-1]
         return chosen
 
@@ -137,7 +137,7 @@ def _relevant(report: NodeReport) -> NodeReport:
 _log = logging.getLogger(__name__)
 
 
-def remembered_members(state: NodeState) -> MembersKnown:
+def load_members(state: NodeState) -> MembersKnown:
     """Load the last saved member list, or an empty one on the first start. Does blocking I/O."""
     saved = state.get(MEMBERS_NAME)
     if saved is None:
@@ -145,9 +145,9 @@ def remembered_members(state: NodeState) -> MembersKnown:
     return msgspec.msgpack.decode(saved, type=MembersKnown)
 
 
-def save_members(folder: Path, known: MembersKnown) -> None:
+def save_members(data_dir: Path, known: MembersKnown) -> None:
     """Save the member list in the data directory of a node that is not running. Does blocking I/O."""
-    with closing(NodeState(folder / "state.sqlite")) as state:
+    with closing(NodeState(data_dir / "state.sqlite")) as state:
         state.put(MEMBERS_NAME, msgspec.msgpack.encode(known))
 
 
@@ -157,25 +157,25 @@ class PeerRecords:
     Writes happen in the background. A lost write loses no data, because the peers can supply the records again.
     """
 
-    def __init__(self, node: NodeId, state: NodeState, book: AddressBook, names: NameBook) -> None:
+    def __init__(self, node: NodeId, state: NodeState, book: AddressBook, names: NameRegistry) -> None:
         self._node, self._state, self._address_book, self._names = node, state, book, names
 
-    def keep_members(self, known: MembersKnown) -> None:
+    def on_members(self, known: MembersKnown) -> None:
         """Save a newer member list in the background."""
         if known.revision:
             value = msgspec.msgpack.encode(known)
             task = asyncio.get_running_loop().run_in_executor(None, self._state.put, MEMBERS_NAME, value)
             task.add_done_callback(_log_failure)
 
-    def hear_address(self, data: bytes) -> None:
+    def on_address_record(self, data: bytes) -> None:
         """Process a signed address record, and save it if it is newer and belongs to another node."""
         record = self._address_book.receive(data)
         if record is not None and record.node != self._node:
             asyncio.get_running_loop().run_in_executor(
-                None, self._state.keep_address_record, record.node, data, record.sequence
+                None, self._state.save_address_record, record.node, data, record.sequence
             ).add_done_callback(_log_failure)
 
-    def hear_names(self, records: Sequence[bytes]) -> None:
+    def on_name_records(self, records: Sequence[bytes]) -> None:
         """Process signed name records, and save all names if any of them changed."""
         changed = [self._names.receive(record) for record in records]
         if any(changed):

@@ -20,14 +20,14 @@ from dfs_core.encoding.message import CLIENTS
 from dfs_core.errors import DfsError, InvalidInput, Refused, StaleLayout
 from dfs_core.limits import AWAY_S_MAX
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import COMES_AND_GOES, Layout
-from dfs_core.model.layout_preview import SAMPLE_CHUNKS, MemberEdit, Preview, changed, preview
+from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES, Layout
+from dfs_core.model.layout_preview import SAMPLE_CHUNKS, MemberEdit, Preview, edited_layout, preview
 from dfs_core.model.member import Member, check_state
 from dfs_core.replication.log.context import FullContext
-from dfs_core.replication.log.feature_level import Levels
+from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.status import NodeFacts
-from dfs_core.server.cluster_space import room_in, whole_spaces
+from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.cluster_space import cluster_capacity, spaces_if_empty
 from dfs_core.transport.exchange import Exchange
 
 HeldBy = Callable[[NodeId], int]
@@ -38,7 +38,7 @@ LEADER_TIMEOUT_S = 5.0
 class LayoutApi:
     """Handle layout requests on a full node. A change is a log entry, so all nodes apply it at the same log index."""
 
-    def __init__(self, context: FullContext, facts: NodeFacts, held_by: HeldBy, levels: Levels) -> None:
+    def __init__(self, context: FullContext, facts: NodeInfo, held_by: HeldBy, levels: FeatureLevels) -> None:
         """`held_by(node)` returns how many referenced chunks that node holds, or -1 if that is unknown.
 
         Only the leader has these counts.
@@ -52,7 +52,7 @@ class LayoutApi:
         stale = not await self._consensus.catch_up()
         layout = await asyncio.to_thread(self._catalog.layout)
         now, stored_bytes, _exact = await self._estimate(layout, layout)
-        space = await asyncio.to_thread(room_in, layout, self._facts.all_reports())
+        space = await asyncio.to_thread(cluster_capacity, layout, self._facts.all_reports())
         placed = {share.node: share.before_bytes for share in now.shares}
         held_by = await self._leader_counts() if exchange.link.role in CLIENTS else self._held_by
         nodes = [
@@ -61,7 +61,7 @@ class LayoutApi:
             if member.is_node
         ]
         await exchange.respond(
-            LayoutFound(layout.revision, layout.wanted_copies(), nodes, now.usable_before, stored_bytes, stale, space)
+            LayoutFound(layout.revision, layout.target_copies(), nodes, now.usable_before, stored_bytes, stale, space)
         )
 
     async def _leader_counts(self) -> HeldBy:
@@ -104,13 +104,13 @@ class LayoutApi:
     async def _preview(self, exchange: Exchange, request: PreviewLayout) -> None:
         await self._consensus.catch_up()
         before = await asyncio.to_thread(self._catalog.layout)
-        after = changed(before, _edits(request.changes), request.copies or None)
+        after = edited_layout(before, _edits(request.changes), request.copies or None)
         found, _, exact = await self._estimate(before, after)
         await exchange.respond(
             LayoutPreviewed(
                 revision=before.revision,
-                copies_before=before.wanted_copies(),
-                copies_after=after.wanted_copies(),
+                copies_before=before.target_copies(),
+                copies_after=after.target_copies(),
                 moved_chunks=found.moved_chunks,
                 moved_bytes=found.moved_bytes,
                 usable_before=found.usable_before,
@@ -145,7 +145,7 @@ class LayoutApi:
                 chunk_bytes=counts.chunk_bytes,
                 up=up,
                 copies=self._catalog.copies_of(address for address, _ in sample),
-                spaces=lambda layout: whole_spaces(layout, reports, before),
+                spaces=lambda layout: spaces_if_empty(layout, reports, before),
             )
             return found, counts.chunk_bytes, len(sample) >= counts.chunks
 
@@ -161,11 +161,11 @@ class LayoutApi:
                 "Preview the change again"
             )
         edits = _edits(request.changes)
-        after = changed(before, edits)
+        after = edited_layout(before, edits)
         if why := rejection_reason(after):
             raise Refused("layout", why)
         if any(edit.away_ms or edit.witness for edit in edits.values()):
-            await self._levels.reach(COMES_AND_GOES)
+            await self._levels.require(LEVEL_INTERMITTENT_NODES)
         for node, edit in edits.items():
             member = before.member(node)
             assert member is not None

@@ -5,41 +5,41 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from dfs_core.advice import ADD, DRAIN, FORGET_LOST, LOOK_AGAIN, START, advised
+from dfs_core.advice import ADD, DRAIN, FORCE_REMOVE, RETRY_SOON, START, with_advice
 from dfs_core.encoding.admin_messages import ItemsListed
 from dfs_core.encoding.control_messages import Invite, Invited, RemoveMember
 from dfs_core.encoding.peer_messages import AskLogPlace
 from dfs_core.errors import InvalidInput, NotAllowed, NotLeader, PeerError, Refused
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import COMES_AND_GOES, LIMITS_RIGHTS
+from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES, LEVEL_PERMISSIONS
 from dfs_core.model.member import Member, split_host_port
 from dfs_core.replication.log.admission import WITNESS, Admission
 from dfs_core.replication.log.context import FullContext
-from dfs_core.replication.log.feature_level import Levels
+from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.node_names import NameBook
-from dfs_core.server.api.status import NodeFacts
+from dfs_core.server.api.node_names import NameRegistry
+from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.members.addresses import own_addresses
 from dfs_core.transport.exchange import Exchange
 
 NAMED_MAX = 5
 
 
-class Removal:
+class RemovalCheck:
     """Decide whether a member may be removed.
 
     Unless it is forced, a removal is refused if it would lose files or leave only one copy of them.
     """
 
     def __init__(
-        self, context: FullContext, names: NameBook, only_on: Callable[[NodeId, int], Awaitable[ItemsListed]]
+        self, context: FullContext, names: NameRegistry, only_on: Callable[[NodeId, int], Awaitable[ItemsListed]]
     ) -> None:
         """`only_on(node, limit)` lists versions that would be lost without that node; see `AuditService.only_on`."""
         self._me, self._members, self._catalog = context.node, context.members, context.catalog
         self._consensus, self._peers = context.consensus, context.peers
         self._names, self._only_on = names, only_on
 
-    def named(self, name: str) -> NodeId:
+    def resolve(self, name: str) -> NodeId:
         """Return the id of the member, node or operator, that has this name or id prefix.
 
         Raises InvalidInput unless exactly one member matches. The error message lists the operators.
@@ -49,7 +49,7 @@ class Removal:
         listed = [member for member in self._members.layout.members if member.listed]
         operators = ", ".join(self._names.label(member.node) for member in listed if member.role == "operator")
         try:
-            return self._names.one(name)
+            return self._names.resolve(name)
         except InvalidInput as error:
             more = f"; the operators are {operators}" if operators else ""
             raise InvalidInput(f"{error}, and 'dfs-core rm' removes a key{more}") from error
@@ -73,7 +73,7 @@ class Removal:
         if self._consensus.majority_alive() and not self._consensus.majority_alive(without=node):
             raise Refused(
                 "majority",
-                advised(
+                with_advice(
                     f"nothing could be stored without {name}, since too many other voters are offline", START(it="them")
                 ),
             )
@@ -84,21 +84,22 @@ class Removal:
         except (NotLeader, PeerError) as error:
             raise Refused(
                 "not_counted",
-                advised(
+                with_advice(
                     f"it is not known yet which files only {name} has ({error or 'copies are being counted'})",
-                    LOOK_AGAIN(),
+                    RETRY_SOON(),
                 ),
             ) from error
         if found.items or found.key:
-            steps = (START(it="it"), FORGET_LOST(it="it"))
+            steps = (START(it="it"), FORCE_REMOVE(it="it"))
             is_reachable = node in self._peers.alive()
             raise Refused(
-                "last_copies", advised(_lost_files_text(name, found), *((DRAIN(node=name),) if is_reachable else steps))
+                "last_copies",
+                with_advice(_lost_files_text(name, found), *((DRAIN(node=name),) if is_reachable else steps)),
             )
-        if self._leaves_one(member) and await asyncio.to_thread(self._catalog.keeps_files):
+        if self._leaves_one(member) and await asyncio.to_thread(self._catalog.has_files):
             raise Refused(
                 "one_copy",
-                advised(
+                with_advice(
                     f"only one copy of each file would be left, but the target is {self._members.layout.copies}", ADD()
                 ),
             )
@@ -123,7 +124,9 @@ def _lost_files_text(name: str, found: ItemsListed) -> str:
 class ClusterApi:
     """Handle requests to invite and remove members, and a witness's query for the log position, on a full node."""
 
-    def __init__(self, context: FullContext, *, admission: Admission, removal: Removal, levels: Levels) -> None:
+    def __init__(
+        self, context: FullContext, *, admission: Admission, removal: RemovalCheck, levels: FeatureLevels
+    ) -> None:
         self._consensus, self._events, self._members = context.consensus, context.events, context.members
         self._admission, self._removal, self._levels = admission, removal, levels
 
@@ -134,9 +137,9 @@ class ClusterApi:
         if request.can and request.role != "operator":
             raise InvalidInput("only operators can have limited permissions: add --role operator")
         if request.can not in ("", "manage"):  # below this feature level, nodes would ignore the restriction
-            await self._levels.reach(LIMITS_RIGHTS)
+            await self._levels.require(LEVEL_PERMISSIONS)
         if request.role == WITNESS:
-            await self._levels.reach(COMES_AND_GOES)
+            await self._levels.require(LEVEL_INTERMITTENT_NODES)
         self._admission.tick()
         invitation = await asyncio.to_thread(
             self._admission.invite,
@@ -153,9 +156,9 @@ class ClusterApi:
     @answers(RemoveMember)
     async def _remove_member(self, exchange: Exchange, request: RemoveMember) -> None:
         await self._consensus.catch_up()
-        node = self._removal.named(request.node)
+        node = self._removal.resolve(request.node)
         await self._removal.check(node, request.force)
-        text = self._events.named(f"node {node.short} was removed from the cluster")  # the name is gone afterwards
+        text = self._events.name_nodes(f"node {node.short} was removed from the cluster")  # the name is gone afterwards
         await self._admission.remove(node)
         self._events.record("warning", text)
 
@@ -167,6 +170,6 @@ class ClusterApi:
         await exchange.respond(self._consensus.answer_log_place(exchange.link.peer, full))
 
 
-def addresses_now(facts: NodeFacts) -> tuple[str, ...]:
+def current_addresses(facts: NodeInfo) -> tuple[str, ...]:
     """Return the addresses that this node currently announces, including any that a router forwards to it."""
     return facts.advertise or own_addresses(facts.listen, split_host_port(facts.listen)[1], facts.config.advertise)

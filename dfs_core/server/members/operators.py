@@ -14,12 +14,12 @@ import msgspec
 
 from dfs_core.clock import Clock
 from dfs_core.encoding.control_messages import OperatorStatus, RemoveKeys, Watch
-from dfs_core.encoding.messages import right_for
+from dfs_core.encoding.messages import permission_for
 from dfs_core.errors import NotAllowed, StoreError
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import RIGHTS
+from dfs_core.model.member import PERMISSIONS
 from dfs_core.replication.log.members import MemberList
-from dfs_core.server.api.status import NodeFacts
+from dfs_core.server.api.status import NodeInfo
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.exchange import Exchange
 
@@ -36,7 +36,7 @@ class Operators:
         self,
         *,
         members: MemberList,
-        facts: NodeFacts,
+        facts: NodeInfo,
         state: NodeState,
         clock: Clock,
         changes_rules: Callable[[msgspec.Struct], Awaitable[bool]] | None = None,
@@ -64,7 +64,7 @@ class Operators:
         needed, action = needed_permission(exchange.request), "this"
         if needed == member.can == "store" and await self._changes_rules(exchange.request):
             needed, action = "manage", "changing an S3 bucket's configuration"
-        if RIGHTS.index(member.can) < RIGHTS.index(needed):
+        if PERMISSIONS.index(member.can) < PERMISSIONS.index(needed):
             raise NotAllowed(
                 f"this operator can only {_PERMISSION_TEXT[member.can]}, but {action} needs permission to {needed}:"
                 " run it on a node's machine, or create an operator there with"
@@ -114,4 +114,4 @@ def needed_permission(request: msgspec.Struct) -> str:
     """Return the permission that an operator needs for `request`."""
     if (isinstance(request, RemoveKeys) and request.purge) or (isinstance(request, Watch) and request.gateway):
         return "manage"
-    return right_for(type(request))
+    return permission_for(type(request))

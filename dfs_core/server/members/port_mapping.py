@@ -61,7 +61,7 @@ class PortMapping:
         """Create and renew the port mapping until cancelled, then delete it from the router."""
         try:
             while True:
-                if await self.ask():
+                if await self.renew():
                     await self._until_due()
                 else:
                     await self._clock.sleep(RETRY_S)
@@ -69,7 +69,7 @@ class PortMapping:
             if self._router is not None:
                 with suppress(Exception):
                     async with asyncio.timeout(RESPONSE_TIMEOUT_S):  # the node is shutting down
-                        await self._router.forget(self._external_port, self._port)
+                        await self._router.delete_mapping(self._external_port, self._port)
 
     async def _until_due(self) -> None:
         """Wait until the mapping must be renewed, or the router's external address has changed."""
@@ -78,10 +78,10 @@ class PortMapping:
             await self._clock.sleep(POLL_INTERVAL_S)
             with suppress(Exception):  # a router that is restarting has no address yet
                 assert self._router is not None
-                if not known.startswith(f"{await self._router.outer_address()}:"):
+                if not known.startswith(f"{await self._router.external_address()}:"):
                     return
 
-    async def ask(self) -> bool:
+    async def renew(self) -> bool:
         """Create or renew the port mapping. On failure, log the reason and return False."""
         try:
             await self._map()
@@ -102,7 +102,7 @@ class PortMapping:
         await self._map_through(await self._find())
 
     async def _map_through(self, router: UpnpRouter) -> None:
-        address = await router.outer_address()
+        address = await router.external_address()
         if not ipaddress.ip_address(address).is_global:
             raise OSError(f"the router's address {address} is not public either: the ISP shares one among customers")
         self._external_port, self._router = await self._map_port(router), router
@@ -203,7 +203,7 @@ class UpnpRouter:
                 return cls(service, source_address(host, socket.AF_INET))
         raise OSError("the router cannot forward ports")
 
-    async def outer_address(self) -> str:
+    async def external_address(self) -> str:
         """Return the router's external IP address. Raises OSError if the request fails."""
         return str((await self._call("GetExternalIPAddress"))["NewExternalIPAddress"])
 
@@ -231,7 +231,7 @@ class UpnpRouter:
                     raise
         return False
 
-    async def forget(self, outer: int, port: int) -> None:
+    async def delete_mapping(self, outer: int, port: int) -> None:
         """Delete the mapping of `outer` if it leads to `port` on this machine. Raises OSError if the request fails."""
         if await self._owner(outer) == (self._own, port):
             await self._call("DeletePortMapping", outer)

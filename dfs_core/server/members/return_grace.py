@@ -21,12 +21,12 @@ from dfs_core.store.node_state import NodeState
 
 DOCUMENT = "returns"
 RETURNS_MAX = 10  # remembered for each node
-OFTEN, OFTEN_S = 3, 14 * 86_400.0  # this many returns within this time mean that a node is often offline
+OFTEN_RETURNS, OFTEN_S = 3, 14 * 86_400.0  # this many returns within this time mean that a node is often offline
 FREE_FRACTION_MIN = 0.2  # a node keeps surplus copies only while this fraction of its capacity is free
 _log = logging.getLogger(__name__)
 
 
-class Returns:
+class ReturnGrace:
     """Record when nodes returned after being marked out, and decide which nodes keep their surplus copies.
 
     Times come from this node's wall clock, so adjusting it only lengthens or shortens the grace period.
@@ -59,12 +59,12 @@ class Returns:
             _log_failure
         )
 
-    def is_habit(self, node: NodeId) -> bool:
+    def is_often_offline(self, node: NodeId) -> bool:
         """Return whether `node` has recently been marked out and come back several times."""
         now = self._clock.wall()
-        return sum(0 <= now - at < OFTEN_S for at in self._times.get(str(node), ())) >= OFTEN
+        return sum(0 <= now - at < OFTEN_S for at in self._times.get(str(node), ())) >= OFTEN_RETURNS
 
-    def spare_no_more(self) -> None:
+    def end_grace_period(self) -> None:
         """End the grace period because the space is needed. The next return of a node starts a new one."""
         self._ended_at = self._clock.wall()
 

@@ -18,16 +18,16 @@ from typing import Any, Protocol
 
 import msgspec
 
-from dfs_core.advice import MOVE_AWAY, advised
+from dfs_core.advice import MOVE_AWAY, with_advice
 from dfs_core.clock import Clock
 from dfs_core.crypto.identity import AddressRecord
 from dfs_core.encoding.peer_messages import MembersKnown, Met
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.model.ids import NodeId
-from dfs_core.model.incarnation import GIVEN_UP, KNOWN_LOSS, REFUSED, Incarnation, Incarnations, is_for_good
+from dfs_core.model.incarnation import GIVEN_UP, KNOWN_LOSS, REFUSED, Incarnation, Incarnations, is_permanent_refusal
 from dfs_core.replication.log.members import MemberList
-from dfs_core.server.api.status import NodeFacts
-from dfs_core.server.members.addresses import SEQUENCES_A_BOOT
+from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.members.addresses import SEQUENCES_PER_INCARNATION
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.hello import Hello
 from dfs_core.transport.mesh import Mesh
@@ -37,12 +37,12 @@ _log = logging.getLogger(__name__)
 
 INCARNATIONS_NAME = "incarnations"
 
-LOOK_S = 1.0
+CHECK_INTERVAL_S = 1.0
 
 # Must not change: nodes of all releases detect a split log by finding this exact text in a peer's refusal.
 TWICE = "was begun twice, by two forced recoveries. Decide which one goes on, and join the other's machines anew"
 
-EXPELLED_LOOKS = 5  # consecutive checks before a refusal by most full nodes counts as final
+EXPELLED_CHECKS = 5  # consecutive checks before a refusal by most full nodes counts as final
 
 SAVE_PERIOD_S = 10.0  # between saves of log progress; a new incarnation is saved at the next check
 
@@ -75,7 +75,7 @@ class RollbackCheck:
     changes.
     """
 
-    def __init__(self, state: NodeState, facts: NodeFacts, nonce: bytes, members: MemberList) -> None:
+    def __init__(self, state: NodeState, facts: NodeInfo, nonce: bytes, members: MemberList) -> None:
         """Load the saved incarnations. Does blocking I/O. `nonce` identifies this node's current incarnation."""
         self._state, self._facts, self._nonce, self._members = state, facts, nonce, members
         saved = _decoder.decode(state.get(INCARNATIONS_NAME) or b"\x90")
@@ -95,7 +95,7 @@ class RollbackCheck:
         self._refusals: list[str] = []
         self._expelled, self._expelled_why, self._expelled_checks = asyncio.Event(), "", 0
 
-    def own_log(self, log: OwnLog | None) -> dict[str, Any]:
+    def hello_fields(self, log: OwnLog | None) -> dict[str, Any]:
         """Return the HELLO fields that describe this node's log.
 
         A node that knows it has lost entries reports KNOWN_LOSS, so that peers do not take it for a restored disk.
@@ -127,14 +127,14 @@ class RollbackCheck:
             return f"{REFUSED}{self._split}"
         if theirs < number:
             fact = f"{REFUSED}it is of generation {theirs} of the log, and {GIVEN_UP} as generation {number}"
-            return advised(fact, MOVE_AWAY())
+            return with_advice(fact, MOVE_AWAY())
         if self._facts.role != "full":
             return ""
         fact = f"this node is of generation {number} of the log, and {GIVEN_UP} as generation {theirs} ({node.short})"
-        self._left_behind = advised(fact, MOVE_AWAY())
+        self._left_behind = with_advice(fact, MOVE_AWAY())
         return f"this node is of generation {number} of the log, which was given up"
 
-    def judge(self, node: NodeId, hello: Hello) -> str:
+    def check_hello(self, node: NodeId, hello: Hello) -> str:
         """Return why the incarnation of `node` that sent `hello` must be refused, or "" if it may connect."""
         if reason := self._generation_refusal(node, hello):
             return reason
@@ -142,17 +142,19 @@ class RollbackCheck:
             return ""
         met = Incarnation(hello.boot, hello.boot_nonce, hello.term, hello.log_end)
         layout = self._members.layout
-        voting = [each.node for each in layout.members if each.holds_secrets and not each.comes_and_goes]
+        voting = [each.node for each in layout.members if each.holds_secrets and not each.is_intermittent]
         needed_for_majority = node in voting and len(voting) == 2 and not layout.witnesses
-        return self._incarnations.meet(node, met, by_vault=self._facts.role != "full", decides=needed_for_majority)
+        return self._incarnations.observe(
+            node, met, by_vault=self._facts.role != "full", needed_for_majority=needed_for_majority
+        )
 
     def alarms(self) -> list[str]:
         """Return warnings about this node's identity: refusals by peers, a clone, or an abandoned or split log."""
         return [*self._refusals, *filter(None, (self._clone, self._left_behind, self._split))]
 
-    def met_voters(self, voters: Sequence[bytes]) -> list[Met]:
+    def voter_incarnations(self, voters: Sequence[bytes]) -> list[Met]:
         """Return the incarnation of each voter that this node has seen, for its report to peers."""
-        return [Met(node.digest, seen.boot, seen.nonce) for node, seen in self._incarnations.to_tell(voters)]
+        return [Met(node.digest, seen.boot, seen.nonce) for node, seen in self._incarnations.to_share(voters)]
 
     async def run(self, mesh: Mesh, clock: Clock) -> None:
         """Check the peers' reports and save changes every second until cancelled.
@@ -168,7 +170,7 @@ class RollbackCheck:
                     await self._save(clock.now())
                 except StoreError as error:  # a full disk must not stop the node; the save is retried
                     _log.warning("cannot save the incarnations of other nodes: %s", error)
-            await clock.sleep(LOOK_S)
+            await clock.sleep(CHECK_INTERVAL_S)
 
     async def close(self) -> None:
         """Save any changes that have not been saved yet."""
@@ -179,7 +181,9 @@ class RollbackCheck:
     def read_reports(self, mesh: Mesh) -> None:
         """Update the known incarnations from the peers' reports, and check whether peers refuse this node."""
         for node, report in sorted(self._facts.reports.items()):
-            self._incarnations.progressed(node, report.boot, report.log_term, report.applied if report.log_term else 0)
+            self._incarnations.record_progress(
+                node, report.boot, report.log_term, report.applied if report.log_term else 0
+            )
             member = self._members.member(node)
             if member is not None and member.holds_secrets:
                 self._receive(node, report.met, mesh)
@@ -191,7 +195,7 @@ class RollbackCheck:
                 self._split = reason
         given_up, why = self._later_generation(mesh), self._permanent_refusal(mesh)
         self._expelled_checks = self._expelled_checks + 1 if why else 0
-        if (given_up or self._expelled_checks == EXPELLED_LOOKS) and not self._expelled.is_set():
+        if (given_up or self._expelled_checks == EXPELLED_CHECKS) and not self._expelled.is_set():
             self._expelled_why = given_up or why
             self._expelled.set()
 
@@ -217,7 +221,7 @@ class RollbackCheck:
         full = [each.node for each in self._members.layout.members if each.holds_secrets]
         others = [node for node in full if node != self._facts.node]
         reasons = list(
-            filter(is_for_good, (f"{REFUSED}{reason}" for node in others if (reason := _refusal(mesh, node))))
+            filter(is_permanent_refusal, (f"{REFUSED}{reason}" for node in others if (reason := _refusal(mesh, node))))
         )
         return reasons[0].removeprefix(REFUSED) if 2 * len(reasons) > len(others) else ""
 
@@ -271,7 +275,7 @@ def _signed_incarnations(state: NodeState) -> dict[NodeId, int]:
     for data in state.address_records():
         with suppress(InvalidInput):
             records.append(AddressRecord.decode(data))
-    return {record.node: record.sequence // SEQUENCES_A_BOOT for record in records}
+    return {record.node: record.sequence // SEQUENCES_PER_INCARNATION for record in records}
 
 
 def _refusal(mesh: Mesh, node: NodeId) -> str:

@@ -25,21 +25,21 @@ from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.catalog.snapshot import begin_log, first_free_index, move_catalog
-from dfs_core.db.connection import sync_folder
+from dfs_core.db.connection import fsync_directory
 from dfs_core.encoding.commands import AnyCommand, BeginGeneration, SetMember, encode_batch, encode_command
 from dfs_core.encoding.peer_messages import MembersKnown
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.limits import MIB
 from dfs_core.model.ids import NodeId
-from dfs_core.model.node_names import meant
+from dfs_core.model.node_names import resolve_node
 from dfs_core.model.raft_types import COMMAND, CONFIGURATION, Configuration, LogEntry
 from dfs_core.replication.log.members import known_members
 from dfs_core.replication.log.start_counter import StartCounter
 from dfs_core.server.api.node_names import saved_names
-from dfs_core.server.db_repair import CATALOG_NAME, LOG_NAME, NEXT_NAME, STATE_NAME
-from dfs_core.server.db_upgrade import adopt_databases
+from dfs_core.server.db_repair import CATALOG_NAME, LOG_NAME, NEXT_LOG_NAME, STATE_NAME
+from dfs_core.server.db_upgrade import upgrade_databases
 from dfs_core.server.members.heartbeat import save_members
-from dfs_core.store.data_dir import DataFolder
+from dfs_core.store.data_dir import DataDir
 from dfs_core.store.node_state import NodeState
 
 _READ_BYTES = 4 * MIB
@@ -66,7 +66,7 @@ class ForceResult:
     plan: Plan | None
 
 
-def force_majority(
+def force_quorum(
     data_dir: Path,
     destroyed: Sequence[str],
     *,
@@ -83,13 +83,13 @@ def force_majority(
     Raises InvalidInput if the user declines, `destroyed` omits a voter or names another node, there is no other voter,
     or the log has lost entries. Raises StoreError if the data directory is in use.
     """
-    with DataFolder.open(data_dir) as directory:
+    with DataDir.open(data_dir) as directory:
         if directory.marker.role != "full":
             raise InvalidInput(
                 f"{data_dir} belongs to a {directory.marker.role} node, which has no log; run this on a full node that "
                 "voted"
             )
-        adopt_databases(directory.path)
+        upgrade_databases(directory.path)
         if _finish_interrupted(directory.path):
             return ForceResult(None)
         plan, term, known = _read_log(directory.path, directory.marker.node, destroyed, last_voter)
@@ -144,7 +144,7 @@ def _read_log(
 
 def _is_rolled_back(data_dir: Path, node: NodeId, log: LogStore) -> bool:
     with closing(NodeState(data_dir / STATE_NAME)) as state:
-        return bool(StartCounter(node, state, data_dir).why_older(log))
+        return bool(StartCounter(node, state, data_dir).why_rolled_back(log))
 
 
 def _voter(name: str, voters: Sequence[NodeId], labels: Mapping[str, str]) -> NodeId:
@@ -152,7 +152,7 @@ def _voter(name: str, voters: Sequence[NodeId], labels: Mapping[str, str]) -> No
 
     `labels` covers all members, so that another member's name is not mistaken for a voter's id prefix.
     """
-    matches = meant(name, labels.items())
+    matches = resolve_node(name, labels.items())
     found = [voter for voter in voters if str(voter) in matches]
     if len(found) != 1 or len(matches) != 1:
         known = ", ".join(labels[str(voter)] for voter in voters) or "there are none"
@@ -184,7 +184,7 @@ def _begin_generation(
         LogEntry(base_index + 1, term + 1, CONFIGURATION, Configuration.of([me]).encode()),
         LogEntry(base_index + 2, term + 1, COMMAND, encode_batch(0, [encode_command(each) for each in commands])),
     ]
-    begin_log(data_dir / NEXT_NAME, index=base_index, term=term, founder=me, entries=entries)
+    begin_log(data_dir / NEXT_LOG_NAME, index=base_index, term=term, founder=me, entries=entries)
     members = msgspec.structs.replace(
         known,
         revision=base_index + 2,
@@ -202,7 +202,7 @@ def _begin_generation(
 
 def _finish_interrupted(data_dir: Path) -> bool:
     """Finish an interrupted call that had passed its commit point and return True; otherwise discard its files."""
-    path = data_dir / NEXT_NAME
+    path = data_dir / NEXT_LOG_NAME
     if not path.exists():
         return False
     with closing(Applier(data_dir / CATALOG_NAME)) as applier, closing(LogStore(path)) as log:
@@ -224,8 +224,8 @@ def _swap(data_dir: Path) -> None:
             number += 1
         if old.exists():
             old.rename(backup)
-        (data_dir / NEXT_NAME).rename(old)
-        (data_dir / NEXT_NAME).with_suffix(".end").rename(old.with_suffix(".end"))
+        (data_dir / NEXT_LOG_NAME).rename(old)
+        (data_dir / NEXT_LOG_NAME).with_suffix(".end").rename(old.with_suffix(".end"))
     except OSError as error:
         raise StoreError(f"cannot replace the log: {error.strerror}; run the command again") from error
-    sync_folder(data_dir)
+    fsync_directory(data_dir)

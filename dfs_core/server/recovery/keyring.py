@@ -14,8 +14,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol
 
-from dfs_core.advice import RESTORE_SECRETS, advised
-from dfs_core.catalog.query import SecretEpochFacts
+from dfs_core.advice import RESTORE_SECRETS, with_advice
+from dfs_core.catalog.query import SecretEpochRecord
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.errors import InvalidInput, Refused, StoreError
 from dfs_core.server.config import SECRETS_NAME
@@ -35,16 +35,16 @@ class SecretFiles(Protocol):
     def write_secret(self, kind: SecretKind, name: str, content: bytes) -> None: ...
 
 
-def read_secrets(folder: SecretFiles, name: str) -> ClusterSecrets:
+def read_secrets(data_dir: SecretFiles, name: str) -> ClusterSecrets:
     """Read the secrets file `name`. Raises StoreError, with advice on restoring it, if it is missing or damaged."""
     why = "the file is missing"
-    if name in folder.secret_names("secrets"):
+    if name in data_dir.secret_names("secrets"):
         try:
-            return ClusterSecrets.decode(folder.read_secret("secrets", name))
+            return ClusterSecrets.decode(data_dir.read_secret("secrets", name))
         except InvalidInput as error:
             why = str(error)
-    steps = RESTORE_SECRETS(folder=shell_word(str(folder.path)))
-    raise StoreError(advised(f"{folder.path / 'secrets' / name}: {why}", steps))
+    steps = RESTORE_SECRETS(folder=shell_word(str(data_dir.path)))
+    raise StoreError(with_advice(f"{data_dir.path / 'secrets' / name}: {why}", steps))
 
 
 class Keyring:
@@ -53,20 +53,20 @@ class Keyring:
     The constructor and `save` do blocking I/O.
     """
 
-    def __init__(self, folder: SecretFiles) -> None:
+    def __init__(self, data_dir: SecretFiles) -> None:
         """Read all secret files.
 
         Raises StoreError or InvalidInput if one is missing, damaged, or readable by other users.
         """
-        self._data_dir = folder
-        self._base = read_secrets(folder, SECRETS_NAME)
+        self._data_dir = data_dir
+        self._base = read_secrets(data_dir, SECRETS_NAME)
         self._held: dict[tuple[int, bytes], bytes] = {}
         self._remember(self._base)
-        for name in folder.secret_names("secrets"):
+        for name in data_dir.secret_names("secrets"):
             if name.startswith(_EPOCH_PREFIX):
-                self._remember(read_secrets(folder, name))
+                self._remember(read_secrets(data_dir, name))
         self._secrets, self._lacking = self._base, 0
-        self._epochs: tuple[SecretEpochFacts, ...] = ()
+        self._epochs: tuple[SecretEpochRecord, ...] = ()
 
     def _remember(self, secrets: ClusterSecrets) -> None:
         for number, secret in secrets.epochs.items():
@@ -78,7 +78,7 @@ class Keyring:
         return self._secrets
 
     @property
-    def lacking(self) -> SecretEpochFacts | None:
+    def missing_epoch(self) -> SecretEpochRecord | None:
         """The current epoch if this node lacks its secret, otherwise None."""
         return self._epochs[-1] if self._lacking else None
 
@@ -107,7 +107,7 @@ class Keyring:
             )
         return self._secrets
 
-    def follow(self, epochs: Sequence[SecretEpochFacts]) -> bool:
+    def follow(self, epochs: Sequence[SecretEpochRecord]) -> bool:
         """Update the keyring to match the log's `epochs`, the current one last. Return False if there was nothing to
         do.
 
@@ -132,7 +132,7 @@ class Keyring:
         self._lacking = newest if newest and newest not in known else 0
         return True
 
-    def held(self, number: int, secret_hash: bytes) -> bytes | None:
+    def get(self, number: int, secret_hash: bytes) -> bytes | None:
         """Return the secret with this epoch number and hash, or None if this node does not have it."""
         return self._held.get((number, secret_hash))
 
@@ -145,7 +145,7 @@ class Keyring:
             if secret not in known
         ]
 
-    def hold(self, number: int, secret: bytes) -> None:
+    def save(self, number: int, secret: bytes) -> None:
         """Durably save the secret for epoch `number`, which may not have begun yet. Saving it again has no effect.
 
         Raises InvalidInput if `secret` is malformed, and StoreFull or StoreError if it cannot be written.

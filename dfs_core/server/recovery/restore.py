@@ -32,7 +32,7 @@ import msgspec
 from blake3 import blake3
 
 from dfs_core.catalog.query import CatalogReader
-from dfs_core.catalog.snapshot import SnapshotFacts, begin_log, first_free_index, install_snapshot, move_catalog
+from dfs_core.catalog.snapshot import SnapshotInfo, begin_log, first_free_index, install_snapshot, move_catalog
 from dfs_core.catalog.untrusted_snapshot import delete_catalog, has_given_up
 from dfs_core.crypto.recovery import RecoverySheet, recovery_authority
 from dfs_core.crypto.secrets import ClusterSecrets
@@ -59,22 +59,22 @@ from dfs_core.errors import (
 )
 from dfs_core.limits import ASK_CHUNKS_MAX, FILE_BYTES_MAX
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.layout import LEVEL, Layout
+from dfs_core.model.layout import FEATURE_LEVEL, Layout
 from dfs_core.model.member import check_listen, check_zone
 from dfs_core.model.raft_types import COMMAND, CONFIGURATION, Configuration, LogEntry
 from dfs_core.model.version import Version
 from dfs_core.replication.files.reader import ChunkSource, FileReader
-from dfs_core.replication.files.under_replicated import short_versions
+from dfs_core.replication.files.under_replicated import under_replicated_versions
 from dfs_core.replication.log.members import record_of
 from dfs_core.replication.workers.catalog_snapshots import fetch_snapshot, open_snapshot_root
-from dfs_core.server.cluster_init import capacity_to_offer, identity_in
+from dfs_core.server.cluster_init import capacity_to_offer, load_or_create_identity
 from dfs_core.server.config import CONFIG_NAME, SECRETS_NAME, NodeConfig, render_config
 from dfs_core.server.members.addresses import check_listening, own_addresses
 from dfs_core.server.members.heartbeat import save_members
 from dfs_core.server.recovery.keyring import Keyring
-from dfs_core.server.recovery.surviving_nodes import MORE_TIMEOUT_S, Survivors
-from dfs_core.server.recovery.vault_snapshots import Places, VaultSnapshots, chosen
-from dfs_core.store.data_dir import MARKER_NAME, DataFolder, Marker
+from dfs_core.server.recovery.surviving_nodes import UNNAMED_TIMEOUT_S, Survivors
+from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources, overview_indexes
+from dfs_core.store.data_dir import MARKER_NAME, DataDir, Marker
 
 _log = logging.getLogger(__name__)
 
@@ -104,7 +104,7 @@ class RescuedCatalog:
     """A catalog that was restored from the chunks of a snapshot."""
 
     pointer: Candidate
-    facts: SnapshotFacts
+    facts: SnapshotInfo
     taken_ms: int  # by the clock of the node that took it; 0 if an earlier release took it
     passed_over: tuple[str, ...]  # the newer snapshots that were skipped, each with the reason
 
@@ -169,7 +169,7 @@ def _versions_with(catalog: CatalogReader, lost: dict[bytes, int]) -> tuple[Lost
     items: list[HealthItem] = []
     key, version = "", 0
     while True:
-        found = short_versions(catalog, lost, wanted=1, key=key, version=version, limit=_ITEMS_PAGE)
+        found = under_replicated_versions(catalog, lost, target_copies=1, key=key, version=version, limit=_ITEMS_PAGE)
         items += found.items
         key, version = found.key, found.version
         if not key:
@@ -195,7 +195,7 @@ SNAPSHOT_NAME = "snapshot.sqlite"  # in tmp/, during the download
 
 
 @dataclass(frozen=True, slots=True)
-class Snapshot:
+class SnapshotSummary:
     """A summary of the catalog snapshot that a restore would use, shown to the user for confirmation."""
 
     number: int
@@ -213,17 +213,17 @@ class Snapshot:
 
 
 @dataclass(frozen=True, slots=True)
-class Restored:
+class RestoreResult:
     """The result of a `restore` that created a new full node."""
 
     node_id: str
     cluster_id: str
     data_dir: str
-    snapshot: Snapshot
+    snapshot: SnapshotSummary
 
 
 @dataclass(frozen=True, slots=True)
-class ClusterLives:
+class ClusterAlive:
     """The result of `restore` if one of the cluster's full nodes responded, so that nothing needs restoring.
 
     `line` is an invitation with which this machine can join.
@@ -238,7 +238,7 @@ def restore(
     data_dir: Path,
     addresses: Sequence[str],
     *,
-    agree: Callable[[Snapshot], bool],
+    agree: Callable[[SnapshotSummary], bool],
     listen: str | None = None,
     zone: str = "",
     capacity: int | None = None,
@@ -246,7 +246,7 @@ def restore(
     at_ms: int | None = None,
     ignores_full_nodes: bool = False,
     progress: Callable[[int, int], None] = lambda done, states: None,
-) -> Restored | ClusterLives:
+) -> RestoreResult | ClusterAlive:
     """Create a full node in `data_dir` that continues the cluster from a catalog snapshot, durable on return.
 
     The newest snapshot is used, unless it differs from an earlier one only by many removed files; then the earlier one
@@ -264,7 +264,7 @@ def restore(
     check_zone(zone)
     own = {"listen": listen} if listen else {}
     config, capacity = NodeConfig.load(data_dir, own), capacity_to_offer(data_dir, capacity)
-    with DataFolder.create(data_dir) as directory:
+    with DataDir.create(data_dir) as directory:
         try:
             check_listening(config.listen)
             answer = asyncio.run(
@@ -272,16 +272,16 @@ def restore(
                     sheet, addresses, _RestoreRequest(at_ms, ignores_full_nodes, progress), directory.path
                 )
             )
-            if not isinstance(answer, ClusterLives) and not agree(answer.snapshot):
+            if not isinstance(answer, ClusterAlive) and not agree(answer.snapshot):
                 raise InvalidInput("not confirmed: nothing was restored")
         except BaseException:
-            directory.take_back()
+            directory.abort_create()
             raise
-        if isinstance(answer, ClusterLives):
-            directory.take_back()
+        if isinstance(answer, ClusterAlive):
+            directory.abort_create()
             return answer
         found = answer.snapshot
-        identity = identity_in(directory, token)
+        identity = load_or_create_identity(directory, token)
         directory.write_secret("secrets", SECRETS_NAME, sheet.secrets.encode())
         _, port = check_listen(config.listen)
         me = MemberRecord(
@@ -297,7 +297,7 @@ def restore(
         bootstrap = tuple(dict.fromkeys((*config.bootstrap, *addresses)))
         directory.replace_document(CONFIG_NAME, render_config({**own, "bootstrap": bootstrap}).encode())
         directory.commit(Marker(sheet.cluster, identity.node_id, "full", me.capacity))
-    return Restored(str(identity.node_id), str(sheet.cluster), str(data_dir), found)
+    return RestoreResult(str(identity.node_id), str(sheet.cluster), str(data_dir), found)
 
 
 def restore_secrets(sheet: RecoverySheet, data_dir: Path) -> bool:
@@ -306,7 +306,7 @@ def restore_secrets(sheet: RecoverySheet, data_dir: Path) -> bool:
     Damaged files are moved to quarantine/. Raises InvalidInput if the directory belongs to another cluster or not to a
     full node, and StoreError if it is in use.
     """
-    with DataFolder.open(data_dir) as directory:
+    with DataDir.open(data_dir) as directory:
         if directory.marker.cluster != sheet.cluster or directory.marker.role != "full":
             raise InvalidInput(
                 f"{data_dir} belongs to a {directory.marker.role} node of cluster {directory.marker.cluster}, but this"
@@ -314,18 +314,18 @@ def restore_secrets(sheet: RecoverySheet, data_dir: Path) -> bool:
             )
         damaged = [name for name in directory.secret_names("secrets") if _is_damaged(directory, name)]
         for name in damaged:
-            directory.set_aside("secrets", name)
+            directory.quarantine_secret("secrets", name)
         lost = not directory.has_secret("secrets", SECRETS_NAME)
         if lost:
             directory.write_secret("secrets", SECRETS_NAME, sheet.secrets.encode())
         elif damaged:
             keyring = Keyring(directory)
             for number, secret in sheet.secrets.epochs.items():
-                keyring.hold(number, secret)
+                keyring.save(number, secret)
         return lost or bool(damaged)
 
 
-def _is_damaged(directory: DataFolder, name: str) -> bool:
+def _is_damaged(directory: DataDir, name: str) -> bool:
     try:
         ClusterSecrets.decode(directory.read_secret("secrets", name))
     except InvalidInput:
@@ -333,7 +333,7 @@ def _is_damaged(directory: DataFolder, name: str) -> bool:
     return False
 
 
-def is_node_folder(data_dir: Path) -> bool:
+def is_data_dir(data_dir: Path) -> bool:
     """Return whether `data_dir` is the data directory of an existing node."""
     return (data_dir / MARKER_NAME).exists()
 
@@ -351,7 +351,7 @@ class _RestoreRequest(NamedTuple):
 class _InstalledSnapshot:
     """The installed snapshot, and the highest log index, term and generation known to it or to any surviving node."""
 
-    snapshot: Snapshot
+    snapshot: SnapshotSummary
     index: int
     term: int
     generation: int
@@ -360,18 +360,18 @@ class _InstalledSnapshot:
 
 async def _install_snapshot(
     sheet: RecoverySheet, addresses: Sequence[str], request: _RestoreRequest, directory: Path
-) -> _InstalledSnapshot | ClusterLives:
+) -> _InstalledSnapshot | ClusterAlive:
     """Contact the surviving nodes and install the requested snapshot as the catalog.
 
     Returns ClusterAlive instead if a full node responds, unless the request ignores full nodes.
     """
     temporary, catalog = directory / "tmp" / SNAPSHOT_NAME, directory / "catalog.sqlite"
     async with Survivors(sheet) as survivors:
-        await survivors.ask_known(addresses)
-        await survivors.ask(survivors.addresses_of("full"), timeout_s=MORE_TIMEOUT_S)
-        await survivors.drop_strangers()
+        await survivors.connect_with_vaults(addresses)
+        await survivors.connect(survivors.addresses_of("full"), timeout_s=UNNAMED_TIMEOUT_S)
+        await survivors.drop_unlisted()
         for survivor in survivors.full_nodes if not request.ignores_full_nodes else ():
-            return ClusterLives(str(survivor.node), await survivors.invitation(survivor))
+            return ClusterAlive(str(survivor.node), await survivors.invitation(survivor))
         candidates: Sequence[Candidate] = survivors.pointers()
         if request.at_ms is not None:
             candidates = await _snapshots_until(sheet, survivors, request, temporary.parent)
@@ -402,9 +402,9 @@ async def _snapshots_until(
     sheet: RecoverySheet, vaults: Survivors, request: _RestoreRequest, directory: Path
 ) -> Sequence[Candidate]:
     """Return the snapshots that existed at the requested time, newest first. Raises NotFound if there are none."""
-    snapshots = VaultSnapshots(sheet, Places([vaults]), directory)
-    await snapshots.find_states(request.progress)
-    if found := [state for state in reversed(snapshots.states) if state.since_ms <= (request.at_ms or 0)]:
+    snapshots = VaultSnapshots(sheet, VaultSources([vaults]), directory)
+    await snapshots.find_snapshots(request.progress)
+    if found := [state for state in reversed(snapshots.snapshots) if state.since_ms <= (request.at_ms or 0)]:
         return found
     raise NotFound("these nodes have no snapshot that old: 'dfs-core recovery files' lists the available ones")
 
@@ -419,13 +419,13 @@ async def _before_removal(
     pointers to older ones.
     """
     with tempfile.TemporaryDirectory(dir=directory) as name:
-        snapshots = VaultSnapshots(sheet, Places([vaults]), Path(name))
+        snapshots = VaultSnapshots(sheet, VaultSources([vaults]), Path(name))
         with suppress(DfsError):  # the search is optional: the restore works without it
-            await snapshots.find_states(request.progress)
-        newest = next((at for at, state in enumerate(snapshots.states) if state.root == restored.root), 0)
+            await snapshots.find_snapshots(request.progress)
+        newest = next((at for at, state in enumerate(snapshots.snapshots) if state.root == restored.root), 0)
 
         async def removed_since(at: int) -> int:
-            now, state = snapshots.states[newest], snapshots.states[at]
+            now, state = snapshots.snapshots[newest], snapshots.snapshots[at]
             if (
                 now.size > SMALL_CATALOG_BYTES and state.size <= now.size
             ):  # slow to fetch, and unlikely to have more files
@@ -433,26 +433,26 @@ async def _before_removal(
             with suppress(DfsError):
                 compared = await snapshots.compare(now, state)
                 since = compared.since
-                if since is None or not compared.is_cliff or since.added or since.changed:
+                if since is None or not compared.is_mass_change or since.added or since.changed:
                     return 0
                 catalogs = await snapshots.catalog(now), await snapshots.catalog(state)
                 return 0 if await asyncio.to_thread(has_given_up, *catalogs) else since.removed
             return 0
 
-        most, low = max([(await removed_since(at), at) for at in chosen(newest)], default=(0, 0))
+        most, low = max([(await removed_since(at), at) for at in overview_indexes(newest)], default=(0, 0))
         high = newest if most else 0
         while high - low > 1:
             removed = await removed_since(middle := (low + high) // 2)
             low, high, most = (middle, high, removed) if removed >= most else (low, middle, most)
-        return (snapshots.states[low], most) if most else (None, 0)
+        return (snapshots.snapshots[low], most) if most else (None, 0)
 
 
 def summarize(
     catalog: CatalogReader, rescued: RescuedCatalog, vaults: tuple[str, ...], lost_files: tuple[LostVersion, ...]
-) -> Snapshot:
+) -> SnapshotSummary:
     """Summarize a restored catalog for the user. Does blocking I/O."""
     pointer = rescued.pointer
-    return Snapshot(
+    return SnapshotSummary(
         number=pointer.number,
         taken_at=rescued.facts.index,
         epoch=pointer.epoch,
@@ -481,7 +481,10 @@ def _write_new_log(
         raise StoreError("the snapshot lists no full node, so it cannot come from a working cluster")
     base_index = first_free_index(found.index)
     generation = BeginGeneration(token(16), max(log.number, found.generation) + 1, token(16))
-    commands: list[AnyCommand] = [generation, Admit(token(16), token(32), me, NodeId.parse(lost[0]).digest, LEVEL)]
+    commands: list[AnyCommand] = [
+        generation,
+        Admit(token(16), token(32), me, NodeId.parse(lost[0]).digest, FEATURE_LEVEL),
+    ]
     commands += [SetMember(token(16), NodeId.parse(node).digest, state="removed") for node in lost]
     newest = epochs[-1].number if epochs else 0
     commands += [
@@ -528,7 +531,7 @@ _PAGE = 1000
 class DrillResult:
     """The result of `drill`. `failed` lists the key and the error of each file that could not be read."""
 
-    snapshot: Snapshot
+    snapshot: SnapshotSummary
     read: int
     read_bytes: int
     failed: tuple[tuple[str, str], ...]
@@ -544,7 +547,7 @@ def drill(
     addresses: Sequence[str],
     *,
     sample: int | None,
-    chances: Random,
+    rng: Random,
     progress: Callable[[int, int], None] = lambda done, files: None,
 ) -> DrillResult:
     """Test whether the vaults and the recovery sheet could restore everything. Nothing changes on any node.
@@ -556,22 +559,22 @@ def drill(
     Raises PeerUnreachable if no node responds, and NotFound if there is no vault or no usable snapshot.
     """
     with tempfile.TemporaryDirectory(prefix="dfs-drill-") as directory:
-        return asyncio.run(rehearse(sheet, addresses, Path(directory), sample, chances, progress))
+        return asyncio.run(drill_in(sheet, addresses, Path(directory), sample, rng, progress))
 
 
-async def rehearse(
+async def drill_in(
     sheet: RecoverySheet,
     addresses: Sequence[str],
     directory: Path,
     sample: int | None,
-    chances: Random,
+    rng: Random,
     progress: Callable[[int, int], None] = lambda done, files: None,
     *,
     size_max: int = FILE_BYTES_MAX,
 ) -> DrillResult:
     """Run a restore drill in an existing directory; see `drill`. Files larger than `size_max` are not sampled."""
     async with Survivors(sheet) as survivors:
-        await survivors.ask_vaults(addresses)
+        await survivors.connect_vaults_only(addresses)
         catalog = directory / "catalog.sqlite"
         rescued = await rescue_catalog(sheet, survivors.pointers(), survivors, directory / "snapshot.sqlite", catalog)
         reader = await asyncio.to_thread(CatalogReader, catalog)
@@ -579,7 +582,7 @@ async def rehearse(
             lost = await lost_versions(reader, survivors.lacking)
             vaults = tuple(str(survivor.node) for survivor in survivors.found)
             snapshot = await asyncio.to_thread(summarize, reader, rescued, vaults, lost)
-            chosen = await asyncio.to_thread(_sample_files, reader, sample, chances, size_max)
+            chosen = await asyncio.to_thread(_sample_files, reader, sample, rng, size_max)
             files = FileReader(cluster=sheet.cluster, secrets=lambda: sheet.secrets, chunks=survivors, catalog=reader)
             failed, read_bytes = [], 0
             for done, version in enumerate(chosen, 1):

@@ -24,14 +24,14 @@ from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.context import FullContext
 from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.server.recovery.keyring import Keyring
-from dfs_core.server.recovery.restore import rehearse
+from dfs_core.server.recovery.restore import drill_in
 from dfs_core.store.node_state import NodeState
 
 DOCUMENT = "drill"
 PERIOD_S = 7 * 86400.0
-AGAIN_S = 86400.0  # after a drill that failed or was inconclusive
-FIRST_S = 600.0  # after the node starts; short, so that a new cluster has a result on its first day
-LOOK_S = 60.0
+RETRY_AFTER_S = 86400.0  # after a drill that failed or was inconclusive
+STARTUP_DELAY_S = 600.0  # after the node starts; short, so that a new cluster has a result on its first day
+CHECK_INTERVAL_S = 60.0
 SAMPLE_FILES = 20  # files read in each drill
 FILE_BYTES_MAX = 64 << 20  # larger files are not sampled
 _SPACE_FACTOR = 3  # the free space needed to unpack a snapshot, as a multiple of the catalog's size
@@ -46,11 +46,11 @@ class DrillWorker:
         self,
         context: FullContext,
         *,
-        folder: Path,
+        data_dir: Path,
         keyring: Keyring,
         addresses: Callable[[NodeId], Sequence[str]],
         state: NodeState,
-        told: Callable[[], VaultCover],
+        vault_cover: Callable[[], VaultCover],
     ) -> None:
         """Load the last result. Does blocking I/O.
 
@@ -60,11 +60,11 @@ class DrillWorker:
         self._cluster, self._consensus, self._members = context.cluster, context.consensus, context.members
         self._peers, self._clock = context.peers, context.clock
         self._started_at, self._not_before = context.clock.now(), 0.0
-        self._data_dir, self._keyring, self._addresses = folder, keyring, addresses
-        self._state, self._vault_cover = state, told
+        self._data_dir, self._keyring, self._addresses = data_dir, keyring, addresses
+        self._state, self._vault_cover = state, vault_cover
         saved = state.get(DOCUMENT)
         self.last = msgspec.msgpack.decode(saved, type=Drilled) if saved is not None else Drilled()
-        self.figures = WorkerStats()
+        self.stats = WorkerStats()
 
     async def step(self) -> bool:
         """Run a restore drill if one is due and this node is the leader. Return whether a drill produced a result."""
@@ -79,30 +79,30 @@ class DrillWorker:
         if not result.ok and (undialable or not self._vault_cover().restorable):
             names = ", ".join(vault.short for vault in undialable)
             why = f"the leader cannot dial {names}" if undialable else "the vaults did not have everything yet"
-            self.figures.detail, self._not_before = f"not tested: {why}", self._clock.now() + AGAIN_S
+            self.stats.detail, self._not_before = f"not tested: {why}", self._clock.now() + RETRY_AFTER_S
             return False
         await self._save(result)
-        self.figures.detail = ""
-        self.figures.done += 1
+        self.stats.detail = ""
+        self.stats.done += 1
         return True
 
     async def wait(self) -> None:
         """Sleep for a minute before the next check."""
-        await self._clock.sleep(LOOK_S)
+        await self._clock.sleep(CHECK_INTERVAL_S)
 
     def _is_due(self) -> bool:
         now = self._clock.now()
-        if now - self._started_at < FIRST_S or now < self._not_before:
+        if now - self._started_at < STARTUP_DELAY_S or now < self._not_before:
             return False
         passed_s = self._clock.wall() - self.last.at_ms / 1000
-        return not 0 <= passed_s < (PERIOD_S if self.last.ok else AGAIN_S)
+        return not 0 <= passed_s < (PERIOD_S if self.last.ok else RETRY_AFTER_S)
 
     async def _drill(self, vaults: list[str]) -> Drilled:
         sheet = RecoverySheet(self._cluster, self._keyring.secrets)
         work_dir, at_ms = self._data_dir / "tmp" / "drill", int(self._clock.wall() * 1000)
         try:
             await asyncio.to_thread(self._prepare, work_dir)
-            found = await rehearse(sheet, vaults, work_dir, SAMPLE_FILES, SystemRandom(), size_max=FILE_BYTES_MAX)
+            found = await drill_in(sheet, vaults, work_dir, SAMPLE_FILES, SystemRandom(), size_max=FILE_BYTES_MAX)
         except DfsError as error:
             return Drilled(at_ms, False, str(error))
         finally:

@@ -13,7 +13,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 
-from dfs_core.catalog.query import SecretEpochFacts
+from dfs_core.catalog.query import SecretEpochRecord
 from dfs_core.crypto.recovery import recovery_authority
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.admin_messages import SecretRotated
@@ -54,7 +54,7 @@ class Rotation:
             await self._refresh()
             number, secret = self._keyring.current + 1, self._token(SECRET_BYTES)
             one = ClusterSecrets({number: secret}, number)
-            await asyncio.to_thread(self._keyring.hold, number, secret)
+            await asyncio.to_thread(self._keyring.save, number, secret)
             others = self._other_full_nodes()
             taken = await asyncio.gather(*(self._send_secret(node, number, secret) for node in others))
             holding = [self._node, *(node for node, took in zip(others, taken, strict=True) if took)]
@@ -89,12 +89,12 @@ class Rotation:
     async def run(self) -> None:
         """Fetch the current epoch's secret from a peer whenever this node lacks it, until cancelled."""
         while True:
-            lacking = self._keyring.lacking
+            lacking = self._keyring.missing_epoch
             if lacking is not None and await self._fetch(lacking):
                 await self._refresh()
             await self._clock.sleep(FETCH_PAUSE_S)
 
-    async def _fetch(self, epoch: SecretEpochFacts) -> bool:
+    async def _fetch(self, epoch: SecretEpochRecord) -> bool:
         """Request the secret of `epoch` from each reachable full node in turn. Return whether it was fetched and
         saved.
         """
@@ -109,7 +109,7 @@ class Rotation:
                 if secrets.hash(epoch.number) != epoch.hash:
                     _log.warning("%s sent a wrong secret for epoch %d", node.short, epoch.number)
                     continue
-                await asyncio.to_thread(self._keyring.hold, epoch.number, response.secret)
+                await asyncio.to_thread(self._keyring.save, epoch.number, response.secret)
             except DfsError as error:
                 _log.info("%s did not supply the secret of epoch %d: %s", node.short, epoch.number, error)
                 continue

@@ -16,9 +16,9 @@ from typing import Any
 
 import msgspec
 
-from dfs_core.advice import LIFT, advised
+from dfs_core.advice import LIFT, with_advice
 from dfs_core.catalog.apply_context import Applied, RecoveryChanged
-from dfs_core.catalog.query import GenerationFacts, SecretEpochFacts
+from dfs_core.catalog.query import GenerationRecord, SecretEpochRecord
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.recovery import recovery_authority
 from dfs_core.encoding.admin_messages import (
@@ -47,14 +47,14 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.member import split_host_port
 from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.context import FullContext, NodeContext
-from dfs_core.replication.snapshot_pointers import PointerBook
-from dfs_core.replication.workers.catalog_snapshots import SnapshotMaker, SnapshotUpkeep
+from dfs_core.replication.snapshot_pointers import PointerRegistry
+from dfs_core.replication.workers.catalog_snapshots import SnapshotMaker, SnapshotWorker
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.status import NodeFacts
+from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.recovery.secret_rotation import Rotation
 from dfs_core.transport.exchange import Exchange
-from dfs_core.transport.hello import Hello, HelloFacts
+from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import connect_tls
 from dfs_core.transport.tls import recovery_context
 
@@ -65,9 +65,14 @@ class PointersApi:
     The TLS handshake has already proved that the sender has the recovery authority's key.
     """
 
-    def __init__(self, context: NodeContext, book: PointerBook, *, arrivals: bool) -> None:
+    def __init__(self, context: NodeContext, pointers: PointerRegistry, *, arrivals: bool) -> None:
         """`arrivals` is true on a vault with a deletion hold, which records when each snapshot arrived."""
-        self._members, self._events, self._pointers, self._arrivals = context.members, context.events, book, arrivals
+        self._members, self._events, self._pointers, self._arrivals = (
+            context.members,
+            context.events,
+            pointers,
+            arrivals,
+        )
         self._follows_log = isinstance(context, FullContext)  # a full node takes members only from its catalog
 
     @answers(AskRecovery)
@@ -87,7 +92,7 @@ class PointersApi:
         self._pointers.set_authority(request.epoch, request.authority)
 
 
-LOOK_S = 3.0  # between attempts to reach disconnected vaults
+CHECK_INTERVAL_S = 3.0  # between attempts to reach disconnected vaults
 
 
 DIAL_TIMEOUT_S = 5.0
@@ -113,7 +118,7 @@ class Introducer:
     async def run(self) -> None:
         """Try to reach disconnected vaults until cancelled. Sleep first, because most connect by themselves."""
         while True:
-            await self._context.clock.sleep(LOOK_S)
+            await self._context.clock.sleep(CHECK_INTERVAL_S)
             await self.step()
 
     def unlinked_vaults(self) -> list[NodeId]:
@@ -155,7 +160,7 @@ class Introducer:
     async def _send(self, address: str, epoch: int, vaults: Sequence[NodeId], message: Introduce) -> None:
         host, port = split_host_port(address)
         authority, context = await self._credentials(epoch)
-        hello = Hello.of(HelloFacts(), cluster=self._context.cluster.digest, node=authority.digest, purpose="control")
+        hello = Hello.of(HelloFields(), cluster=self._context.cluster.digest, node=authority.digest, purpose="control")
         link = await connect_tls(
             host,
             port,
@@ -190,7 +195,7 @@ GC_PAUSED = "after the forced recovery (generation {} of the log), garbage colle
 SHARE_PAUSE_S = 1.0  # matches the interval of the peers' reports
 
 
-class RecoveryParts:
+class RecoveryService:
     """Own a full node's recovery components, and handle requests about secrets, recovery sheets and snapshots.
 
     `tasks` returns the coroutines that run the components. Before a secret is sent to a peer, the member list is
@@ -201,12 +206,12 @@ class RecoveryParts:
         self,
         context: FullContext,
         *,
-        folder: Path,
+        data_dir: Path,
         identity: Identity,
         keyring: Keyring,
-        book: PointerBook,
+        pointers: PointerRegistry,
         writer: FileWriter,
-        facts: NodeFacts,
+        facts: NodeInfo,
         introduces: bool,
     ) -> None:
         """Build the components and load the secret epochs from the catalog. Does blocking I/O.
@@ -214,17 +219,19 @@ class RecoveryParts:
         If `introduces` is set, the member list is sent over TLS to vaults that know no current full node. Raises
         StoreError if this node's secrets belong to another cluster.
         """
-        self.keyring, self.book = keyring, book
+        self.keyring, self.pointers = keyring, pointers
         self._context, self._catalog, self._facts, self._writer = context, context.catalog, facts, writer
         self._members, self._peers = context.members, context.peers
         self._introduces = introduces
         self.rotation = Rotation(context, keyring, self.refresh)
-        maker = SnapshotMaker(context, folder=folder, secrets=keyring.for_sealing, writer=writer)
-        self.upkeep = SnapshotUpkeep(context, identity=identity, maker=maker, book=book, known=self.known)
+        maker = SnapshotMaker(context, data_dir=data_dir, secrets=keyring.for_sealing, writer=writer)
+        self.snapshot_worker = SnapshotWorker(
+            context, identity=identity, maker=maker, pointers=pointers, known=self.newest_snapshot_on
+        )
         self.introducer = Introducer(context, keyring, facts.config.bootstrap)
         self._taken_at = -OPERATORS_PAUSE_S  # when an operator last took a snapshot
         self._changed = asyncio.Event()
-        self.held = ""  # why garbage collection is paused; empty if it is not
+        self.gc_pause_reason = ""  # why garbage collection is paused; empty if it is not
         self._load()
 
     def applied(self, results: Sequence[Applied]) -> None:
@@ -249,8 +256,8 @@ class RecoveryParts:
     def _load(self) -> None:
         self._update(self._catalog.secret_epochs(), self._catalog.generation())
 
-    def _update(self, epochs: Sequence[SecretEpochFacts], log: GenerationFacts) -> None:
-        self.held = advised(GC_PAUSED.format(log.number), LIFT()) if log.held else ""
+    def _update(self, epochs: Sequence[SecretEpochRecord], log: GenerationRecord) -> None:
+        self.gc_pause_reason = with_advice(GC_PAUSED.format(log.number), LIFT()) if log.held else ""
         before = self.keyring.current
         self.keyring.follow(epochs)
         if self.keyring.current != before:
@@ -258,7 +265,7 @@ class RecoveryParts:
         self._facts.secret_epoch, self._facts.recovery_confirmed = self.keyring.current, self.keyring.confirmed
         epoch, authority = self.keyring.authority
         if authority:
-            self.book.set_authority(epoch, authority)
+            self.pointers.set_authority(epoch, authority)
 
     async def _run(self) -> None:
         while True:
@@ -269,17 +276,17 @@ class RecoveryParts:
     async def _share(self) -> None:
         notified: set[tuple[NodeId, int]] = set()
         while True:
-            message, newest = self.book.to_share(), self.book.newest
+            message, newest = self.pointers.to_share(), self.pointers.newest
             behind = {*self.behind()}
             if self._members.known.generation:  # vaults of older releases still report an earlier generation's numbers
                 behind |= {node for node in self._peers.alive() if (node, newest) not in notified}
                 notified = {(node, newest) for node in self._peers.alive()}
             for node in sorted(behind):
                 self._peers.notify(node, message)
-            await self.upkeep.update_sealed()
+            await self.snapshot_worker.update_latest()
             await self._context.clock.sleep(SHARE_PAUSE_S)
 
-    def known(self, node: NodeId) -> int:
+    def newest_snapshot_on(self, node: NodeId) -> int:
         """Return the number of the newest snapshot that `node` has a saved pointer to, according to its last report.
 
         Returns 0 if it has none or is unreachable.
@@ -295,7 +302,7 @@ class RecoveryParts:
         return [
             node
             for node in sorted(alive & reports.keys())
-            if reports[node].snapshot < self.book.newest or reports[node].secret_epoch < self.book.epoch
+            if reports[node].snapshot < self.pointers.newest or reports[node].secret_epoch < self.pointers.epoch
         ]
 
     # -- requests
@@ -307,7 +314,7 @@ class RecoveryParts:
         """
         await self._context.consensus.catch_up()
         await self.refresh()
-        await self._writer.decide(ConfirmSheet(self._writer.command_id(), self.keyring.current))
+        await self._writer.propose(ConfirmSheet(self._writer.command_id(), self.keyring.current))
         await self.refresh()
         self._context.events.record("info", "the recovery sheet was confirmed to be in a safe place")
 
@@ -318,7 +325,7 @@ class RecoveryParts:
         log = await asyncio.to_thread(self._catalog.generation)
         if not log.held:
             raise InvalidInput("there is nothing to lift: garbage collection and expiry are not paused")
-        await self._writer.decide(LiftHold(self._writer.command_id(), log.number))
+        await self._writer.propose(LiftHold(self._writer.command_id(), log.number))
         await self.refresh()
         self._context.events.record("warning", "garbage collection and expiry were resumed after the forced recovery")
 
@@ -331,7 +338,7 @@ class RecoveryParts:
                 number=epoch.number,
                 hash=epoch.hash.hex(),
                 confirmed=epoch.confirmed,
-                held=self.keyring.held(epoch.number, epoch.hash) is not None,
+                held=self.keyring.get(epoch.number, epoch.hash) is not None,
             )
             for epoch in epochs
         ]
@@ -348,7 +355,7 @@ class RecoveryParts:
         await self._context.consensus.catch_up()
         if exchange.link.role == "operator" and self._context.clock.now() < self._taken_at + OPERATORS_PAUSE_S:
             raise Refused("soon", "an operator took a snapshot less than a minute ago: try again in a minute")
-        await self.upkeep.take()
+        await self.snapshot_worker.take()
         if exchange.link.role == "operator":
             self._taken_at = self._context.clock.now()
         self._context.events.record("info", "a catalog snapshot was encrypted and stored")
@@ -371,7 +378,7 @@ class RecoveryParts:
                 epoch=each.epoch,
                 size=each.size,
                 age_s=(log_ms - each.log_ms) / 1000,
-                known=sum(self.known(node) >= each.number for node in nodes),
+                known=sum(self.newest_snapshot_on(node) >= each.number for node in nodes),
             )
             for each in snapshots
         ]
@@ -382,12 +389,12 @@ class RecoveryParts:
         self._check_full(exchange)
         if request.number <= self.keyring.current:
             raise Refused("epoch", f"epoch {self.keyring.current} has already begun on this node")
-        await asyncio.to_thread(self.keyring.hold, request.number, request.secret)
+        await asyncio.to_thread(self.keyring.save, request.number, request.secret)
 
     @answers(AskSecret)
     async def _ask(self, exchange: Exchange, request: AskSecret) -> None:
         self._check_full(exchange)
-        secret = self.keyring.held(request.number, request.hash)
+        secret = self.keyring.get(request.number, request.hash)
         if secret is None:
             raise Refused("epoch", f"this node does not have the secret of epoch {request.number}")
         await exchange.respond(SecretTold(secret))

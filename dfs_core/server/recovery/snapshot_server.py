@@ -20,8 +20,8 @@ from dfs_core.replication.events import EventBus
 from dfs_core.replication.files.reader import ChunkSource, FileReader
 from dfs_core.replication.log.members import MemberList
 from dfs_core.server.api.dispatch import Dispatcher
-from dfs_core.server.api.files import RetrievingApi, Transfers
-from dfs_core.server.api.keys import KeyFacts, KeyListings, Lookup
+from dfs_core.server.api.files import DownloadApi, Transfers
+from dfs_core.server.api.keys import KeyDescriber, KeyListings, Lookup
 from dfs_core.transport.listener import ControlListener
 
 
@@ -44,7 +44,7 @@ class _StaticCluster:
 
 
 @asynccontextmanager
-async def served(sheet: RecoverySheet, catalog: Path, chunks: ChunkSource, socket: Path) -> AsyncIterator[None]:
+async def serve_snapshot(sheet: RecoverySheet, catalog: Path, chunks: ChunkSource, socket: Path) -> AsyncIterator[None]:
     """Serve the files in `catalog` on the Unix socket `socket` for the duration of the `async with` block."""
     cluster, clock = _StaticCluster(), SystemClock()
     events = EventBus(clock)
@@ -53,15 +53,17 @@ async def served(sheet: RecoverySheet, catalog: Path, chunks: ChunkSource, socke
     files = FileReader(cluster=sheet.cluster, secrets=lambda: sheet.secrets, chunks=chunks, catalog=reader)
     lookup = Lookup(cluster, files)
     no_members = MemberList(MembersKnown(0, 1, []))
-    facts = KeyFacts(catalog=reader, chunks=cluster, members=no_members, full_nodes_up=lambda: 0)
+    facts = KeyDescriber(catalog=reader, chunks=cluster, members=no_members, full_nodes_up=lambda: 0)
     dispatcher = Dispatcher(
-        applied=lambda: 0, clock=clock, instead=lambda: "this is a snapshot of the past and is read-only"
+        applied=lambda: 0, clock=clock, redirection=lambda: "this is a snapshot of the past and is read-only"
     )
-    dispatcher.add(KeyListings(log=cluster, catalog=reader, lookup=lookup, facts=facts))
+    dispatcher.add(KeyListings(log=cluster, catalog=reader, lookup=lookup, describer=facts))
     dispatcher.add(
-        RetrievingApi(reader=files, lookup=lookup, facts=facts, transfers=transfers, moved=lambda stored, read: None)
+        DownloadApi(
+            reader=files, lookup=lookup, describer=facts, transfers=transfers, count_bytes=lambda stored, read: None
+        )
     )
-    listener = ControlListener(dispatcher.handle, lent=transfers.lent)
+    listener = ControlListener(dispatcher.handle, passed_files=transfers.passed_files)
     try:
         await listener.listen(socket)
         yield

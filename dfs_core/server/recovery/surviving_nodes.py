@@ -29,7 +29,7 @@ from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.member import split_host_port
 from dfs_core.server.recovery.vault_sources import Arrival
-from dfs_core.transport.hello import Hello, HelloFacts
+from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import Link, connect_tls
 from dfs_core.transport.mesh import fetch_bytes
 from dfs_core.transport.tls import recovery_context
@@ -46,7 +46,7 @@ FETCH_TIMEOUT_S = 60.0
 ROOTS_MAX = 100_000  # the most snapshot roots accepted from one node
 
 
-MORE_TIMEOUT_S = 2.0  # for nodes that the user did not name
+UNNAMED_TIMEOUT_S = 2.0  # for nodes that the user did not name
 
 
 INVITATION_S = 3600.0
@@ -102,12 +102,12 @@ class Survivors:
     async def __aexit__(self, *_: object) -> None:
         await asyncio.gather(*(survivor.link.close("finished") for survivor in self.found))
 
-    async def ask_known(self, addresses: Sequence[str]) -> None:
+    async def connect_with_vaults(self, addresses: Sequence[str]) -> None:
         """Connect to the nodes at `addresses`, then to the vaults on their member list.
 
         Raises PeerUnreachable if no node responds.
         """
-        await self.ask(addresses)
+        await self.connect(addresses)
         if not self.found:
             why = "; ".join(f"{address}: {reason}" for address, reason in self.silent.items())
             raise PeerUnreachable(
@@ -117,18 +117,18 @@ class Survivors:
                 f" of their cluster: this one belongs to cluster {self._sheet.cluster}, and 'dfs-core rotate' makes"
                 " older ones invalid",
             )
-        await self.ask(self.addresses_of("vault"), timeout_s=MORE_TIMEOUT_S)
+        await self.connect(self.addresses_of("vault"), timeout_s=UNNAMED_TIMEOUT_S)
 
-    async def ask_vaults(self, addresses: Sequence[str]) -> None:
+    async def connect_vaults_only(self, addresses: Sequence[str]) -> None:
         """Connect as `connect_with_vaults` does, but keep only the vaults. Raises NotFound if no vault responds."""
-        await self.ask_known(addresses)
-        await self.keep("vault")
+        await self.connect_with_vaults(addresses)
+        await self.keep_role("vault")
         if not self.found:
             raise NotFound(
                 "no vault responded: name running vaults with --from, or add one with 'dfs-core invite --role vault'"
             )
 
-    async def ask(self, addresses: Sequence[str], *, timeout_s: float = 5.0) -> None:
+    async def connect(self, addresses: Sequence[str], *, timeout_s: float = 5.0) -> None:
         """Connect to the nodes at `addresses` and fetch their member lists and pointers. Record failures in
         `silent`.
         """
@@ -136,7 +136,7 @@ class Survivors:
         fresh = [address for address in dict.fromkeys(addresses) if address not in tried]
         await asyncio.gather(*(self._connect(address, timeout_s) for address in fresh))
 
-    async def keep(self, role: str) -> None:
+    async def keep_role(self, role: str) -> None:
         """Keep only the nodes with this role, and disconnect from the others."""
         others = [survivor for survivor in self.found if survivor.role != role]
         self.found = [survivor for survivor in self.found if survivor.role == role]
@@ -170,7 +170,7 @@ class Survivors:
         host, port = split_host_port(address)
         authority = recovery_authority(self._sheet.secrets, epoch)
         hello = Hello.of(
-            HelloFacts(), cluster=self._sheet.cluster.digest, node=authority.node_id.digest, purpose="control"
+            HelloFields(), cluster=self._sheet.cluster.digest, node=authority.node_id.digest, purpose="control"
         )
         return await connect_tls(
             host,
@@ -293,7 +293,7 @@ class Survivors:
                 raise RemoteProtocolError(f"unexpected response to AskChunks: {answer!r}")
         return left
 
-    async def drop_strangers(self) -> None:
+    async def drop_unlisted(self) -> None:
         """Disconnect from full nodes that no vault lists, because any machine may respond at an old address.
 
         If no vault responded, this cannot be checked and all full nodes are kept.

@@ -20,17 +20,17 @@ from datetime import datetime
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
-from dfs_core.catalog.untrusted_snapshot import Difference, Totals, check_foreign, delete_catalog, difference, totals
+from dfs_core.catalog.untrusted_snapshot import Difference, Totals, check_untrusted, delete_catalog, difference, totals
 from dfs_core.crypto.recovery import ROOT_MARKER, RecoverySheet, number_of_root
 from dfs_core.errors import ChunkNotFound, DfsError, IntegrityError, NotFound, StoreFull
 from dfs_core.model.ids import Address
 from dfs_core.replication.workers.catalog_snapshots import Root, fetch_snapshot, open_snapshot_root
-from dfs_core.server.recovery.vault_sources import Arrival, Place
+from dfs_core.server.recovery.vault_sources import Arrival, VaultSource
 
 NUMBERS_NEAR = 500  # how many numbers above the last known one are tried first
 NUMBERS_MAX = 2_000_000  # a snapshot each minute for four years
 FAILED_SEARCHES_MAX = 2  # failed searches of all numbers, after which only nearby and lower numbers are tried
-ROOTS_AT_ONCE = 32  # a vault may have thousands of roots, and high latency
+FETCH_CONCURRENCY = 32  # a vault may have thousands of roots, and high latency
 OVERVIEW_SNAPSHOTS = 12  # snapshots in an overview, unless a mass change adds more
 MASS_CHANGE_FRACTION = (
     0.1  # the fraction of files, replaced or removed between two snapshots, that counts as a mass change
@@ -43,7 +43,7 @@ _EPOCH = struct.Struct(f">{len(ROOT_MARKER)}xI")
 
 
 @dataclass(frozen=True, slots=True)
-class State:
+class VaultSnapshot:
     """A catalog snapshot on a vault whose root could be decrypted with the recovery sheet."""
 
     root: Address
@@ -56,15 +56,15 @@ class State:
         return f"snapshot {self.number}"
 
 
-class Compared(NamedTuple):
+class SnapshotComparison(NamedTuple):
     """A snapshot (`state`), its file totals, and the changes since an earlier one; `since` is None if there is none."""
 
-    state: State
+    state: VaultSnapshot
     totals: Totals
     since: Difference | None
 
     @property
-    def is_cliff(self) -> bool:
+    def is_mass_change(self) -> bool:
         """Whether so many files were replaced or removed that an attack or a mistake may be the cause."""
         if self.since is None:
             return False
@@ -72,11 +72,11 @@ class Compared(NamedTuple):
         return self.since.changed + self.since.removed > before * MASS_CHANGE_FRACTION
 
 
-class Places:
+class VaultSources:
     """Combine several vault sources into a single source of chunks and snapshot roots."""
 
-    def __init__(self, places: Sequence[Place]) -> None:
-        self._sources = places
+    def __init__(self, sources: Sequence[VaultSource]) -> None:
+        self._sources = sources
 
     async def fetch(self, address: Address, *, verify: bool = True) -> bytes | bytearray:
         """Fetch an encrypted chunk from the first source that has it. If `verify` is set, check it against its address.
@@ -107,22 +107,22 @@ class Places:
 class VaultSnapshots:
     """Find, unpack and compare the catalog snapshots on some vaults. Catalogs are unpacked in a temporary directory."""
 
-    def __init__(self, sheet: RecoverySheet, places: Places, folder: Path) -> None:
-        self._sheet, self._sources, self._work_dir = sheet, places, folder
-        self._unpacked: OrderedDict[State, Path] = OrderedDict()
-        self.states: list[State] = []  # oldest first
+    def __init__(self, sheet: RecoverySheet, sources: VaultSources, work_dir: Path) -> None:
+        self._sheet, self._sources, self._work_dir = sheet, sources, work_dir
+        self._unpacked: OrderedDict[VaultSnapshot, Path] = OrderedDict()
+        self.snapshots: list[VaultSnapshot] = []  # oldest first
         self.later = self.unopened = 0  # counts of roots from a later secret epoch, and of unreadable roots
 
-    async def find_states(self, tell: Callable[[int, int], None] = lambda done, roots: None) -> None:
+    async def find_snapshots(self, progress: Callable[[int, int], None] = lambda done, roots: None) -> None:
         """Find all snapshots that the sheet can decrypt, and list them in `snapshots`.
 
         `progress(done, roots)` is called periodically. Raises NotFound, with the likely reason, if there are none.
         """
         arrivals = await self._sources.arrivals()
         last, failed_searches = 0, 0
-        for at in range(0, len(arrivals), ROOTS_AT_ONCE):
-            tell(at, len(arrivals))
-            batch = arrivals[at : at + ROOTS_AT_ONCE]
+        for at in range(0, len(arrivals), FETCH_CONCURRENCY):
+            progress(at, len(arrivals))
+            batch = arrivals[at : at + FETCH_CONCURRENCY]
             fetched = await asyncio.gather(*(self._fetch_root(arrival.root) for arrival in batch))
             for arrival, sealed in zip(batch, fetched, strict=True):
                 try:
@@ -139,9 +139,9 @@ class VaultSnapshots:
                     continue
                 last = number if number < NUMBERS_MAX else last
                 since_ms = arrival.arrived_ms or content.taken_ms
-                self.states.append(State(arrival.root, number, epoch, content.size, since_ms))
-        self.states.sort(key=lambda state: (state.since_ms, state.number))
-        if not self.states:
+                self.snapshots.append(VaultSnapshot(arrival.root, number, epoch, content.size, since_ms))
+        self.snapshots.sort(key=lambda state: (state.since_ms, state.number))
+        if not self.snapshots:
             raise NotFound(self._why_none(len(arrivals)))
 
     async def _fetch_root(self, root: Address) -> bytes | bytearray:
@@ -177,7 +177,7 @@ class VaultSnapshots:
             " with --from"
         )
 
-    async def catalog(self, state: State) -> Path:
+    async def catalog(self, state: VaultSnapshot) -> Path:
         """Unpack a snapshot's catalog and return its path. Raises DfsError if it is incomplete or invalid."""
         if state in self._unpacked:
             self._unpacked.move_to_end(state)
@@ -190,14 +190,14 @@ class VaultSnapshots:
             with await asyncio.to_thread(path.open, "wb") as file:
                 target = _SizeLimitedFile(file, root.size, self._work_dir)
                 await fetch_snapshot(root, self._sources.fetch, target, cluster=self._sheet.cluster)
-            await asyncio.to_thread(check_foreign, path)
+            await asyncio.to_thread(check_untrusted, path)
         except BaseException:
             await asyncio.to_thread(delete_catalog, path)
             raise
         self._unpacked[state] = path
         return path
 
-    async def compare(self, state: State, earlier: State | None) -> Compared:
+    async def compare(self, state: VaultSnapshot, earlier: VaultSnapshot | None) -> SnapshotComparison:
         """Count the files in snapshot `state`, and the changes since `earlier`.
 
         Raises DfsError if either catalog is incomplete or invalid.
@@ -206,44 +206,46 @@ class VaultSnapshots:
         since = None
         if earlier is not None:
             since = await asyncio.to_thread(difference, await self.catalog(earlier), path)
-        return Compared(state, await asyncio.to_thread(totals, path), since)
+        return SnapshotComparison(state, await asyncio.to_thread(totals, path), since)
 
-    async def overview(self, tell: Callable[[State], None] = lambda state: None) -> list[Compared]:
+    async def overview(
+        self, progress: Callable[[VaultSnapshot], None] = lambda state: None
+    ) -> list[SnapshotComparison]:
         """Compare a selection of snapshots, and return them oldest first.
 
         The selection has the newest snapshots, fewer of the older ones, and both sides of each mass change. A snapshot
         with an incomplete catalog is replaced by the previous one. `progress` is called with each snapshot before it is
         read.
         """
-        found: list[Compared] = []
-        usable = list(self.states)
-        waiting = [usable[at] for at in chosen(len(usable))]
+        found: list[SnapshotComparison] = []
+        usable = list(self.snapshots)
+        waiting = [usable[at] for at in overview_indexes(len(usable))]
         for reading in range(CATALOG_READS_MAX):
             if not waiting:
                 break
             state, earlier = waiting.pop(0), found[-1].state if found else None
             between = usable[usable.index(earlier) + 1 if earlier else 0 : usable.index(state)]
-            tell(state)
+            progress(state)
             try:
                 compared = await self.compare(state, earlier)
             except DfsError:
                 usable.remove(state)
                 waiting[:0] = between[-1:]
                 continue
-            if compared.is_cliff and between and reading < CATALOG_READS_MAX // 2:
+            if compared.is_mass_change and between and reading < CATALOG_READS_MAX // 2:
                 waiting[:0] = [between[len(between) // 2], state]  # bisect to find when it happened
             else:
                 found.append(compared)
         return found
 
-    async def newest_until(self, moment_ms: int) -> tuple[State, list[str]]:
+    async def newest_until(self, at_ms: int) -> tuple[VaultSnapshot, list[str]]:
         """Return the newest usable snapshot that existed at `at_ms`, and the reasons why newer ones were skipped.
 
         Raises NotFound if there is none.
         """
         skipped: list[str] = []
-        for state in reversed(self.states):
-            if state.since_ms <= moment_ms:
+        for state in reversed(self.snapshots):
+            if state.since_ms <= at_ms:
                 try:
                     await self.catalog(state)
                 except StoreFull:
@@ -252,11 +254,11 @@ class VaultSnapshots:
                     skipped.append(f"{state}: {error}")
                     continue
                 return state, skipped
-        first = datetime.fromtimestamp(self.states[0].since_ms / 1000)
+        first = datetime.fromtimestamp(self.snapshots[0].since_ms / 1000)
         raise NotFound(f"no usable snapshot is that old: the oldest one is from {first:%Y-%m-%d %H:%M:%S}")
 
 
-def chosen(count: int) -> list[int]:
+def overview_indexes(count: int) -> list[int]:
     """Return the indexes of the snapshots to show out of `count`: the newest, and older ones at growing intervals."""
     if count <= OVERVIEW_SNAPSHOTS:
         return list(range(count))

@@ -14,7 +14,7 @@ from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.model.ids import Address, ClusterId
 from dfs_core.server.config import CONFIG_NAME, OBJECTS_NAME
 from dfs_core.store.data_dir import marker_of
-from dfs_core.store.vault_reader import BucketPast, VaultReader, open_past
+from dfs_core.store.vault_reader import BucketVaultReader, VaultReader, open_vault_reader
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,29 +26,29 @@ class Arrival:
     number: int = 0  # the snapshot number; 0 if it has yet to be found
 
 
-class Place(Protocol):
+class VaultSource(Protocol):
     """A readable source of a vault's chunks, and of the arrival times of its snapshot roots."""
 
     async def fetch(self, address: Address, *, verify: bool = True) -> bytes | bytearray: ...
     async def arrivals(self) -> Sequence[Arrival]: ...
 
 
-class StoredChunks:
+class DirectVaultSource:
     """Read chunks directly from a vault's data directory or bucket, including those under its deletion hold."""
 
     def __init__(self, reader: VaultReader) -> None:
         self._reader = reader
 
     @classmethod
-    def open(cls, location: str | Path, cluster: ClusterId) -> StoredChunks:
+    def open(cls, location: str | Path, cluster: ClusterId) -> DirectVaultSource:
         """Open a vault's data directory or bucket URL. Does blocking I/O.
 
         Raises InvalidInput if it holds no chunks of `cluster`, and any error of `open_vault_reader`.
         """
         if isinstance(location, Path):
             check_data_dir(location, cluster)
-        reader = open_past(location)
-        if isinstance(reader, BucketPast) and reader.cluster not in ("", str(cluster)):
+        reader = open_vault_reader(location)
+        if isinstance(reader, BucketVaultReader) and reader.cluster not in ("", str(cluster)):
             raise _wrong_cluster(str(location), reader.cluster, cluster)
         return cls(reader)
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from dfs_core.client import Client, NoMajority
 from dfs_core.gateway.buckets import Buckets
-from dfs_core.gateway.lifecycle import Done, Lifecycle
+from dfs_core.gateway.lifecycle import Lifecycle, LifecycleCounts
 from dfs_core.gateway.listing import Listings
 
 from .conftest import start_endpoint, stop_endpoint
@@ -42,7 +42,7 @@ def test_rules_delete_by_age_although_the_nodes_were_away(cluster, endpoint, mon
     s3.put_bucket_lifecycle_configuration(Bucket="aging", LifecycleConfiguration={"Rules": rules})
     assert s3.get_bucket_lifecycle_configuration(Bucket="aging")["Rules"][0]["Expiration"] == {"Days": 3}
 
-    async def carry_out() -> list[Done]:
+    async def carry_out() -> list[LifecycleCounts]:
         async with Client.connect(cluster.nodes()[0].control) as one:
             now_ms = await lifecycle(one).take_turn()
             mark_removed, failures = one.mark_removed, [NoMajority([])]
@@ -53,11 +53,17 @@ def test_rules_delete_by_age_although_the_nodes_were_away(cluster, endpoint, mon
                 return await mark_removed(key, **more)
 
             monkeypatch.setattr(one, "mark_removed", fail_once)
-            monkeypatch.setattr("dfs_core.gateway.lifecycle.AGAIN_AFTER_S", (0.0,))
-            return [await lifecycle(one).carry_out(["aging"], now_ms + days * DAY_MS) for days in (0, 2, 4, 6, 9)]
+            monkeypatch.setattr("dfs_core.gateway.lifecycle.RETRY_DELAYS_S", (0.0,))
+            return [await lifecycle(one).apply_rules(["aging"], now_ms + days * DAY_MS) for days in (0, 2, 4, 6, 9)]
 
     done = asyncio.run(carry_out())
-    assert done == [Done(), Done(uploads=1), Done(objects=2), Done(versions=6), Done(objects=1, versions=2)]
+    assert done == [
+        LifecycleCounts(),
+        LifecycleCounts(uploads=1),
+        LifecycleCounts(objects=2),
+        LifecycleCounts(versions=6),
+        LifecycleCounts(objects=1, versions=2),
+    ]
     assert [each["Key"] for each in s3.list_objects_v2(Bucket="aging")["Contents"]] == ["own"]
 
 

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dfs_tui.app.chaos import NoPlan, plan, seconds_of
+from dfs_tui.app.chaos import ChaosError, parse_duration, plan
 
 
 @given(st.integers(3, 9), st.integers(10, 300), st.integers(0, 10_000))
@@ -12,7 +12,7 @@ def test_chaos_stops_only_a_minority_and_starts_all_again(count, seconds, seed):
     nodes = [f"n{number}" for number in range(1, count + 1)]
     made = plan(nodes, seconds, seed)
     assert made == plan(list(reversed(nodes)), seconds, seed), "the seed decides, not the order"
-    assert made.of("kill")
+    assert made.steps_of("kill")
     down: set[str] = set()
     cut: tuple[str, ...] = ()
     mended_at_s = 0.0
@@ -41,10 +41,10 @@ def test_chaos_stops_only_a_minority_and_starts_all_again(count, seconds, seed):
 
 @pytest.mark.parametrize(("text", "seconds"), [("30", 30), ("30s", 30), ("2M", 120), ("1h", 3600)])
 def test_a_duration_is_parsed(text, seconds):
-    assert seconds_of(text) == seconds
+    assert parse_duration(text) == seconds
 
 
 @pytest.mark.parametrize("text", ["", "9s", "2h", "soon", "-30", "30 s s", "3d"])
 def test_an_invalid_duration_is_refused_with_examples(text):
-    with pytest.raises(NoPlan, match="like 30s or 2m"):
-        seconds_of(text)
+    with pytest.raises(ChaosError, match="like 30s or 2m"):
+        parse_duration(text)

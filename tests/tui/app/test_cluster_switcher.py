@@ -63,7 +63,7 @@ async def test_quitting_warns_about_a_running_change_of_keys(monkeypatch):
     async with dashboard() as drive:
         drive.offer()
         await drive.press("4", "ctrl+d", "d")
-        await drive.until(lambda: bool(drive.app.bridge.steps.changing))
+        await drive.until(lambda: bool(drive.app.bridge.steps.busy_message))
         await drive.press("w", "enter")
         assert "is still running; press z when it is done. Wait for it" in drive.message
         assert "nodes 5/5" in drive.text
@@ -71,7 +71,7 @@ async def test_quitting_warns_about_a_running_change_of_keys(monkeypatch):
         assert "Keys are still being changed." in drive.text
         await drive.press("escape")
         go_on.set()
-        await drive.until(lambda: not drive.app.bridge.steps.changing)
+        await drive.until(lambda: not drive.app.bridge.steps.busy_message)
         await drive.press("w", "enter")
         await drive.sees("nodes 2/2")
 
@@ -121,13 +121,13 @@ async def test_all_clusters_are_listed_and_one_that_does_not_answer_blocks_nothi
     async with dashboard(size=(140, 36)) as drive:
         drive.offer()
         drive.app.clusters.known |= {"nas": drive.app.clusters.known["second"], "gone": lambda: None}
-        drive.app.clusters.places = {"nas": str(tmp_path), "gone": str(tmp_path / "gone"), "second": "demo"}
+        drive.app.clusters.locations = {"nas": str(tmp_path), "gone": str(tmp_path / "gone"), "second": "demo"}
         await drive.press("w")
         await drive.sees("there is nothing at")
         await drive.until(lambda: any("nas" in line and "HEALTHY" in line for line in drive.text.splitlines()))
         assert any("first  shown" in line and "5/5" in line for line in drive.text.splitlines())
-        drive.app.clusters.places["first"] = str(tmp_path / "first")
-        await drive.app.clusters.reach("second")
+        drive.app.clusters.locations["first"] = str(tmp_path / "first")
+        await drive.app.clusters.switch_by_name("second")
         await drive.until(lambda: any("first" in line and "no answer" in line for line in drive.text.splitlines()))
         await drive.press("1")
         assert not [worker for worker in drive.app.workers if worker.group == "looks" and worker.is_running]
@@ -276,7 +276,7 @@ async def left(drive):
 async def test_quitting_asks_whether_started_nodes_keep_running_unless_an_option_says_so(option, key, stopped):
     async with dashboard() as drive:
         close = started(drive)
-        drive.app.clusters.nodes_afterwards = option
+        drive.app.clusters.nodes_on_exit = option
         await drive.press("q")
         if key:
             assert "n1, n2, n3 were started by this dashboard" in drive.text

@@ -14,11 +14,11 @@ def shown(status):
 
 def test_the_cluster_on_screen_is_not_healthy_when_no_node_answers():
     view = healthy()
-    assert shown(view.said)["nodes"] == "3/3"
+    assert shown(view.status_or_error)["nodes"] == "3/3"
     for name in IDS:
         view = reduce(view, events.LinkLost(name, "connection reset", 12.0), 8.0)
-    assert shown(view.said)["health"] == "o no answer"
-    assert shown(view.said)[">nodes"] == "connection reset"
+    assert shown(view.status_or_error)["health"] == "o no answer"
+    assert shown(view.status_or_error)[">nodes"] == "connection reset"
 
 
 def test_removed_nodes_do_not_count():

@@ -11,17 +11,24 @@ from hypothesis import strategies as st
 from dfs_core.cli.commands.local import local
 from dfs_core.client import IfExists
 from dfs_tui.app.command_parser import (
-    VERBS,
+    COMMANDS,
     Command,
     CompletionSources,
     InvalidCommand,
-    common,
+    common_prefix,
+    completions,
     matching_keys,
-    offers,
-    understood,
+    parse_command,
 )
 from dfs_tui.cluster.types import NewNode
-from dfs_tui.nodes.new_node_form import command_line, fields_of, folded, read_fields, read_words, size_words
+from dfs_tui.nodes.new_node_form import (
+    command_line,
+    exact_size,
+    fields_of,
+    parse_add_arguments,
+    read_fields,
+    wrap_command,
+)
 from dfs_tui.widgets.path_completion import COMPLETIONS_MAX, CommandCompletion, split
 
 KNOWN = CompletionSources(
@@ -30,7 +37,7 @@ KNOWN = CompletionSources(
     themes=("nord",),
     sorts=("key", "size"),
     workers=("resync", "scrub"),
-    places=("10.0.0.1:3000", "demo"),
+    locations=("10.0.0.1:3000", "demo"),
     clusters=("local", "nas.lan:3000"),
 )
 
@@ -54,8 +61,8 @@ KNOWN = CompletionSources(
     ],
 )
 def test_a_command_line_is_parsed_as(typed, verb, words):
-    command = understood(typed)
-    assert (command.verb.name, command.words) == (verb, words)
+    command = parse_command(typed)
+    assert (command.spec.name, command.words) == (verb, words)
 
 
 @pytest.mark.parametrize(
@@ -91,7 +98,7 @@ def test_a_command_line_is_parsed_as(typed, verb, words):
 )
 def test_an_invalid_command_says_what_was_expected(typed, said):
     with pytest.raises(InvalidCommand, match=said.replace("[", r"\[").replace("]", r"\]")):
-        understood(typed)
+        parse_command(typed)
 
 
 @pytest.mark.parametrize(
@@ -127,29 +134,29 @@ def test_an_invalid_command_says_what_was_expected(typed, said):
     ],
 )
 def test_a_command_line_is_completed_to(typed, lines):
-    assert [offer.line for offer in offers(typed, KNOWN)] == lines
+    assert [offer.line for offer in completions(typed, KNOWN)] == lines
 
 
 def test_an_empty_line_offers_every_command_and_limits_the_keys():
-    assert [offer.line for offer in offers("", KNOWN)] == [verb.name for verb in VERBS]
+    assert [offer.line for offer in completions("", KNOWN)] == [verb.name for verb in COMMANDS]
     many = CompletionSources(keys=tuple(f"k{number}" for number in range(5000)))
-    assert len(offers("rm k", many)) == COMPLETIONS_MAX
+    assert len(completions("rm k", many)) == COMPLETIONS_MAX
 
 
 def test_tab_completes_the_common_prefix():
     first, second = (CommandCompletion(f"retrieve photos/{number}.raw") for number in (1, 2))
-    assert common([first, second]) == "retrieve photos/"
-    assert common([first]) == first.line
-    assert common([]) == ""
+    assert common_prefix([first, second]) == "retrieve photos/"
+    assert common_prefix([first]) == first.line
+    assert common_prefix([]) == ""
 
 
 def test_a_view_has_an_address_that_ends_with_the_cluster():
-    command = understood(":keys /photos 2024 @nas")
+    command = parse_command(":keys /photos 2024 @nas")
     assert (command.filter, command.cluster, command.line) == ("photos 2024", "nas", "keys /photos 2024 @nas")
-    assert understood("peers @nas").cluster == "nas"
-    assert understood("keys me@home").filter == "me@home"
+    assert parse_command("peers @nas").cluster == "nas"
+    assert parse_command("keys me@home").filter == "me@home"
     with pytest.raises(InvalidCommand, match="takes no arguments"):
-        understood("help @nas")
+        parse_command("help @nas")
 
 
 @pytest.mark.parametrize(
@@ -171,31 +178,31 @@ def test_a_view_has_an_address_that_ends_with_the_cluster():
     ],
 )
 def test_text_after_a_slash_is_the_filter_of_a_view(typed, words, filtered):
-    command = understood(typed)
+    command = parse_command(typed)
     assert (command.words, command.filter) == (words, filtered)
-    assert understood(command.line) == command, "what is kept of it means the same"
+    assert parse_command(command.line) == command, "what is kept of it means the same"
 
 
 def test_the_target_of_a_command_follows_its_last_keyword():
-    assert understood("store 'a b' c as photos/").parted("as") == (("a b", "c"), "photos/")
-    assert understood("store a as b c").parted("as") == (("a", "as", "b", "c"), "")
-    assert understood("store").parted("as") == ((), "")
+    assert parse_command("store 'a b' c as photos/").split_at("as") == (("a b", "c"), "photos/")
+    assert parse_command("store a as b c").split_at("as") == (("a", "as", "b", "c"), "")
+    assert parse_command("store").split_at("as") == ((), "")
 
 
 @given(st.text(max_size=60))
 def test_any_line_is_parsed_or_refused(text):
-    offers(text, KNOWN)
+    completions(text, KNOWN)
     split(text)
     try:
-        assert isinstance(understood(text), Command)
+        assert isinstance(parse_command(text), Command)
     except InvalidCommand as error:
         assert str(error)
 
 
 def test_a_completed_key_is_parsed_back_for_any_name():
     for key in ("a b.txt", "it's", '"', "$(x)", "-x"):
-        (offer,) = offers("rm ", CompletionSources(keys=(key,)))
-        assert understood(offer.line).words == (key,)
+        (offer,) = completions("rm ", CompletionSources(keys=(key,)))
+        assert parse_command(offer.line).words == (key,)
 
 
 @pytest.mark.parametrize(
@@ -207,7 +214,7 @@ def test_a_completed_key_is_parsed_back_for_any_name():
     ],
 )
 def test_options_for_existing_files_are_those_of_dfs_core(line, words, taken):
-    command, found = understood(line).without_if_exists()
+    command, found = parse_command(line).without_if_exists()
     assert (command.words, found) == (words, taken)
 
 
@@ -252,7 +259,7 @@ def test_an_invalid_port_or_size_is_refused():
     ("size", "words"), [(500 << 30, "500G"), (3 << 39, "1536G"), (1 << 40, "1T"), (1 << 20, "1M"), (3000, "3000")]
 )
 def test_a_size_is_written_in_the_largest_exact_unit(size, words):
-    assert size_words(size) == words
+    assert exact_size(size) == words
 
 
 def test_the_shown_shell_command_has_the_same_effect():
@@ -268,14 +275,14 @@ def test_the_shown_shell_command_has_the_same_effect():
 
 def test_a_long_command_is_wrapped_completely():
     line = command_line(FULL, "/" + "x" * 90)
-    lines = folded(line, 40)
+    lines = wrap_command(line, 40)
     assert max(map(len, lines)) <= 40
     assert "".join(lines).replace(" ", "") == line.replace(" ", "")
-    assert folded("dfs-core local add --name tea", 40) == ["dfs-core local add --name tea"]
+    assert wrap_command("dfs-core local add --name tea", 40) == ["dfs-core local add --name tea"]
 
 
 def test_arguments_of_node_add_equal_the_fields_of_the_dialog():
-    assert read_words(()) == NewNode()
+    assert parse_add_arguments(()) == NewNode()
     wanted = NewNode("tea", "~/x", 7421, 5 << 30)
-    assert read_words(("tea", "--port", "7421", "--folder", "~/x", "--capacity", "5G")) == wanted
-    assert read_words(("--port", "7421", "--name", "tea")) == NewNode("tea", port=7421)
+    assert parse_add_arguments(("tea", "--port", "7421", "--folder", "~/x", "--capacity", "5G")) == wanted
+    assert parse_add_arguments(("--port", "7421", "--name", "tea")) == NewNode("tea", port=7421)

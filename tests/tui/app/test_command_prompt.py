@@ -1,6 +1,6 @@
 """The command line as a dialog."""
 
-from dfs_tui.app.command_parser import CompletionSources, offers
+from dfs_tui.app.command_parser import CompletionSources, completions
 from dfs_tui.app.command_prompt import PromptDialog
 from dfs_tui.widgets.cells import UNICODE
 from dfs_tui.widgets.path_completion import CommandCompletion
@@ -12,7 +12,7 @@ KNOWN = CompletionSources(nodes=("n1", "n2"))
 def dialog_of(palette=False):
     def found(text):
         extra = [CommandCompletion("!kill Kill", "K at once")] if palette and "kill".startswith(text) else []
-        return [*extra, *offers(text, KNOWN)]
+        return [*extra, *completions(text, KNOWN)]
 
     return PromptDialog("Command", found, UNICODE, palette=palette)
 

@@ -81,7 +81,7 @@ async def test_a_command_accepts_a_pattern_of_keys_and_a_target(tmp_path, drive)
     keys = sorted(key for key in drive.cluster.keys if key.startswith("photos/"))
     await drive.command(f"retrieve photos/* to {tmp_path}/")
     await drive.sees(f"Retrieve {len(keys)} keys")
-    assert drive.app.screen.typed.value == f"{tmp_path}/"
+    assert drive.app.screen.input_field.value == f"{tmp_path}/"
     await drive.press("escape")
     await drive.command("rm nothing/*")
     await drive.sees("No key matches nothing/*")

@@ -7,20 +7,20 @@ import sys
 
 import pytest
 
-from dfs_tui.app.config import LISTS, OwnCommand, printed, understood
-from dfs_tui.app.user_commands import OwnCommands
-from dfs_tui.keymap import ACTIONS, USUAL, key_name, key_of
+from dfs_tui.app.config import LISTS, UserCommand, default_settings_text, parse_settings
+from dfs_tui.app.user_commands import UserCommands
+from dfs_tui.keymap import ACTIONS, DEFAULT_KEY_TABLE, key_name, parse_key
 from tests.tui.app_driver import dashboard
 
 HOSTILE = "a b'c\"d$(e)`f`;g\n-h \\i*"
 
 
 def test_the_printed_settings_are_the_defaults():
-    found = understood(printed())
+    found = parse_settings(default_settings_text())
     assert found.mistakes == ()
     assert [(each.id, each.bound) for each in found.table.actions] == [(each.id, each.bound) for each in ACTIONS]
     assert all(found.arranged(columns) == tuple(columns) for columns in LISTS.values())
-    with_example = understood(re.sub(r"^# (?=\[\[|\w+ = )", "", printed(), flags=re.M))
+    with_example = parse_settings(re.sub(r"^# (?=\[\[|\w+ = )", "", default_settings_text(), flags=re.M))
     assert with_example.mistakes == ()
     assert [command.name for command in with_example.commands.values()] == ["Page through"]
 
@@ -49,18 +49,18 @@ def test_the_printed_settings_are_the_defaults():
     ],
 )
 def test_an_error_is_reported_with_its_line_and_other_settings_still_apply(text, line, said):
-    (mistake,) = understood(text).mistakes
+    (mistake,) = parse_settings(text).mistakes
     assert mistake.startswith(f"line {line}: ")
     assert said in mistake
 
 
 def test_a_rebound_key_is_removed_from_its_default_action():
-    table = understood('[keys]\nstore = "r ctrl+y"\nkill = ""').table
+    table = parse_settings('[keys]\nstore = "r ctrl+y"\nkill = ""').table
     assert [table.action_for(key, "logs").id for key in ("r", "ctrl+y")] == ["store", "store"]
     assert table.by_id["retrieve"].keys == table.by_id["kill"].keys == ()
-    assert table.action_for("r", "activity") == USUAL.by_id["again"]  # a view's own meaning stays
-    assert all(key_of(key_name(key)) == key for key in USUAL.keys)
-    former = understood('[keys]\nstop = "t"').table
+    assert table.action_for("r", "activity") == DEFAULT_KEY_TABLE.by_id["again"]  # a view's own meaning stays
+    assert all(parse_key(key_name(key)) == key for key in DEFAULT_KEY_TABLE.keys)
+    former = parse_settings('[keys]\nstop = "t"').table
     assert [former.action_for("t", view).id for view in ("nodes", "cluster")] == ["stop", "view_timeline"]
 
 
@@ -77,10 +77,10 @@ def test_a_name_reaches_the_program_as_one_argument(run, tmp_path):
     script = tmp_path / "said"
     script.write_text(f"#!{sys.executable}\nimport sys\nprint(ascii(sys.argv[1:]))")
     script.chmod(0o755)
-    command = OwnCommand("x", tuple(word.replace("{python}", str(script)) for word in run))
-    words = command.words({"key": HOSTILE, "node": "{key}", "cluster": "", "answer": ""})
+    command = UserCommand("x", tuple(word.replace("{python}", str(script)) for word in run))
+    words = command.build_argv({"key": HOSTILE, "node": "{key}", "cluster": "", "answer": ""})
     assert subprocess.run(words, capture_output=True, text=True, check=True).stdout.strip() == ascii([HOSTILE])
-    elsewhere = OwnCommand("x", ("ssh", "nas", "ls", "{key}")).words({"key": HOSTILE})
+    elsewhere = UserCommand("x", ("ssh", "nas", "ls", "{key}")).build_argv({"key": HOSTILE})
     assert shlex.split(elsewhere[-1]) == [HOSTILE]
 
 
@@ -94,12 +94,14 @@ def test_a_name_reaches_the_program_as_one_argument(run, tmp_path):
     ],
 )
 def test_a_name_that_another_program_could_hand_to_a_shell_is_harmless(run):
-    command, values = OwnCommand("x", run), {"key": "a/ü-1.jpg", "node": "nas", "cluster": "", "answer": ""}
-    assert "a/ü-1.jpg" in " ".join(command.words(values))
-    assert OwnCommand("x", ("git", "commit", "-m", "x {answer}")).words({"answer": "a b"})[-1] == "x a b"  # one's own
+    command, values = UserCommand("x", run), {"key": "a/ü-1.jpg", "node": "nas", "cluster": "", "answer": ""}
+    assert "a/ü-1.jpg" in " ".join(command.build_argv(values))
+    assert (
+        UserCommand("x", ("git", "commit", "-m", "x {answer}")).build_argv({"answer": "a b"})[-1] == "x a b"
+    )  # one's own
     for name in (HOSTILE, "a; touch p", "$(touch p)", "a b", "-rf", "+!touch", "`p`", "a\np", "~"):
         with pytest.raises(ValueError, match="read as a command"):
-            command.words({**values, "key": name})
+            command.build_argv({**values, "key": name})
 
 
 SETTINGS = """
@@ -159,7 +161,7 @@ async def test_a_user_command_asks_and_runs_with_the_selected_key(tmp_path):
         drive.cluster.hold("a; b", 1, "")
         await drive.sees("a; b")
         drive.app.pane.main_table().select("a; b")
-        OwnCommands(drive.app).begin(OwnCommand("Tell", ("echo", "about {key}")))
+        UserCommands(drive.app).begin(UserCommand("Tell", ("echo", "about {key}")))
         await drive.sees("Tell: echo: 'a; b' could be read as a command")
         drive.app.read_only = True
         await drive.press("f5")

@@ -23,7 +23,7 @@ from tests.tui.worlds import HandClock
 
 
 async def test_every_action_of_the_key_table_and_on_a_node_can_be_carried_out(drive):
-    carried_out = {name for part in drive.app.parts for name in dir(part)}
+    carried_out = {name for part in drive.app.controllers for name in dir(part)}
     assert {f"do_{each.id}" for each in ACTIONS if not each.id.startswith("view_")} <= carried_out
     assert {f"do_{action}" for action in NODE_ACTIONS.values()} <= carried_out
 

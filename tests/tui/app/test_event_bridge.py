@@ -9,9 +9,9 @@ from dfs_tui.app.event_bridge import SAMPLE_S, SAMPLES, Bridge
 from dfs_tui.cluster import events
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.types import Direction, Level, TransferState
-from dfs_tui.transfers.state import StoreRequested
-from dfs_tui.transfers.tasks import FAILURES_NOTED_MAX, FILES_AT_ONCE, SMALL_AT_ONCE, SMALL_BYTES
-from dfs_tui.transfers.upload_plan import Found, Scan, plan
+from dfs_tui.transfers.state import UploadRequest
+from dfs_tui.transfers.tasks import FAILURES_LOGGED_MAX, LARGE_CONCURRENCY, SMALL_BYTES, SMALL_CONCURRENCY
+from dfs_tui.transfers.upload_plan import Scan, ScannedFile, plan
 from dfs_tui.widgets.cells import ASCII
 from tests.tui.generated.cluster import GeneratedCluster
 from tests.tui.generated.source import GeneratedSource
@@ -54,8 +54,8 @@ def bridge(source):
 
 
 def request(count, size_bytes=10):
-    found = tuple(Found(f"/d/f{number}", f"d/f{number}", size_bytes) for number in range(count))
-    return StoreRequested(plan(Scan(("/d",), found), "", ()), "/d")
+    found = tuple(ScannedFile(f"/d/f{number}", f"d/f{number}", size_bytes) for number in range(count))
+    return UploadRequest(plan(Scan(("/d",), found), "", ()), "/d")
 
 
 def transfer(bridge):
@@ -79,64 +79,64 @@ def test_idle_periods_leave_no_gap_in_the_graph(source):
     for pause_s in (1.25, 0.75, 3.0):
         clock.time += pause_s
         bridge.pump()
-    assert len(bridge.picture(ASCII).samples) == 1 + 5.0 / SAMPLE_S
+    assert len(bridge.view_model(ASCII).samples) == 1 + 5.0 / SAMPLE_S
     clock.time += 1e6
     bridge.pump()
-    assert len(bridge.picture(ASCII).samples) == SAMPLES
+    assert len(bridge.view_model(ASCII).samples) == SAMPLES
 
 
 async def test_a_folder_is_stored_with_limited_concurrency_and_counted(bridge, source):
-    await bridge.own.store(request(50))
+    await bridge.own_transfers.store(request(50))
     done = transfer(bridge)
     assert sorted(source.stored) == sorted(f"d/f{number}" for number in range(50))
-    assert source.most == SMALL_AT_ONCE
+    assert source.most == SMALL_CONCURRENCY
     assert (done.state, done.files_done, done.done_bytes) == (TransferState.DONE, 50, 500)
     assert notes(bridge) == ["Stored d/ (50 files)"]
 
 
 async def test_all_transfers_share_a_limited_concurrency(bridge, source):
-    await asyncio.gather(*(bridge.own.store(request(5, SMALL_BYTES)) for _ in range(4)))
-    assert source.most == FILES_AT_ONCE
+    await asyncio.gather(*(bridge.own_transfers.store(request(5, SMALL_BYTES)) for _ in range(4)))
+    assert source.most == LARGE_CONCURRENCY
     assert len(source.stored) == 20
 
 
 async def test_a_failed_file_is_named_and_the_others_are_stored(bridge, source):
     source.refuses = lambda key: key == "d/f1"
-    await bridge.own.store(request(3))
+    await bridge.own_transfers.store(request(3))
     failed = transfer(bridge)
     assert (failed.state, failed.files_done, failed.done_bytes) == (TransferState.FAILED, 2, 20)
     assert failed.text == "1 of 3 files were not stored: unreadable"
     assert "d/f1 was not stored: unreadable" in notes(bridge)
     before = len(notes(bridge))
     source.refuses = lambda key: True
-    await bridge.own.store(request(100))
-    assert len(notes(bridge)) == before + FAILURES_NOTED_MAX + 1, "many failures are summarised"
+    await bridge.own_transfers.store(request(100))
+    assert len(notes(bridge)) == before + FAILURES_LOGGED_MAX + 1, "many failures are summarised"
 
 
 async def test_an_error_that_concerns_every_file_ends_the_upload(bridge, source):
-    source.ask = mock.AsyncMock(side_effect=SourceError("no majority"))
-    assert not await bridge.own.store(request(200))
+    source.call = mock.AsyncMock(side_effect=SourceError("no majority"))
+    assert not await bridge.own_transfers.store(request(200))
     assert notes(bridge) == ["d/: 200 of 200 files were not stored: no majority"]
     assert transfer(bridge).text == "200 of 200 files were not stored: no majority"
 
 
 async def test_a_cancelled_upload_reports_the_stored_files(bridge, source):
     source.goes_on.clear()
-    task = asyncio.create_task(bridge.own.store(request(3)))
+    task = asyncio.create_task(bridge.own_transfers.store(request(3)))
     await asyncio.sleep(0.01)
     name = transfer(bridge).id
-    assert bridge.own.cancel(name)
+    assert bridge.own_transfers.cancel(name)
     await asyncio.gather(task, return_exceptions=True)
     assert transfer(bridge).state is TransferState.CANCELLED
     assert transfer(bridge).text == "0 of 3 files were stored"
-    assert not bridge.own.cancel(name)
+    assert not bridge.own_transfers.cancel(name)
     assert source.under_way == 0
 
 
 async def test_a_drop_from_a_disk_that_hangs_is_reported(bridge, monkeypatch):
     hangs = mock.AsyncMock(side_effect=SourceError("the disk did not answer"))
     monkeypatch.setattr("dfs_tui.transfers.scan.dropped_paths", hangs)
-    assert await bridge.own.dropped_paths("/x") == ()
+    assert await bridge.own_transfers.dropped_paths("/x") == ()
     assert notes(bridge) == ["the disk did not answer"]
 
 

@@ -5,10 +5,10 @@ from rich.cells import cell_len
 
 from dfs_core.encoding.control_messages import VaultCover
 from dfs_tui.app.headline import (
+    GUIDE_STEPS,
     NOTICE_EACH_S,
-    NOTICE_LEAST_S,
+    NOTICE_MIN_S,
     NOTICE_S,
-    STEPS,
     WAITING_LONG,
     Notices,
     headline,
@@ -73,7 +73,7 @@ def test_an_empty_node_list_explains_itself(runs_nodes, words):
 
 def test_an_invalid_comparison_is_explained():
     keys = index_of(entry("a", 3))
-    keys.show(filters.parse("a size>big"), WALL_S)
+    keys.set_filter(filters.parse("a size>big"), WALL_S)
     found = said(keys_empty(picture_of(healthy(), keys)))
     assert "size>big was treated as part of a name.\nComparisons are written size>1g" in found
 
@@ -152,8 +152,8 @@ STORED, LOST = Noted(Level.INFO, "stored"), Noted(Level.ERROR, "lost")
 
 def test_errors_and_requested_messages_are_shown_immediately_and_for_a_while():
     notices = Notices()
-    assert notices.take([STORED], 0.0)
-    assert notices.take([LOST], 0.1)
+    assert notices.add([STORED], 0.0)
+    assert notices.add([LOST], 0.1)
     assert notices.at(0.1) == LOST
     notices.show(STORED, 0.2)
     assert notices.at(0.1 + NOTICE_S) == STORED
@@ -162,25 +162,25 @@ def test_errors_and_requested_messages_are_shown_immediately_and_for_a_while():
 
 def test_simultaneous_messages_are_shown_one_after_the_other():
     notices = Notices()
-    notices.take([LOST], 0.0)
-    assert not notices.take([Noted(Level.INFO, "let in again"), STORED], 0.1), "an error is shown for a moment"
-    notices.take([], NOTICE_LEAST_S)
-    assert notices.at(NOTICE_LEAST_S).text == "let in again"
+    notices.add([LOST], 0.0)
+    assert not notices.add([Noted(Level.INFO, "let in again"), STORED], 0.1), "an error is shown for a moment"
+    notices.add([], NOTICE_MIN_S)
+    assert notices.at(NOTICE_MIN_S).text == "let in again"
     assert notices.waiting
-    notices.take([], NOTICE_LEAST_S + NOTICE_EACH_S - 0.1)
-    assert notices.at(NOTICE_LEAST_S + NOTICE_EACH_S - 0.1).text == "let in again"
-    notices.take([], NOTICE_LEAST_S + NOTICE_EACH_S)
-    assert notices.at(NOTICE_LEAST_S + NOTICE_EACH_S).text == "stored"
+    notices.add([], NOTICE_MIN_S + NOTICE_EACH_S - 0.1)
+    assert notices.at(NOTICE_MIN_S + NOTICE_EACH_S - 0.1).text == "let in again"
+    notices.add([], NOTICE_MIN_S + NOTICE_EACH_S)
+    assert notices.at(NOTICE_MIN_S + NOTICE_EACH_S).text == "stored"
 
 
 def test_messages_that_come_too_fast_are_skipped_instead_of_delayed():
     many = [Noted(Level.INFO, str(number)) for number in range(100)]
     notices = Notices()
-    notices.take([LOST], 0.0)
-    notices.take(many, 0.1)
+    notices.add([LOST], 0.0)
+    notices.add(many, 0.1)
     for number, notice in enumerate(many[-WAITING_LONG - 1 :]):
         assert notices.waiting
-        notices.take([], now := NOTICE_LEAST_S + number * NOTICE_EACH_S)
+        notices.add([], now := NOTICE_MIN_S + number * NOTICE_EACH_S)
         assert notices.at(now) == notice
     assert not notices.waiting
 
@@ -194,4 +194,4 @@ def test_starting_and_stopped_nodes_do_not_count_as_silent():
 
 
 def test_the_guide_steps_fit_a_narrow_screen():
-    assert all(len(f" First minute 1/6  {step}") <= 80 for step in STEPS)
+    assert all(len(f" First minute 1/6  {step}") <= 80 for step in GUIDE_STEPS)

@@ -245,7 +245,7 @@ async def copied(drive: Drive, *keys: str) -> str:
 
 async def test_keys_their_hashes_and_commands_can_be_copied(drive):
     await drive.press("4")
-    await drive.until(lambda: isinstance(drive.app.bridge.facts, KeyDetail))
+    await drive.until(lambda: isinstance(drive.app.bridge.key_detail, KeyDetail))
     key = sorted(drive.cluster.keys)[0]
     await drive.press("y")
     assert "Copy what?" in drive.text
@@ -253,7 +253,7 @@ async def test_keys_their_hashes_and_commands_can_be_copied(drive):
     assert await copied(drive, "k") == key
     assert f"Copied {key}" in drive.message
     assert await copied(drive, "l") == f"dfs-core retrieve {key} ."
-    facts = drive.app.bridge.facts
+    facts = drive.app.bridge.key_detail
     assert await copied(drive, "h") == facts.entry.hash
     await drive.press("4", "space", "space")
     assert await copied(drive) == "\n".join(sorted(drive.cluster.keys)[:2])
@@ -350,7 +350,7 @@ async def test_the_format_of_times_can_be_changed_and_a_mark_stays_visible(drive
 
 
 async def test_the_shown_log_lines_can_be_exported(tmp_path, drive):
-    drive.app.transfers.downloads = f"{tmp_path}/"
+    drive.app.transfers.download_dir = f"{tmp_path}/"
     say(drive, "apples", "n1")
     say(drive, "pears", "n2")
     await drive.look()

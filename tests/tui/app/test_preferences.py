@@ -13,7 +13,7 @@ from dfs_tui.app import state_file
 from dfs_tui.app.dashboard import DfsApp
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.app.preferences import THEME_ROUND, THEMES
-from dfs_tui.app.saved_state import SavedSettings, written
+from dfs_tui.app.saved_state import SavedState, state_to_json
 from dfs_tui.files.state import Order
 from dfs_tui.transfers import sample_files
 from dfs_tui.widgets.cells import UNICODE
@@ -27,15 +27,15 @@ async def test_view_order_theme_and_sizes_are_restored(tmp_path):
     path = tmp_path / "state.json"
     async with dashboard(state=path) as drive:
         await drive.press("4", "O", "plus", "T")
-        drive.app.bridge.keys.arrange(Order("size", True), 0.0)
+        drive.app.bridge.keys.set_order(Order("size", True), 0.0)
         drive.app.preferences.change(drop="instant")
-        theme, room = drive.app.theme, drive.app.views.room
+        theme, room = drive.app.theme, drive.app.views.detail_size
         await drive.until(lambda: path.is_file() and json.loads(path.read_text())["sort"] == "size")
     async with dashboard(state=path) as drive:
         await drive.until(lambda: drive.app.view_name == "keys")
         assert drive.app.bridge.keys.order == Order("size", True)
-        assert (drive.app.theme, drive.app.views.room) == (theme, room)
-        assert drive.app.preferences.remembered.drop == "instant"
+        assert (drive.app.theme, drive.app.views.detail_size) == (theme, room)
+        assert drive.app.preferences.saved_state.drop == "instant"
         assert theme != "dfs-dark"
 
 
@@ -63,7 +63,7 @@ async def test_a_slow_write_does_not_replace_a_newer_one(tmp_path, monkeypatch):
 
 async def test_a_view_requested_during_the_start_overrides_the_saved_one(tmp_path):
     path = tmp_path / "state.json"
-    path.write_text(written(SavedSettings(view="keys")))
+    path.write_text(state_to_json(SavedState(view="keys")))
     clock = HandClock()
     app = DfsApp(Bridge(GeneratedSource(GeneratedCluster(seed=7, keys_wanted=5, busy=False), clock), clock), UNICODE)
     app.preferences.load(path)

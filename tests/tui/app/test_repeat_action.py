@@ -6,7 +6,7 @@ import pytest
 
 from dfs_core.client import IfExists
 from dfs_core.client.excludes import Excluded
-from dfs_tui.app.command_parser import understood
+from dfs_tui.app.command_parser import parse_command
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.logs.activity import CannotRepeat, repeating_command
 from dfs_tui.nodes import actions as nodes
@@ -14,9 +14,9 @@ from dfs_tui.peers import actions as links
 from dfs_tui.peers.state import peer_links
 from dfs_tui.repair import actions as repair
 from dfs_tui.repair.state import WorkerAt, WorkerRequest
-from dfs_tui.transfers.state import RetrieveRequested, StoreRequested
+from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.tasks import retrieve_again, store_again
-from dfs_tui.transfers.upload_plan import Found, Scan, plan
+from dfs_tui.transfers.upload_plan import Scan, ScannedFile, plan
 from tests.tui.generated.cluster import GeneratedCluster
 from tests.tui.generated.source import GeneratedSource
 from tests.tui.worlds import HandClock, healthy
@@ -33,7 +33,7 @@ async def again(act):
     bridge = Bridge(GeneratedSource(cluster, HandClock()), HandClock())
     await act(bridge)
     bridge.pump()
-    return understood(repeating_command(bridge.activity.entries[bridge.activity.ids[0]]))
+    return parse_command(repeating_command(bridge.activity.entries[bridge.activity.ids[0]]))
 
 
 @pytest.mark.parametrize(
@@ -41,8 +41,8 @@ async def again(act):
     [
         (lambda bridge: bridge.files.remove([KEY]), "rm", [KEY]),
         (lambda bridge: bridge.files.verify([KEY]), "verify", [KEY]),
-        (lambda bridge: bridge.files.transfer_keys({"a b": (KEY, [KEY])}, moves=True), "mv", [KEY, "to", "a b"]),
-        (lambda bridge: bridge.files.transfer_keys({"e": ("d/", ["d/x"])}, moves=False), "cp", ["d/", "to", "e"]),
+        (lambda bridge: bridge.files.move_or_copy({"a b": (KEY, [KEY])}, moves=True), "mv", [KEY, "to", "a b"]),
+        (lambda bridge: bridge.files.move_or_copy({"e": ("d/", ["d/x"])}, moves=False), "cp", ["d/", "to", "e"]),
         (lambda bridge: repair.repair_now(bridge), "repair", []),
         (lambda bridge: repair.limit_repair(bridge, 1 << 20), "repair", ["rate", "1048576"]),
         (lambda bridge: repair.collect(bridge), "collect", []),
@@ -56,7 +56,7 @@ async def again(act):
 )
 async def test_an_action_with_a_key_is_repeated_by_its_command(act, verb, words):
     command = await again(act)
-    assert (command.verb.name, list(command.words)) == (verb, words)
+    assert (command.spec.name, list(command.words)) == (verb, words)
 
 
 @pytest.mark.parametrize(
@@ -74,9 +74,9 @@ async def test_an_action_without_a_command_says_what_to_do(act, why):
 
 
 def storing(paths, folder="", *, origin="", excluded=None):
-    files = tuple(Found(path, Path(path).name, 1) for path in paths)
+    files = tuple(ScannedFile(path, Path(path).name, 1) for path in paths)
     made = plan(Scan(tuple(paths), files), folder, ())
-    return store_again(StoreRequested(made, origin, folder, excluded or Excluded()))
+    return store_again(UploadRequest(made, origin, folder, excluded or Excluded()))
 
 
 def test_an_upload_is_repeated_with_its_folder_and_its_excludes(monkeypatch):
@@ -84,24 +84,26 @@ def test_an_upload_is_repeated_with_its_folder_and_its_excludes(monkeypatch):
     assert storing(["/home/ann/b.raw"], origin="/home/ann/b.raw") == ":store '~/b.raw'"
     assert storing(["/a/b.raw"], "photos/2 4/", origin="/a/b.raw") == ":store /a/b.raw as 'photos/2 4/'"
     left_out = Excluded(("*.tmp",), caches=True)
-    command, excluded = understood(storing(["/a/b", "/a/c"], "x", origin="/a", excluded=left_out)).without_exclusions()
-    assert (command.parted("as"), excluded) == ((("/a",), "x/"), left_out)
+    command, excluded = parse_command(
+        storing(["/a/b", "/a/c"], "x", origin="/a", excluded=left_out)
+    ).without_exclusions()
+    assert (command.split_at("as"), excluded) == ((("/a",), "x/"), left_out)
     assert "several paths" in storing(["/a/b", "/c/d"])
 
 
 @pytest.mark.parametrize(
     ("request_", "line"),
     [
-        (RetrieveRequested(KEY, 1, "~/x"), ":retrieve 'my key' --if-exists number to '~/x'"),
-        (RetrieveRequested("k", 1, "/tmp/", if_exists=IfExists.SKIP), ":retrieve k --if-exists skip to /tmp/"),
-        (RetrieveRequested("k", 1, "/tmp/", if_exists=IfExists.REPLACE), ":retrieve k"),
-        (RetrieveRequested("d/", 1, "/tmp/"), ":retrieve d/"),
+        (DownloadRequest(KEY, 1, "~/x"), ":retrieve 'my key' --if-exists number to '~/x'"),
+        (DownloadRequest("k", 1, "/tmp/", if_exists=IfExists.SKIP), ":retrieve k --if-exists skip to /tmp/"),
+        (DownloadRequest("k", 1, "/tmp/", if_exists=IfExists.REPLACE), ":retrieve k"),
+        (DownloadRequest("d/", 1, "/tmp/"), ":retrieve d/"),
     ],
 )
 def test_a_download_is_repeated_but_asks_before_it_replaces(request_, line):
     assert retrieve_again(request_) == line
-    understood(line)
+    parse_command(line)
 
 
 def test_an_older_version_is_retrieved_again_from_its_history():
-    assert "older version" in retrieve_again(RetrieveRequested("k", 1, "/tmp/", version=3))
+    assert "older version" in retrieve_again(DownloadRequest("k", 1, "/tmp/", version=3))

@@ -10,12 +10,12 @@ from dfs_tui.app import state_file
 
 def test_the_path_of_the_state_file_follows_the_environment(monkeypatch):
     monkeypatch.setenv("DFS_TUI_STATE", "/somewhere/file.json")
-    assert state_file.place() == Path("/somewhere/file.json")
+    assert state_file.state_path() == Path("/somewhere/file.json")
     monkeypatch.delenv("DFS_TUI_STATE")
     monkeypatch.setenv("DFS_HOME", "/home/of/dfs")
-    assert state_file.place() == Path("/home/of/dfs/dashboard.json")
+    assert state_file.state_path() == Path("/home/of/dfs/dashboard.json")
     monkeypatch.delenv("DFS_HOME")
-    assert state_file.place().name == "dashboard.json"
+    assert state_file.state_path().name == "dashboard.json"
 
 
 def test_a_missing_state_file_is_none_and_a_written_one_round_trips(tmp_path):

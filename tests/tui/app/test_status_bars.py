@@ -8,7 +8,7 @@ from dfs_tui.widgets.text_lines import Lines
 
 
 def docked(drive):
-    return bool(drive.app.main(Lines, "#dock").display)
+    return bool(drive.app.main_widget(Lines, "#dock").display)
 
 
 async def test_running_transfers_are_shown_below_all_other_views_until_a_moment_after_their_end(drive):
@@ -18,7 +18,7 @@ async def test_running_transfers_are_shown_below_all_other_views_until_a_moment_
     drive.app.bridge.receive(TransferAdvanced("own/1", 1024, 0))
     await drive.look()
     assert "1 active" not in drive.message, "it is said once"
-    assert len(drive.app.main(Lines, "#dock").shown) == 1 + ROWS, "as high as with more, so that nothing jumps"
+    assert len(drive.app.main_widget(Lines, "#dock").shown) == 1 + ROWS, "as high as with more, so that nothing jumps"
     for key in ("3", "4", "6", "7"):
         await drive.press(key)
         assert docked(drive)

@@ -2,7 +2,7 @@
 
 from dfs_tui.cluster import events
 from dfs_tui.cluster.state import ClusterView, reduce
-from dfs_tui.cluster.trends import SHOWN_S, ChangedNumbers, copy_counts, key_counts
+from dfs_tui.cluster.trends import SHOWN_S, CounterTrends, copy_counts, key_counts
 from dfs_tui.nodes.state import node_counts
 from tests.tui.values import replace
 from tests.tui.worlds import healthy, report
@@ -30,20 +30,20 @@ def test_a_key_count_of_zero_is_shown():
 
 
 def test_a_changed_count_briefly_shows_its_direction():
-    changes = ChangedNumbers()
+    changes = CounterTrends()
     changes.observe({"a": 3, "b": 3, "c": 3}, 10.0)
     changes.observe({"a": 4, "b": 2, "c": 3}, 11.0)
-    assert [changes.way(name, 11.5) for name in ("a", "b", "c", "unknown")] == [1, -1, 0, 0]
-    assert [changes.way(name, 11.0 + SHOWN_S) for name in ("a", "b")] == [0, 0]
+    assert [changes.direction(name, 11.5) for name in ("a", "b", "c", "unknown")] == [1, -1, 0, 0]
+    assert [changes.direction(name, 11.0 + SHOWN_S) for name in ("a", "b")] == [0, 0]
     for now, count in ((20.0, 5), (21.0, 3)):
         changes.observe({"a": count}, now)
-    assert changes.way("a", 21.1) == -1, "the last of two changes counts"
+    assert changes.direction("a", 21.1) == -1, "the last of two changes counts"
 
 
 def test_a_count_read_for_the_first_time_has_no_direction():
-    changes = ChangedNumbers()
+    changes = CounterTrends()
     changes.observe({"a": 1}, 1.0)
     changes.observe({"a": 100}, 2.0, quiet=True)
-    assert changes.way("a", 2.0) == 0
+    assert changes.direction("a", 2.0) == 0
     changes.observe({"a": 101}, 3.0)
-    assert changes.way("a", 3.0) == 1
+    assert changes.direction("a", 3.0) == 1

@@ -6,10 +6,10 @@ import sys
 import pytest
 
 from dfs_tui.cluster import connect
-from dfs_tui.cluster.connect import reach
+from dfs_tui.cluster.connect import check_reachable
 from dfs_tui.cluster.recording import Recorder
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.transfers.upload_plan import ToStore
+from dfs_tui.transfers.upload_plan import PlannedFile
 from tests.tui.worlds import HandClock, store
 
 
@@ -29,15 +29,15 @@ async def test_a_deferred_source_refuses_requests_before_it_is_watched():
     assert source.started_here == ()
     await source.close(stop_nodes=True)
     with pytest.raises(SourceError, match="not connected yet"):
-        await store(source, ToStore("/x", "a", 1))
+        await store(source, PlannedFile("/x", "a", 1))
 
 
 async def test_a_data_directory_a_socket_and_a_recording_can_be_reached(tmp_path, world):
     (tmp_path / "control.sock").symlink_to(world.control)
     for place in (str(tmp_path), str(tmp_path / "control.sock"), "demo"):
-        await reach(place)
+        await check_reachable(place)
     Recorder(tmp_path / "session", HandClock()).close()
-    await reach(str(tmp_path / "session"))
+    await check_reachable(str(tmp_path / "session"))
 
 
 @pytest.mark.parametrize(
@@ -53,5 +53,5 @@ async def test_a_data_directory_a_socket_and_a_recording_can_be_reached(tmp_path
 async def test_a_location_without_a_running_node_is_refused_with_the_reason(place, said, tmp_path):
     (tmp_path / "file").touch()
     with pytest.raises(SourceError) as error:
-        await reach(place.format(folder=tmp_path), str(tmp_path))
+        await check_reachable(place.format(folder=tmp_path), str(tmp_path))
     assert said.format(folder=tmp_path) in str(error.value)

@@ -73,7 +73,7 @@ def held(monkeypatch):
     monkeypatch.setattr(GeneratedClient, "preview_layout", late(GeneratedClient.preview_layout))
     monkeypatch.setattr(GeneratedClient, "page_history", late(GeneratedClient.page_history))
     monkeypatch.setattr(open_with, "may_run", late(mock.AsyncMock(return_value=True)))
-    monkeypatch.setattr(open_with, "why_not", lambda: "")
+    monkeypatch.setattr(open_with, "why_unavailable", lambda: "")
     return may_go
 
 
@@ -104,7 +104,7 @@ async def test_a_letter_that_was_on_its_way_does_not_answer_a_late_question(held
         await drive.sees("Drain n1?")
     await drive.press("d")
     assert "Drain n1?" in drive.text
-    drive.app.deaf_until = 0.0
+    drive.app.ignore_keys_until = 0.0
     await drive.press("d")
     await drive.until(lambda: drive.cluster.nodes["n1"].draining)
 

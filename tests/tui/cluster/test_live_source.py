@@ -18,7 +18,7 @@ from dfs_tui.cluster.live_source import DRAIN_POLL_S, DrainMonitor, LiveSource
 from dfs_tui.cluster.node_link import BACKOFF_FIRST_S
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.types import DrainReport
-from dfs_tui.transfers.upload_plan import ToStore
+from dfs_tui.transfers.upload_plan import PlannedFile
 from tests.tui.cluster.watched import hearing
 from tests.tui.values import replace
 from tests.tui.worlds import N1, N2, HandClock, report, store
@@ -38,7 +38,7 @@ async def watched(world):
 
 
 async def retrieve(source, key, path, moved):
-    return await source.ask(lambda client: client.retrieve_path(key, path, progress=moved), wait_s=None)
+    return await source.call(lambda client: client.retrieve_path(key, path, progress=moved), wait_s=None)
 
 
 async def test_all_keys_are_listed_when_the_link_comes_up(world):
@@ -79,10 +79,10 @@ async def test_a_file_is_stored_with_progress_and_retrieved_unchanged(tmp_path, 
     data = bytes(range(256)) * 4000
     (tmp_path / "in").write_bytes(data)
     key = world.key("a/b")
-    file = ToStore(str(tmp_path / "in"), key, len(data))
+    file = PlannedFile(str(tmp_path / "in"), key, len(data))
     async with watched(world) as (source, _, _):
         tally = await store(source, file)
-        assert (tally.left(), tally.same) == ([], set())
+        assert (tally.remaining(), tally.same) == ([], set())
         assert await world.client.retrieve(key) == data
         assert (await store(source, file)).same == {key}
         assert not (await store(source, file, compare=False)).same
@@ -96,20 +96,20 @@ async def test_an_upload_continues_after_a_lost_link(tmp_path, world):
     files = []
     for name in "abc":
         (tmp_path / name).write_bytes(os.urandom(2 * MIB))
-        files.append(ToStore(str(tmp_path / name), world.key(name), 2 * MIB))
+        files.append(PlannedFile(str(tmp_path / name), world.key(name), 2 * MIB))
     async with watched(world) as (source, heard, clock):
         world.answers[StoreFiles] = world.lose_link
         storing = asyncio.create_task(store(source, *files))
         await heard.has(events.LinkLost)
         await clock.advance(BACKOFF_FIRST_S)
-        assert (await storing).left() == []
+        assert (await storing).remaining() == []
         for name in "abc":
             assert await world.client.retrieve(world.key(name)) == (tmp_path / name).read_bytes()
 
 
 async def test_errors_of_the_cluster_end_an_upload_and_those_of_a_file_do_not(tmp_path, world):
     (tmp_path / "in").write_bytes(b"x")
-    there, gone = (ToStore(str(tmp_path / name), world.key(name), 1) for name in ("in", "gone"))
+    there, gone = (PlannedFile(str(tmp_path / name), world.key(name), 1) for name in ("in", "gone"))
     async with watched(world) as (source, _, _):
         for kind in (StoreFile, StoreFiles):
             world.refuse(kind, NoMajority(["ab" * 32]))
@@ -117,7 +117,7 @@ async def test_errors_of_the_cluster_end_an_upload_and_those_of_a_file_do_not(tm
             await store(source, there)
         world.calm()
         tally = await store(source, gone, there)
-        assert tally.left() == [gone]
+        assert tally.remaining() == [gone]
         assert "No such file" in tally.failures[gone.key]
         with pytest.raises(SourceError, match="no such key"):
             await retrieve(source, "nothing", str(tmp_path / "out"), lambda _: None)
@@ -131,7 +131,7 @@ async def test_without_any_node_every_request_fails_immediately(tmp_path, world)
     async with hearing(source.watch) as heard:
         await heard.has(events.LinkLost)
         with pytest.raises(SourceError, match="no node answers"):
-            await store(source, ToStore("/x", "a", 1))
+            await store(source, PlannedFile("/x", "a", 1))
     for _ in range(2):
         await source.close(stop_nodes=True)
 
@@ -146,14 +146,14 @@ async def test_the_progress_of_a_drain_is_reported(world):
 
 async def test_a_request_goes_to_the_node_of_its_link_and_its_errors_are_translated(world):
     async with watched(world) as (source, _, _):
-        await source.ask(lambda client: client.set_worker("resync", "pause"), "node")
+        await source.call(lambda client: client.set_worker("resync", "pause"), "node")
         assert {worker.name: worker.paused for worker in await world.client.workers()}["resync"]
         with pytest.raises(SourceError, match="no worker"):
-            await source.ask(lambda client: client.set_worker("nothing", "pause"), "node")
+            await source.call(lambda client: client.set_worker("nothing", "pause"), "node")
         with pytest.raises(SourceError, match="n9 does not answer"):
-            await source.ask(lambda client: client.start_scrub(), "n9")
+            await source.call(lambda client: client.start_scrub(), "n9")
         with pytest.raises(SourceError, match="no answer within 0 s"):
-            await source.ask(lambda _: asyncio.sleep(9), wait_s=0.01)
+            await source.call(lambda _: asyncio.sleep(9), wait_s=0.01)
 
 
 async def test_a_refresh_lists_everything_again_and_reconnects_lost_nodes(world):
@@ -197,11 +197,11 @@ async def watching():
 
 async def test_the_progress_of_draining_is_followed_and_its_end_reported_once():
     async with watching() as (watch, layout, heard, clock):
-        watch.heard(NodeReported("n1", report("n1")))
+        watch.observe(NodeReported("n1", report("n1")))
         assert not layout.looks, "no node is draining"
         layout.empty("draining")
         peers = tuple(replace(peer, member_state="draining") for peer in report("n1").peers[1:])
-        watch.heard(NodeReported("n1", replace(report("n1"), peers=peers)))
+        watch.observe(NodeReported("n1", replace(report("n1"), peers=peers)))
         await heard.until(lambda: heard == [DrainsReported((DrainReport(N2, 9),))])
         for held in (4, 0, 0):
             layout.empty("draining", held)
@@ -221,7 +221,7 @@ async def test_the_progress_of_draining_is_requested_again_if_no_node_answers():
     async with watching() as (watch, layout, heard, clock):
         layout.empty("draining", 3)
         layout.failure = SourceError("no node answers")
-        watch.look()
+        watch.poll_now()
         await heard.until(lambda: layout.looks == 1)
         layout.failure = None
         await clock.advance(DRAIN_POLL_S)

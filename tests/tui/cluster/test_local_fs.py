@@ -50,8 +50,8 @@ async def test_files_that_cannot_be_stored_are_omitted_with_a_reason(tmp_path):
 async def test_a_listing_marks_folders_with_a_slash_and_an_unreadable_folder_is_empty(tmp_path):
     make_tree(tmp_path)
     (tmp_path / "x.md").touch()
-    assert sorted(await local_fs.list_folder(str(tmp_path))) == ["pics/", "x.md"]
-    assert await local_fs.list_folder(str(tmp_path / "nothing")) == ()
+    assert sorted(await local_fs.list_directory(str(tmp_path))) == ["pics/", "x.md"]
+    assert await local_fs.list_directory(str(tmp_path / "nothing")) == ()
 
 
 async def test_a_drop_contains_only_absolute_existing_paths(tmp_path, monkeypatch):
@@ -64,7 +64,7 @@ async def test_a_drop_contains_only_absolute_existing_paths(tmp_path, monkeypatc
 
 async def test_a_target_is_in_the_typed_folder_or_the_typed_path(tmp_path):
     (tmp_path / "a.raw").touch()
-    target, number = local_fs.target_for, IfExists.NUMBER
+    target, number = local_fs.prepare_target, IfExists.NUMBER
     assert await target(str(tmp_path), "a.raw", number) == str(tmp_path / "a.raw"), "numbered when it is written"
     assert await target(f"{tmp_path}/new/deep/", "a.raw", number) == str(tmp_path / "new/deep/a.raw")
     assert (tmp_path / "new/deep").is_dir()
@@ -87,7 +87,7 @@ async def test_only_an_entry_of_the_same_type_is_replaced(tmp_path):
     ):
         with pytest.raises(SourceError, match=why):
             above, _, leaf = f"{tmp_path}/{name}".rpartition("/")
-            await local_fs.target_for(f"{above}/", leaf, IfExists.REPLACE, folder=folder)
+            await local_fs.prepare_target(f"{above}/", leaf, IfExists.REPLACE, folder=folder)
 
 
 async def test_a_small_file_gets_a_number_if_its_name_is_taken(tmp_path):
@@ -103,7 +103,7 @@ async def test_a_small_file_gets_a_number_if_its_name_is_taken(tmp_path):
 async def test_folders_files_and_missing_paths_are_distinguished(tmp_path):
     (tmp_path / "file").touch()
     found = [
-        await local_fs.is_folder(place) for place in (str(tmp_path), "~/", f"{tmp_path}/file", f"{tmp_path}/gone/")
+        await local_fs.is_directory(place) for place in (str(tmp_path), "~/", f"{tmp_path}/file", f"{tmp_path}/gone/")
     ]
     assert found == [True, True, False, False]
 
@@ -111,7 +111,7 @@ async def test_folders_files_and_missing_paths_are_distinguished(tmp_path):
 async def test_a_disk_that_hangs_is_reported_without_waiting(tmp_path, monkeypatch):
     (tmp_path / "file").touch()
     monkeypatch.setattr(local_fs, "DISK_TIMEOUT_S", 0.0)  # no disk is as quick
-    assert await local_fs.list_folder(str(tmp_path)) == ()
+    assert await local_fs.list_directory(str(tmp_path)) == ()
     with pytest.raises(SourceError, match="did not answer"):
         await local_fs.write_file(str(tmp_path / "new"), "")
 

@@ -32,9 +32,9 @@ async def linked(control, dial=None):
         str(control),
         emit=heard.append,
         clock=clock,
-        keys_moved=lambda: moves.update(["keys"]),
-        nodes_moved=lambda: moves.update(["nodes"]),
-        named=lambda text: text.replace("abababababab", "n7"),
+        keys_changed=lambda: moves.update(["keys"]),
+        nodes_changed=lambda: moves.update(["nodes"]),
+        resolve_names=lambda text: text.replace("abababababab", "n7"),
         dial=dial,
     )
     async with hearing(lambda _: link.run()):

@@ -99,7 +99,7 @@ def supervisor(cluster):
 
 
 async def test_the_states_of_processes_are_reported(supervisor):
-    nodes = await supervisor.look()
+    nodes = await supervisor.list_nodes()
     assert [(node.name, node.state, node.pid, node.control) for node in nodes] == [
         ("n1", ProcessState.RUNNING, 7, "/n1.sock"),
         ("n2", ProcessState.STOPPED, 0, "/n2.sock"),
@@ -124,14 +124,14 @@ async def test_every_step_of_starting_the_cluster_is_reported(supervisor, cluste
 
 
 async def test_only_nodes_started_here_are_stopped_at_the_end(supervisor, cluster):
-    await supervisor.look()
+    await supervisor.list_nodes()
     assert supervisor.started_here == ()
     await supervisor.start("n2")
-    await supervisor.look()
+    await supervisor.list_nodes()
     assert supervisor.started_here == ("n2",)
     await supervisor.stop_started()
     assert cluster.states == {"n1": "running", "n2": "stopped"}
-    await supervisor.look()
+    await supervisor.list_nodes()
     assert supervisor.started_here == ()
 
 
@@ -141,7 +141,7 @@ async def test_a_node_killed_here_is_distinguished_from_a_crashed_one(supervisor
     await supervisor.start("n1")
     assert (await looked(supervisor))["n1"].state is ProcessState.RUNNING
     cluster.states["n1"] = "crashed"
-    node = (await supervisor.look())[0]
+    node = (await supervisor.list_nodes())[0]
     assert node.state is ProcessState.FAILED
     assert node.error
     seen = looks_during(cluster, supervisor)
@@ -167,7 +167,7 @@ async def test_a_node_is_frozen_restarted_and_removed_and_its_log_read(superviso
 
 
 async def looked(supervisor):
-    return {node.name: node for node in await supervisor.look()}
+    return {node.name: node for node in await supervisor.list_nodes()}
 
 
 def looks_during(cluster, supervisor, error=None):
@@ -238,6 +238,6 @@ async def test_a_joined_node_that_did_not_start_can_be_started_later(supervisor,
 )
 async def test_errors_are_explained_in_words(supervisor, cluster, error, text):
     cluster.error = error
-    for attempt in (supervisor.start("n2"), supervisor.stop("n1"), supervisor.look(), supervisor.bring_up(3)):
+    for attempt in (supervisor.start("n2"), supervisor.stop("n1"), supervisor.list_nodes(), supervisor.bring_up(3)):
         with pytest.raises(SourceError, match=text):
             await attempt

@@ -5,14 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from dfs_core.local.recovery_sheet import sheet_of
+from dfs_core.local.recovery_sheet import read_recovery_sheet
 from dfs_tui.cluster import events
 from dfs_tui.cluster.events import SourceEvent
-from dfs_tui.cluster.read_only_source import QUESTIONS, ReadOnlySource
+from dfs_tui.cluster.read_only_source import READ_METHODS, ReadOnlySource
 from dfs_tui.cluster.recording import KINDS, Recorder, ReplaySource, is_recording, read
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.types import Direction, Level, NewNode, TransferState
-from dfs_tui.transfers.upload_plan import ToStore
+from dfs_tui.transfers.upload_plan import PlannedFile
 from tests.tui.app_driver import dashboard
 from tests.tui.cluster.watched import hearing
 from tests.tui.generated.cluster import GeneratedCluster
@@ -41,10 +41,10 @@ def kept(folder: Path, *told: SourceEvent, every_s: float = 1.0) -> Path:
     clock = HandClock()
     recorder = Recorder(folder / "session", clock)
     for event in told:
-        recorder.take(event)
+        recorder.record(event)
         clock.time += every_s
     recorder.close()
-    assert recorder.trouble == ""
+    assert recorder.error == ""
     return folder / "session"
 
 
@@ -151,20 +151,20 @@ async def test_a_read_only_source_stores_nothing_and_shows_no_secret(world, tmp_
     source = ReadOnlySource(RealSource(world.client))
     (tmp_path / "a").write_text("x")
     with pytest.raises(SourceError, match="--read-only"):
-        await store(source, ToStore(str(tmp_path / "a"), world.key("a"), 1))
+        await store(source, PlannedFile(str(tmp_path / "a"), world.key("a"), 1))
     assert await world.names() == []
     with pytest.raises(SourceError, match="--read-only"):
-        await source.ask(sheet_of)
+        await source.call(read_recovery_sheet)
 
 
 async def test_a_read_only_source_refuses_changing_requests_and_stops_no_node():
     source, cluster = looking()
-    changes = {name for name in vars(GeneratedClient) if name[0] != "_"} - set(QUESTIONS)
+    changes = {name for name in vars(GeneratedClient) if name[0] != "_"} - set(READ_METHODS)
     assert {"remove", "compose", "set_worker"} <= changes
     for asked in sorted(changes):
         with pytest.raises(SourceError, match="--read-only"):
-            await source.ask(lambda client, asked=asked: getattr(client, asked)("a"))
+            await source.call(lambda client, asked=asked: getattr(client, asked)("a"))
     key = next(iter(cluster.keys))
-    assert (await source.ask(lambda client: client.stat(key))).entry.key == key
+    assert (await source.call(lambda client: client.stat(key))).entry.key == key
     assert source.started_here == ()
     await source.close(stop_nodes=True)

@@ -7,7 +7,7 @@ import pytest
 from dfs_tui.cluster import events
 from dfs_tui.cluster.state import Connection, reduce
 from dfs_tui.cluster.types import Direction, ProcessState, TransferState
-from dfs_tui.transfers.state import StoreProgress
+from dfs_tui.transfers.state import UploadProgress
 from tests.tui.values import replace, transfer_of
 from tests.tui.worlds import IDS, healthy, local, report, view_of
 
@@ -95,9 +95,9 @@ DONE = told("a", 100, 90, TransferState.DONE)
     ids=["running", "finished", "failed"],
 )
 def test_a_file_counts_with_its_last_reported_bytes_unless_it_failed(reports, safe_and_copied):
-    heard = functools.reduce(StoreProgress.heard, reports, StoreProgress())
-    assert (heard.safe_bytes, heard.copied_bytes) == safe_and_copied
+    heard = functools.reduce(UploadProgress.with_report, reports, UploadProgress())
+    assert (heard.durable_bytes, heard.copied_bytes) == safe_and_copied
 
 
 def test_the_holders_of_the_last_file_are_shown():
-    assert StoreProgress().heard(told("a", 7, 0)).chunks == {"a": 7}
+    assert UploadProgress().with_report(told("a", 7, 0)).chunks == {"a": 7}

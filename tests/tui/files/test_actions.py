@@ -158,15 +158,15 @@ async def test_on_a_narrow_screen_enter_opens_the_details_and_escape_closes_them
 
 async def test_the_content_of_a_key_is_read_once_the_cursor_rests_on_it_and_again_after_a_failure(monkeypatch, drive):
     monkeypatch.setattr(key_module, "DEBOUNCE_S", 3600.0)
-    answers, look = iter(["no answer within 30 s"]), drive.app.bridge.files.look
+    answers, look = iter(["no answer within 30 s"]), drive.app.bridge.files.preview
 
     async def once(*what: object) -> object:
         return next(answers, None) or await look(*what)
 
-    drive.app.bridge.files.look = once
+    drive.app.bridge.files.preview = once
     await drive.press("4", "j", "j", "j")
     assert "asking the nodes" in drive.text
-    assert drive.app.bridge.facts is None
+    assert drive.app.bridge.key_detail is None
     monkeypatch.setattr(key_module, "DEBOUNCE_S", 0.001)
     await drive.press("j")
     await drive.sees("CONTENT no answer within 30 s")
@@ -199,7 +199,7 @@ async def test_a_file_is_previewed_and_the_arrows_switch_to_adjacent_files(drive
 async def test_a_filter_by_node_asks_which_keys_it_holds_and_counts_those_that_are_not_known(monkeypatch, drive):
     await drive.press("4")
     with monkeypatch.context() as patch:
-        patch.setattr(key_module, "ASKED_MAX", 0)
+        patch.setattr(key_module, "LOOKUPS_MAX", 0)
         drive.app.lists.filter_by("node:n9 photos")
         await drive.look()
     unknown = sum("photos" in key for key in drive.cluster.keys)
@@ -393,10 +393,10 @@ async def test_keys_with_the_same_name_are_not_moved_over_each_other():
         await drive.press("4")
         await drive.until(lambda: "b/same" in drive.app.bridge.keys.entries)
         drive.app.bridge.marks.mark(["a/same", "b/same"])
-        drive.app.keys.transfer_to("c/", moves=True)
+        drive.app.keys.move_or_copy("c/", moves=True)
         assert "Some selected keys have the same name" in drive.message
         drive.app.folders.open("a/")
-        drive.app.bridge.marks.drop()
+        drive.app.bridge.marks.reset()
         drive.app.keys.pane.table.select("..")
         await drive.press("M")
         assert "There is no key to move or copy" in drive.message
@@ -412,8 +412,8 @@ def opened(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[Path]:
         found.append(Path(path))
 
     monkeypatch.setattr(open_with, "open_file", open_file)
-    monkeypatch.setattr(open_with, "why_not", lambda: "")
-    monkeypatch.setattr(actions, "LOOK_S", 0.01)
+    monkeypatch.setattr(open_with, "why_unavailable", lambda: "")
+    monkeypatch.setattr(actions, "MODIFIED_POLL_S", 0.01)
     return found
 
 
@@ -455,7 +455,7 @@ async def test_without_a_desktop_a_file_is_opened_in_the_users_editor(opened, tm
     editor.chmod(0o755)
     monkeypatch.setenv("EDITOR", f"{editor} -w")
     monkeypatch.delenv("VISUAL", raising=False)
-    monkeypatch.setattr(open_with, "why_not", lambda: "there is no desktop here")
+    monkeypatch.setattr(open_with, "why_unavailable", lambda: "there is no desktop here")
     monkeypatch.setattr(DfsApp, "suspend", lambda _: nullcontext())
     key = next(key for key in sorted(drive.cluster.keys) if key.endswith(".md"))
     size = drive.cluster.keys[key].entry.size
@@ -479,7 +479,7 @@ async def test_unstored_changes_of_an_opened_file_and_files_written_beside_it_su
         await drive.press("escape", "q")
         assert "Your changes to" in drive.text
         assert "lock" not in drive.text
-        printed = last_message(drive.app, tells_nodes=False)
+        printed = last_message(drive.app, list_nodes=False)
         for path in unstored:
             assert path.name in drive.text
             assert f"copy this file before the machine restarts: {path}" in printed

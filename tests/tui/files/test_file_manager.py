@@ -6,7 +6,7 @@ import pytest_asyncio
 from dfs_core.client.filenames import FOLDER_PART
 from dfs_core.encoding.control_messages import TransferReported
 from dfs_tui.app.event_bridge import Bridge
-from dfs_tui.files.state import KeyIndex, Past
+from dfs_tui.files.state import KeyIndex, PastListing
 from dfs_tui.keymap import VIEWS
 from dfs_tui.widgets.table import VirtualTable
 from tests.tui.app_driver import Drive, dashboard
@@ -46,10 +46,10 @@ async def test_deleted_files_and_folders_are_brought_back_from_the_trash_which_s
         await drive.until(lambda: len(drive.cluster.keys) == 3)
         await drive.press("d")
         await drive.sees("map.txt")
-        assert drive.app.folders.here == "trips/rome/"
+        assert drive.app.folders.current == "trips/rome/"
         await drive.press("escape", "escape", "escape")
         await drive.sees("bill.txt")
-        assert drive.app.folders.here == "trips/rome/"
+        assert drive.app.folders.current == "trips/rome/"
         drive.app.folders.open("")
         drive.app.keys.pane.table.select("trips/")
         await drive.press("ctrl+d", "d")
@@ -82,7 +82,7 @@ async def test_a_folder_is_restored_to_a_point_in_time():
         drive.cluster.remove("trips/bill.txt")
         await drive.pass_time(1.0)
         drive.app.folders.open("")
-        drive.app.folders.look_back(moment)
+        drive.app.folders.show_as_of(moment)
         await drive.until(lambda: "trips/bill.txt" in drive.app.bridge.listed.entries)
         await drive.press("R")
         await drive.sees("Replace this file?")
@@ -115,7 +115,7 @@ async def test_a_preview_is_not_shown_as_a_transfer(size, bridge, world):
     await world.put("picture.png", data=b"\x89PNG\r\n\x1a\n".ljust(size, b"x")[:size])
     entry = (await world.client.stat(world.key("picture.png"))).entry
     watcher = world.node.events.subscribe()
-    assert not isinstance(await bridge.files.look(entry, 80, 20, 1 << 14), str)
+    assert not isinstance(await bridge.files.preview(entry, 80, 20, 1 << 14), str)
     await world.put("whole")
     await world.client.retrieve(world.key("whole"))
     while not isinstance(event := await watcher.next(), TransferReported) or event.transfer.direction != "retrieve":
@@ -129,10 +129,10 @@ async def test_a_deleted_folder_comes_back_with_its_permissions(bridge, world):
         await world.put("trip/map", data=data)
     await world.client.store(note, b"", mode=0o40700)
     await world.client.remove([world.key("trip/map"), note])
-    past = Past(0.0, KeyIndex(), deleted=True)
-    assert await bridge.files.fill_past(past) == ""
+    past = PastListing(0.0, KeyIndex(), deleted=True)
+    assert await bridge.files.load_past(past) == ""
     assert past.keys.entries[world.key("trip/map")].size == 3
-    await bridge.files.bring_back([world.key("trip/map")], [folder], past)
+    await bridge.files.restore_from([world.key("trip/map")], [folder], past)
     assert await world.client.retrieve(world.key("trip/map")) == b"new"
     back = (await world.client.page_keys(folder, folders=True)).entries
     assert {entry.key: entry.mode for entry in back if entry.key == note} == {note: 0o40700}

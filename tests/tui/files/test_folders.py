@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 
 from dfs_core.client import KeyEntry
 from dfs_tui.cluster.events import KeyRemoved, KeyStored
-from dfs_tui.files.copies import WantedCopies
+from dfs_tui.files.copies import TargetCopies
 from dfs_tui.files.folders import FOLDER_SORTS, PARENT, FolderList, folder_cells, folder_detail
 from dfs_tui.files.state import KeyIndex, Order
 from dfs_tui.widgets import filter as filters
@@ -56,22 +56,22 @@ def test_totals_follow_the_cluster_and_an_emptied_folder_is_left():
     folders.path, folders.order = "a/y/", Order("size")
     assert list(folders.rows(index)) == [PARENT, "a/y/1", "a/y/2"]
     index.apply([KeyStored(entry_of("a/y/2", 2, 500, WALL_S, 3))], WALL_S)
-    index.settle(WALL_S)
+    index.refresh(WALL_S)
     assert list(folders.rows(index)) == [PARENT, "a/y/2", "a/y/1"]
     index.apply([KeyRemoved("a/y/1"), KeyRemoved("a/y/2")], WALL_S)
-    index.settle(WALL_S)
+    index.refresh(WALL_S)
     assert list(folders.rows(index)) == [PARENT, "a/x"]
     assert folders.path == "a/"
 
 
 def test_a_filter_and_the_flat_list_show_the_keys_of_all_folders():
     folders, index = made()
-    assert folders.shown(index)
-    index.show(filters.parse("y"), WALL_S)
-    assert not folders.shown(index)
-    index.show(filters.parse(""), WALL_S)
+    assert folders.is_shown(index)
+    index.set_filter(filters.parse("y"), WALL_S)
+    assert not folders.is_shown(index)
+    index.set_filter(filters.parse(""), WALL_S)
     folders.flat = True
-    assert not folders.shown(index)
+    assert not folders.is_shown(index)
 
 
 def test_a_row_shows_the_name_in_the_folder_and_the_detail_says_what_is_in_it():
@@ -90,7 +90,7 @@ def test_copies_are_compared_with_the_target_of_the_nearest_folder():
     folders, index = made()
 
     def shown(**chosen: int) -> dict[str, str]:
-        folders.wanted = WantedCopies(3, {path.replace("_", "/"): number for path, number in chosen.items()})
+        folders.target_copies = TargetCopies(3, {path.replace("_", "/"): number for path, number in chosen.items()})
         rows = [row for row in folders.rows(index) if row != PARENT]
         return {row: text_of(folder_cells(row, folders, WALL_S, ASCII, stale=False)["copies"]) for row in rows}
 
@@ -99,7 +99,7 @@ def test_copies_are_compared_with_the_target_of_the_nearest_folder():
     assert shown(a=4, a_y=2)["a/"] == "###."
     assert shown(a=2, a_y_1=3)["a/"] == "##.", "a single file"
     assert shown(a0=1) == {"a/": "##.", "a0": "#+2", "b/": "###"}
-    folders.wanted = WantedCopies(3, {"a": 2})
+    folders.target_copies = TargetCopies(3, {"a": 2})
     said = ["".join(map(text_of, folder_detail(row, folders, WALL_S, 40, ASCII))) for row in ("a/", "b/")]
     assert "target  2  set here" in said[0]
     assert "target  3  cluster setting" in said[1]
@@ -114,7 +114,7 @@ names = st.lists(st.sampled_from("ab"), min_size=1, max_size=4).map("/".join)
 @given(st.dictionaries(names, st.integers(0, 99)), st.sampled_from(["key", "size"]))
 def test_every_key_is_counted_once_on_each_level(sizes, order):
     folders, index = FolderList(), index_of(*(entry(key, size) for key, size in sizes.items()))
-    index.arrange(Order(order), WALL_S)
+    index.set_order(Order(order), WALL_S)
     left = [""]
     seen: list[str] = []
     while left:

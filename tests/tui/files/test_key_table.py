@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from dfs_core.client import KeyEntry
 from dfs_tui.files import key_table
-from dfs_tui.files.key_table import KeyTable, Rows
+from dfs_tui.files.key_table import KeySequence, KeyTable
 from tests.tui.values import entry_of, replace
 from tests.tui.worlds import index_of
 
@@ -54,7 +54,7 @@ def test_rows_are_found_in_any_order():
     table = KeyTable()
     table.update({key: entry(key) for key in "edcba"})
     for positions in (range(5), range(5)[::-1], [3, 0, 4]):
-        rows = Rows(table, positions)
+        rows = KeySequence(table, positions)
         assert [rows.index(name) for name in rows] == list(range(len(rows)))
         assert list(rows[1:]) == [*rows][1:]
     assert "b" not in rows

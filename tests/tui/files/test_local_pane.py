@@ -44,7 +44,7 @@ async def beside(world, *, read_only=False):
         await drive.until(lambda: all(name in drive.app.bridge.keys.entries for name in names))
         drive.app.folders.open(world.key())
         await drive.press("m")
-        await drive.until(lambda: len(drive.app.sides.folder.path) > 0)
+        await drive.until(lambda: len(drive.app.local_pane.folder.path) > 0)
         yield drive
 
 
@@ -203,7 +203,7 @@ async def test_local_files_are_sorted_filtered_and_previewed(here):
         await drive.press("4", "m")
         await drive.sees("c.raw")
         await drive.press("o", "s")
-        await drive.until(lambda: list(drive.app.sides.folder.rows[1:]) == ["b.txt", "a.txt", "c.raw"])
+        await drive.until(lambda: list(drive.app.local_pane.folder.rows[1:]) == ["b.txt", "a.txt", "c.raw"])
         await drive.filter("txt")
         await drive.press("g", "i")
         await drive.sees("a much longer line")

@@ -12,7 +12,7 @@ import pytest
 from PIL import Image
 from rich.color import Color
 
-from dfs_tui.files.preview import PIECE_BYTES, Missing, Pieces, look
+from dfs_tui.files.preview import PIECE_BYTES, PartialFile, PieceMissing, render_preview
 from dfs_tui.files.terminal_images import Graphics
 from dfs_tui.widgets.cells import text_of
 from dfs_tui.widgets.format import Terminal
@@ -22,11 +22,11 @@ MANY = 1 << 24
 
 def seen(name, data, bytes_max=MANY, width=40, height=10, **options):
     """What it looks like, and how many bytes of it were read."""
-    file, read = Pieces(len(data), bytes_max), 0
+    file, read = PartialFile(len(data), bytes_max), 0
     while True:
         try:
-            return look(name, file, width, height, **options), read
-        except Missing as piece:
+            return render_preview(name, file, width, height, **options), read
+        except PieceMissing as piece:
             file.add(piece.start, data[piece.start : piece.end])
             read += piece.end - piece.start
 

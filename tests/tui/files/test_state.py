@@ -31,7 +31,7 @@ def entry(key: str, version: int = 1, size: int = 10, copies: int = 3, age_s: fl
 
 def apply(index: KeyIndex, *events: KeyEvent) -> KeyIndex:
     index.apply(events, WALL_S)
-    index.settle(WALL_S)
+    index.refresh(WALL_S)
     return index
 
 
@@ -87,8 +87,8 @@ operation = st.one_of(
 def test_the_shown_keys_always_match_filter_and_order(events, column, reverse, text):
     index = KeyIndex()
     wanted = filters.parse(text)
-    index.arrange(Order(column, reverse), WALL_S)
-    index.show(wanted, WALL_S)
+    index.set_order(Order(column, reverse), WALL_S)
+    index.set_filter(wanted, WALL_S)
     for event in events:
         apply(index, event)
         shown = [key for key, found in index.entries.items() if matches(wanted, found, WALL_S)]
@@ -106,7 +106,7 @@ PAGES = st.lists(st.lists(st.text("abc/", min_size=1, max_size=4), max_size=6, u
 def test_adding_a_page_equals_adding_its_keys_one_by_one(pages, text, before):
     whole, single = KeyIndex(), KeyIndex()
     for index in (whole, single):
-        index.show(filters.parse(text), WALL_S)
+        index.set_filter(filters.parse(text), WALL_S)
         apply(index, *(KeyStored(entry(key, 2)) for key in before))
     for page in pages:
         entries = tuple(entry(key, size=len(key)) for key in page)
@@ -126,7 +126,7 @@ def test_a_longer_filter_narrows_the_list_and_a_shorter_one_widens_it():
         ("al raw", ["alps.raw"]),
         ("raw", ["alps.raw", "beach.raw"]),
     ]:
-        index.show(filters.parse(text), WALL_S)
+        index.set_filter(filters.parse(text), WALL_S)
         assert [*index.visible] == shown
     apply(index, KeyStored(entry("alpen.raw")))
     assert [*index.visible] == ["alpen.raw", "alps.raw", "beach.raw"]
@@ -152,42 +152,42 @@ ENTRIES = {entry.key: entry for entry in (A, B, C)}
 def test_holders_are_known_only_for_the_reported_version_and_copies():
     known = KeyLocations()
     assert known.of(A) is None
-    assert [known.learn(A, ["n1", "abcdef012345"]) for _ in range(2)] == [True, False], "what is new"
+    assert [known.record(A, ["n1", "abcdef012345"]) for _ in range(2)] == [True, False], "what is new"
     assert known.of(A) == {"n1", "abcdef012345"}
     assert known.of(replace(A, version=8)) is known.of(replace(A, copies=2)) is None
 
 
 def test_keys_are_divided_by_whether_a_node_holds_them():
     known = KeyLocations()
-    known.learn(A, ["n1", "N2"])
-    known.learn(B, ["n3", "abcdef012345"])
-    assert known.parted("abc", ENTRIES, ["n1"]) == (["a"], ["c"])
-    assert known.parted("abc", ENTRIES, ["n1", "n2"]) == (["a"], ["c"])
-    assert known.parted("abc", ENTRIES, ["abcdef"]) == (["b"], ["c"])
-    assert known.parted("abc", ENTRIES, ["abc"]) == ([], ["c"]), "so few letters are no id"
+    known.record(A, ["n1", "N2"])
+    known.record(B, ["n3", "abcdef012345"])
+    assert known.split_by_location("abc", ENTRIES, ["n1"]) == (["a"], ["c"])
+    assert known.split_by_location("abc", ENTRIES, ["n1", "n2"]) == (["a"], ["c"])
+    assert known.split_by_location("abc", ENTRIES, ["abcdef"]) == (["b"], ["c"])
+    assert known.split_by_location("abc", ENTRIES, ["abc"]) == ([], ["c"]), "so few letters are no id"
 
 
 def test_the_number_of_cached_locations_is_limited(monkeypatch):
-    monkeypatch.setattr(state, "KNOWN_MAX", 2)
+    monkeypatch.setattr(state, "LOCATIONS_MAX", 2)
     known = KeyLocations()
     for entry in (A, B, C):
-        known.learn(entry, ["n1"])
+        known.record(entry, ["n1"])
     assert [known.of(entry) is None for entry in (A, B, C)] == [True, False, False]
 
 
 def test_a_filter_by_node_lists_the_keys_with_unknown_holders():
     index = index_of(A, B, C)
-    assert not index.place("a", 7, ["n1"]), "nobody filters by it"
-    index.show(parse("node:n1"), WALL_S)
-    assert ([*index.visible], index.unplaced) == (["a"], ["b", "c"])
-    assert index.place("b", 7, ["n1"])
-    assert not index.place("c", 6, ["n1"]), "an older version"
-    index.settle(WALL_S)
-    assert ([*index.visible], index.unplaced) == (["a", "b"], ["c"])
-    index.show(parse("node:n1 b"), WALL_S)
-    assert ([*index.visible], index.unplaced) == (["b"], [])
-    index.show(parse(""), WALL_S)
-    assert ([*index.visible], index.unplaced) == (["a", "b", "c"], [])
+    assert not index.record_location("a", 7, ["n1"]), "nobody filters by it"
+    index.set_filter(parse("node:n1"), WALL_S)
+    assert ([*index.visible], index.unlocated) == (["a"], ["b", "c"])
+    assert index.record_location("b", 7, ["n1"])
+    assert not index.record_location("c", 6, ["n1"]), "an older version"
+    index.refresh(WALL_S)
+    assert ([*index.visible], index.unlocated) == (["a", "b"], ["c"])
+    index.set_filter(parse("node:n1 b"), WALL_S)
+    assert ([*index.visible], index.unlocated) == (["b"], [])
+    index.set_filter(parse(""), WALL_S)
+    assert ([*index.visible], index.unlocated) == (["a", "b", "c"], [])
 
 
 ENTRY = entry_of("a/\x1b[2Jb", 9, 3 << 20, WALL_S - 60, 2, N1)
@@ -203,7 +203,7 @@ FACTS = facts_of(
 
 
 def said(facts: KeyDetail | str | None, entry: KeyEntry = ENTRY) -> str:
-    picture: ViewModel = replace(picture_of(healthy()), facts=facts)
+    picture: ViewModel = replace(picture_of(healthy()), key_detail=facts)
     return "\n".join(text_of(line) for line in key_detail(entry, picture, 48, 30))
 
 
@@ -254,7 +254,7 @@ def test_a_file_stored_in_the_catalog_lacks_no_copies():
 
 def test_the_preview_takes_half_of_a_short_detail_box_and_the_rest_of_a_tall_one():
     looked = FilePreview("40 lines", [cell(f"line {number}") for number in range(40)])
-    picture = replace(picture_of(healthy()), facts=FACTS, looked=looked)
+    picture = replace(picture_of(healthy()), key_detail=FACTS, preview=looked)
 
     def shown(height: int) -> list[str]:
         return [text_of(line) for line in key_detail(ENTRY, picture, 48, height)]
@@ -279,5 +279,5 @@ def test_a_name_is_found_in_either_spelling_of_its_accents(typed):
     names = [unicodedata.normalize(form, "Müller.pdf") for form in ("NFC", "NFD")]
     index = apply(KeyIndex(), KeysListed((entry("Muller.pdf"), *map(entry, sorted(names))), complete=True))
     for form in ("NFC", "NFD"):
-        index.show(parse(unicodedata.normalize(form, typed)), WALL_S)
+        index.set_filter(parse(unicodedata.normalize(form, typed)), WALL_S)
         assert sorted(index.visible) == sorted(names)

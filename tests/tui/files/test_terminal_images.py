@@ -58,39 +58,39 @@ def colour_at(picture: Image.Image, x: float, y: float) -> str:
 @pytest.mark.parametrize("protocol", ["iterm2", "sixel"])
 def test_the_part_on_screen_is_drawn(protocol):
     graphics = Graphics(protocol, CELL)
-    lines = graphics.place(quartered(), 20, 10)
+    lines = graphics.add_image(quartered(), 20, 10)
     assert [len(line) for line in lines] == [20] * 10
-    whole = drawn(protocol, graphics.drawn("\n".join(lines)))
+    whole = drawn(protocol, graphics.substitute("\n".join(lines)))
     quarters = [colour_at(whole, x, y) for x, y in ((0.2, 0.2), (0.8, 0.2), (0.2, 0.8), (0.8, 0.8))]
     assert quarters == ["red", "red", "red", "blue"]
-    right = drawn(protocol, graphics.drawn("\n".join(line[12:] for line in lines)))
+    right = drawn(protocol, graphics.substitute("\n".join(line[12:] for line in lines)))
     assert [colour_at(right, 0.5, y) for y in (0.2, 0.8)] == ["red", "blue"]
-    assert colour_at(drawn(protocol, graphics.drawn(lines[9][12:])), 0.5, 0.5) == "blue"
+    assert colour_at(drawn(protocol, graphics.substitute(lines[9][12:])), 0.5, 0.5) == "blue"
 
 
 def test_nothing_is_drawn_where_a_picture_lets_the_background_through():
     picture = Image.new("RGBA", (80, 170), (*RED, 255))
     picture.paste((0, 0, 0, 0), (0, 0, 80, 85))
     graphics = Graphics("sixel", CELL)
-    found = drawn("sixel", graphics.drawn("\n".join(graphics.place(picture, 10, 10))))
+    found = drawn("sixel", graphics.substitute("\n".join(graphics.add_image(picture, 10, 10))))
     assert found.getpixel((40, 20)) == (0, 0, 0, 0)
     assert colour_at(found, 0.5, 0.8) == "red"
 
 
 def test_kitty_gets_a_picture_once_and_forgets_old_ones():
     graphics = Graphics("kitty", CELL)
-    texts = ["\n".join(graphics.place(quartered(), 20, 10)) for _ in range(2)]
-    first = graphics.drawn(texts[0])
-    assert first.count("a=T") == 1 and "a=T" not in graphics.drawn(texts[0])
+    texts = ["\n".join(graphics.add_image(quartered(), 20, 10)) for _ in range(2)]
+    first = graphics.substitute(texts[0])
+    assert first.count("a=T") == 1 and "a=T" not in graphics.substitute(texts[0])
     number = re.findall(r"i=(\d+)", first)[0]
     for _ in range(8):
-        texts.append("\n".join(graphics.place(quartered(), 20, 10)))
-    assert f"a=d,d=I,q=2,i={number}" in graphics.drawn(texts[-1])
-    assert graphics.drawn(texts[0]) == re.sub("[^\n]", " ", texts[0]), "what is forgotten is blank"
+        texts.append("\n".join(graphics.add_image(quartered(), 20, 10)))
+    assert f"a=d,d=I,q=2,i={number}" in graphics.substitute(texts[-1])
+    assert graphics.substitute(texts[0]) == re.sub("[^\n]", " ", texts[0]), "what is forgotten is blank"
 
 
 def test_in_tmux_commands_are_passed_through_to_the_terminal():
     graphics = Graphics("kitty", CELL, in_tmux=True)
-    written = graphics.drawn("\n".join(graphics.place(quartered(), 20, 10)))
+    written = graphics.substitute("\n".join(graphics.add_image(quartered(), 20, 10)))
     assert re.findall("(?s)\x1b_G", re.sub("\x1bPtmux;(\x1b\x1b|[^\x1b])*\x1b\\\\", "", written)) == []
     assert "\x1bPtmux;\x1b\x1b_Ga=T" in written

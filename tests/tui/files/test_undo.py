@@ -41,7 +41,7 @@ def now(source):
 
 def stored(bridge, source, key):
     """The current version was stored by this dashboard."""
-    bridge.steps.stored(key, {key: source.cluster.keys[key].entry.version})
+    bridge.steps.record_upload(key, {key: source.cluster.keys[key].entry.version})
 
 
 def said(bridge):
@@ -96,12 +96,12 @@ async def test_all_steps_on_the_same_names_are_undone_and_redone(bridge, source)
     put(source, a=1, z=2, t=3)
     states = [now(source)]
     for change in (
-        bridge.files.transfer_keys({"b": ("a", ["a"])}, moves=True),
-        bridge.files.transfer_keys({"c": ("b", ["b"])}, moves=True),
-        bridge.files.transfer_keys({"t": ("c", ["c"])}, moves=False),
-        bridge.files.transfer_keys({"t": ("z", ["z"])}, moves=False),
+        bridge.files.move_or_copy({"b": ("a", ["a"])}, moves=True),
+        bridge.files.move_or_copy({"c": ("b", ["b"])}, moves=True),
+        bridge.files.move_or_copy({"t": ("c", ["c"])}, moves=False),
+        bridge.files.move_or_copy({"t": ("z", ["z"])}, moves=False),
         bridge.files.remove(["t"]),
-        bridge.files.transfer_keys({"t": ("z", ["z"])}, moves=True),
+        bridge.files.move_or_copy({"t": ("z", ["z"])}, moves=True),
         bridge.files.restore("t", source.cluster.past.of("t")[-1].version),
         bridge.files.remove(["c", "t"]),
     ):
@@ -137,7 +137,7 @@ async def test_what_is_stored_at_the_moment_of_an_undo_stays(did, bridge, source
     if did == "removed":
         await bridge.files.remove(["b", "other"])
     else:
-        await bridge.files.transfer_keys({"b": ("a", ["a"]), "c": ("other", ["other"])}, moves=False)
+        await bridge.files.move_or_copy({"b": ("a", ["a"]), "c": ("other", ["other"])}, moves=False)
     take(monkeypatch, source, "b")
     await bridge.steps.undo()
     assert now(source) == {"a": 1, "b": 9, "other": 5}
@@ -151,7 +151,7 @@ async def test_a_moved_file_keeps_a_name_if_one_is_taken_at_the_moment_of_an_und
     taken, text, bridge, source, monkeypatch
 ):
     put(source, a=1)
-    await bridge.files.transfer_keys({"b": ("a", ["a"])}, moves=True)
+    await bridge.files.move_or_copy({"b": ("a", ["a"])}, moves=True)
     take(monkeypatch, source, taken)
     await bridge.steps.undo()
     assert said(bridge) == f"{text}: {taken} has changed since then and was skipped"
@@ -161,7 +161,7 @@ async def test_a_moved_file_keeps_a_name_if_one_is_taken_at_the_moment_of_an_und
 
 async def test_a_move_is_not_undone_over_newer_files(bridge, source):
     put(source, moved=1, taken=2, changed=3)
-    await bridge.files.transfer_keys({f"new {key}": (key, [key]) for key in now(source)}, moves=True)
+    await bridge.files.move_or_copy({f"new {key}": (key, [key]) for key in now(source)}, moves=True)
     put(source, **{"taken": 7, "new changed": 7})
     await bridge.steps.undo()
     assert "Undid the move of 3 keys, in part: new changed and taken have changed since then" in said(bridge)
@@ -201,7 +201,7 @@ async def test_only_the_step_that_was_confirmed_is_redone(bridge, source):
     await bridge.steps.redo(asked)
     assert now(source) == {"a": 1, "b": 2}
     assert "The deletion of a was not redone" in said(bridge)
-    await bridge.files.transfer_keys({"c": ("a", ["a"])}, moves=False)  # now there is nothing to do again
+    await bridge.files.move_or_copy({"c": ("a", ["a"])}, moves=False)  # now there is nothing to do again
     await bridge.steps.redo(asked)
     assert now(source) == {"a": 1, "b": 2, "c": 1}
 
@@ -211,7 +211,7 @@ async def test_an_undo_brings_back_no_older_version_if_the_right_one_is_no_longe
     put(source, k=1, other=3)
     put(source, k=2)
     if did == "copied":
-        await bridge.files.transfer_keys({"k": ("other", ["other"])}, moves=False)
+        await bridge.files.move_or_copy({"k": ("other", ["other"])}, moves=False)
     elif did == "restored":
         await bridge.files.restore("k", source.cluster.past.of("k")[-1].version)
     else:
@@ -231,7 +231,7 @@ async def test_a_moved_file_keeps_a_name_after_an_undo_whose_response_was_lost(
 ):
     mark_removed = unanswered(GeneratedClient.mark_removed if happened else None)
     put(source, a=1)
-    await bridge.files.transfer_keys({"b": ("a", ["a"])}, moves=True)
+    await bridge.files.move_or_copy({"b": ("a", ["a"])}, moves=True)
     with monkeypatch.context() as patch:
         patch.setattr(GeneratedClient, "mark_removed", mark_removed)
         await bridge.steps.undo()
@@ -249,9 +249,9 @@ async def test_a_moved_file_keeps_a_name_after_an_undo_whose_response_was_lost(
 @pytest.mark.parametrize("happened", [True, False])
 async def test_a_move_whose_outcome_is_unknown_is_undone_and_no_earlier_step(happened, bridge, source, monkeypatch):
     put(source, a=1, x=2)
-    await bridge.files.transfer_keys({"y": ("x", ["x"])}, moves=False)
+    await bridge.files.move_or_copy({"y": ("x", ["x"])}, moves=False)
     monkeypatch.setattr(GeneratedClient, "move", unanswered(GeneratedClient.move if happened else None))
-    await bridge.files.transfer_keys({"b": ("a", ["a"])}, moves=True)
+    await bridge.files.move_or_copy({"b": ("a", ["a"])}, moves=True)
     assert said(bridge).startswith("It is not known whether a was moved to b; z restores the old name and leaves")
     await bridge.steps.undo()
     assert now(source) == {"a": 1, "x": 2, "y": 2} | ({"b": 1} if happened else {})
@@ -265,7 +265,7 @@ async def test_an_unknown_outcome_of_a_copy_or_restore_is_reported(did, bridge, 
     for name in ("copy", "restore"):
         monkeypatch.setattr(GeneratedClient, name, unanswered())
     if did == "copied":
-        await bridge.files.transfer_keys({"b": ("a", ["a"])}, moves=False)
+        await bridge.files.move_or_copy({"b": ("a", ["a"])}, moves=False)
     else:
         await bridge.files.restore("a", source.cluster.keys["a"].entry.version)
     assert said(bridge).startswith(f"It is not known whether a was {did}")
@@ -288,7 +288,7 @@ async def test_a_restored_version_whose_response_was_lost_does_not_stop_the_undo
 
     monkeypatch.setattr(demo_cluster, "content_hash", same_for_same_size)
     put(source, a=1, b=2)
-    await bridge.files.transfer_keys({"b": ("a", ["a"])}, moves=False)
+    await bridge.files.move_or_copy({"b": ("a", ["a"])}, moves=False)
     await bridge.files.remove(["b"])
     with monkeypatch.context() as patch:
         patch.setattr(GeneratedClient, "compose", unanswered(GeneratedClient.compose))
@@ -303,7 +303,7 @@ async def test_a_restored_version_whose_response_was_lost_does_not_stop_the_undo
 async def test_only_one_undo_runs_at_a_time(steps, bridge, source):
     put(source, a=1)
     for old, new in [("a", "b"), ("b", "c")][:steps]:
-        await bridge.files.transfer_keys({new: (old, [old])}, moves=True)
+        await bridge.files.move_or_copy({new: (old, [old])}, moves=True)
     await asyncio.gather(bridge.steps.undo(), bridge.steps.undo())
     assert now(source) == {"ab"[steps - 1]: 1}
     await bridge.steps.undo()
@@ -319,7 +319,7 @@ async def test_an_undo_or_redo_that_failed_can_be_tried_again(did, bridge, sourc
     elif did == "stored":
         stored(bridge, source, "a")
     else:
-        await bridge.files.transfer_keys({"new": ("a", ["a"])}, moves=True)
+        await bridge.files.move_or_copy({"new": ("a", ["a"])}, moves=True)
     changed = now(source)
     for name, old, new in (("undo", changed, before), ("redo", before, changed)):
         act = getattr(bridge.steps, name)
@@ -339,7 +339,7 @@ async def test_an_undo_or_redo_that_failed_can_be_tried_again(did, bridge, sourc
 @pytest.mark.parametrize("target", ["new", "taken"])
 async def test_a_moved_file_has_a_name_at_any_moment_of_an_undo(target, bridge, source, monkeypatch):
     put(source, moved=11, taken=22)
-    await bridge.files.transfer_keys({target: ("moved", ["moved"])}, moves=True)
+    await bridge.files.move_or_copy({target: ("moved", ["moved"])}, moves=True)
     seen = []
     for name in ("compose", "mark_removed"):
         act = getattr(GeneratedClient, name)
@@ -364,7 +364,7 @@ async def test_a_folder_that_was_moved_in_part_says_so(bridge, source, monkeypat
         return await (refused if name == keys[0] else move)(client, name, *more)
 
     monkeypatch.setattr(GeneratedClient, "move", refuse_first)
-    await bridge.files.transfer_keys({"old": ("photos/", keys)}, moves=True)
+    await bridge.files.move_or_copy({"old": ("photos/", keys)}, moves=True)
     assert said(bridge) == "photos/ was not moved: 1 of 3: no majority"
     assert [*now(source)] == ["old/2", "old/3", "photos/1"]
     await bridge.steps.undo()
@@ -372,7 +372,7 @@ async def test_a_folder_that_was_moved_in_part_says_so(bridge, source, monkeypat
 
 
 async def test_many_keys_are_removed_and_restored_in_groups_also_if_one_fails(bridge, source, monkeypatch):
-    monkeypatch.setattr(tasks, "REMOVED_AT_ONCE", 100)
+    monkeypatch.setattr(tasks, "REMOVE_BATCH_KEYS", 100)
     keys = [f"many/{number}" for number in range(250)]
     put(source, **dict.fromkeys(keys, 1))
     progress, remove = [], GeneratedClient.remove

@@ -16,7 +16,7 @@ from msgspec.structs import replace as changed
 from dfs_core.client import KeyEntry, LayoutPreviewed, NodeBytes
 from dfs_core.client import Transfer as NodeTransfer
 from dfs_tui.cluster import events
-from dfs_tui.cluster.types import Direction, Level, LocalNode, NodeProposal, ProcessState, TransferState, filled
+from dfs_tui.cluster.types import Direction, Level, LocalNode, NodeProposal, ProcessState, TransferState, with_defaults
 from tests.tui.generated.content import (
     CAPACITY_BYTES,
     CHUNK_BYTES,
@@ -427,7 +427,7 @@ def preview(cluster, identity, state):
     leaves = state != "joined"
     leaving = held(cluster, node.name) if node is not None and leaves else []
     refused = TOO_FEW if node is None or (leaves and len(stay) < COPIES) else ""
-    return filled(
+    return with_defaults(
         LayoutPreviewed,
         copies_before=COPIES,
         copies_after=COPIES,

@@ -10,7 +10,7 @@ from msgspec.structs import replace as changed
 
 from dfs_core.client import KeyEntry, Load, NodeStatus, PeerStatus, Repair, WorkerStatus
 from dfs_tui.cluster.events import NodeReported
-from dfs_tui.cluster.types import Direction, ProcessState, filled
+from dfs_tui.cluster.types import Direction, ProcessState, with_defaults
 
 COPIES = 3
 CAPACITY_BYTES = 250 << 30
@@ -163,7 +163,7 @@ def copies_found(keys):
 def workers(repair, now, node=None):
     """The workers of one node. `node`: has their settings."""
     busy = repair.rate > 0
-    made = partial(filled, WorkerStatus, oldest_s=-1.0)
+    made = partial(with_defaults, WorkerStatus, oldest_s=-1.0)
     found = (
         made(name="audit", state="busy" if repair.left else "idle", done=int(now), detail="4096 of 4096 buckets"),
         made(
@@ -204,7 +204,7 @@ def node_reports(cluster, dice, repair, *, moving):
     for node, _ in loads:
         if node.state is not ProcessState.RUNNING or node.frozen_at >= 0:
             continue
-        report = filled(
+        report = with_defaults(
             NodeStatus,
             state="ready",
             role="full",
@@ -285,7 +285,7 @@ def _peer(node, other, held, chunks, leads, now, dice, load):
         liveness = "down"
     else:
         liveness = "up" if silent < SUSPECT_S else "suspect" if silent < DOWN_S else "down"
-    return filled(
+    return with_defaults(
         PeerStatus,
         role="full",
         voter=True,

@@ -14,13 +14,13 @@ from types import SimpleNamespace
 from msgspec.structs import replace as changed
 
 from dfs_core import client as api
-from dfs_core.local.recovery_sheet import sheet_of
+from dfs_core.local.recovery_sheet import read_recovery_sheet
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.events import DrainsReported, KeysListed, KeysRestarted, LinkLost, LinkOpened, Noted, SourceOpened
-from dfs_tui.cluster.source import Source, SourceError, failure
-from dfs_tui.cluster.types import Direction, DrainReport, Level, ProcessState, filled
-from dfs_tui.files.copies import WantedCopies
-from dfs_tui.transfers.progress import FolderTally, StoreTally
+from dfs_tui.cluster.source import Source, SourceError, to_source_error
+from dfs_tui.cluster.types import Direction, DrainReport, Level, ProcessState, with_defaults
+from dfs_tui.files.copies import TargetCopies
+from dfs_tui.transfers.progress import FolderDownloadTracker, UploadTracker
 from tests.tui.generated.cluster import TOO_FEW, content, held, preview, proposal
 from tests.tui.generated.content import CHUNK_BYTES, COPIES, GATEWAY
 
@@ -79,19 +79,19 @@ class GeneratedSource(Source):
     def client(self, link):
         return GeneratedClient(self, self._clock, link)
 
-    async def ask(self, use, link="", *, wait_s=0.0):
+    async def call(self, use, link="", *, wait_s=0.0):
         match getattr(use, "__self__", None):  # what would go through many requests of a client is pretended here
-            case StoreTally() as tally:
+            case UploadTracker() as tally:
                 return await self._store(tally)
-            case FolderTally() as tally:
+            case FolderDownloadTracker() as tally:
                 return await self._retrieve_folder(tally)
-        if use is sheet_of:
+        if use is read_recovery_sheet:
             code = f"DFSR1-{WORDS * 4}".replace(" ", "").upper()
-            return SimpleNamespace(text=lambda: SHEET, picture_text=lambda: code)
+            return SimpleNamespace(text=lambda: SHEET, qr_text=lambda: code)
         try:
             return await use(self.client(link))
         except api.DfsError as error:
-            raise failure(error, str(error)) from error
+            raise to_source_error(error, str(error)) from error
 
     async def _store(self, tally):
         """Files are not stored here, so only the size can be compared."""
@@ -118,10 +118,10 @@ class GeneratedSource(Source):
             else:
                 moved(file.size_bytes)
                 version = max((entry.version for entry in self.cluster.past.of(file.key)), default=0)
-                tally.stored(found, filled(api.FileStored, key=file.key, version=version))
+                tally.stored(found, with_defaults(api.FileStored, key=file.key, version=version))
 
         async with asyncio.TaskGroup() as group:
-            for file in tally.left():
+            for file in tally.remaining():
                 group.create_task(one(file))
 
     async def store_one(self, file, moved):
@@ -237,7 +237,7 @@ class GeneratedClient:
     async def page_history(self, key, before=0, limit=1000, hashes=False):
         self._found(key)
         entries = [entry for entry in self._cluster.past.of(key) if not before or entry.version < before][:limit]
-        return filled(
+        return with_defaults(
             api.VersionPage, entries=[self._found(key, entry.version) for entry in entries] if hashes else entries
         )
 
@@ -248,7 +248,7 @@ class GeneratedClient:
         ]
 
     async def peers(self):
-        return [filled(api.PeerStatus, gateways=[GATEWAY])]
+        return [with_defaults(api.PeerStatus, gateways=[GATEWAY])]
 
     async def retrieve_path(self, key, path, *, version=0, progress=lambda _: None, if_exists=api.IfExists.NUMBER):
         found = self._found(key, version)
@@ -272,7 +272,7 @@ class GeneratedClient:
         made = self._cluster.restore(key, version)
         if not made:
             raise api.NotFound(f"version {version} of {key} is not kept any more")
-        return filled(api.FileStored, key=key, version=made)
+        return with_defaults(api.FileStored, key=key, version=made)
 
     async def remove(self, keys):
         wanted = [keys] if isinstance(keys, str) else keys
@@ -291,11 +291,13 @@ class GeneratedClient:
         """Make a version of one other version."""
         self._expect(key, expects)
         made = self._cluster.restore(parts.key, parts.version)
-        return filled(api.FileStored, key=key, version=made)
+        return with_defaults(api.FileStored, key=key, version=made)
 
     async def copy(self, source, target):
         found = self._found(source)
-        return filled(api.FileStored, key=target, version=self._cluster.hold(target, found.size, found.stored_by))
+        return with_defaults(
+            api.FileStored, key=target, version=self._cluster.hold(target, found.size, found.stored_by)
+        )
 
     async def move(self, source, target, version=0):
         made = await self.copy(source, target)
@@ -304,7 +306,9 @@ class GeneratedClient:
 
     async def verify(self, key):
         entry = self._found(key)
-        return filled(api.KeyVerified, chunks=entry.chunks, good=entry.chunks * self._cluster.keys[key].entry.copies)
+        return with_defaults(
+            api.KeyVerified, chunks=entry.chunks, good=entry.chunks * self._cluster.keys[key].entry.copies
+        )
 
     def at(self, wall_s):
         """The keys as they were at a moment."""
@@ -355,7 +359,7 @@ class GeneratedClient:
         """The demo has no damaged chunks."""
 
     async def collect(self):
-        return filled(api.CollectReported, pending=api.PendingFree())
+        return with_defaults(api.CollectReported, pending=api.PendingFree())
 
     async def free(self, kinds=()):
         old = [api.Freeable("deleted", 12, 12 * CHUNK_BYTES), api.Freeable("versions", 5, 5 * CHUNK_BYTES)]
@@ -365,7 +369,7 @@ class GeneratedClient:
 
     async def copies(self, path="", *, sizes=True):
         """Of one folder, or of those with a number."""
-        wanted = WantedCopies(COPIES, self._cluster.copies_chosen)
+        wanted = TargetCopies(COPIES, self._cluster.copies_chosen)
         found = []
         for folder in [path] if path else ["", *wanted.chosen]:
             inside = [key.entry.size for name, key in self._cluster.keys.items() if f"{name}/".startswith(f"{folder}/")]

@@ -9,7 +9,7 @@ from rich.cells import cell_len
 
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.types import Level
-from dfs_tui.logs.render import TIMES, LogLook, LogRows, fold, line_of, time_text
+from dfs_tui.logs.render import TIMES, LogOptions, LogRows, fold, line_of, time_text
 from dfs_tui.logs.state import LINES_MAX, EventLog
 from dfs_tui.widgets.cells import ASCII, text_of
 from tests.tui.worlds import WALL_S
@@ -77,9 +77,9 @@ def test_lines_older_than_the_time_window_are_hidden():
     log.show_since(60.0, WALL_S)
     assert shown(log) == ["young"]
     log.show("", Level.INFO)
-    log.pass_time(WALL_S)
+    log.hide_expired(WALL_S)
     assert shown(log) == ["young"], "another filter does not bring them back"
-    log.pass_time(WALL_S + 60)
+    log.hide_expired(WALL_S + 60)
     assert shown(log) == []
     log.show_since(0.0, WALL_S + 60)
     assert shown(log) == ["old", "young"]
@@ -123,7 +123,7 @@ def test_times_use_the_chosen_format():
     assert len(said["clock"]) == 8
     assert said["exact"].endswith(f"{said['clock']}.000")
     assert (said["ago"], said["none"]) == ("2 min", "")
-    assert [len(LogLook(times).columns) for times in TIMES] == [4, 4, 4, 3]
+    assert [len(LogOptions(times).columns) for times in TIMES] == [4, 4, 4, 3]
 
 
 @given(st.text(alphabet="ab \u5bb6\u00e9-", max_size=60), st.integers(2, 20))
@@ -145,7 +145,7 @@ def test_all_rows_of_a_wrapped_line_refer_to_that_line():
     rows.lay_out(log.lines, log.visible, 14)
     assert len(rows.ids) == 4
     assert [line_of(row) for row in rows.ids] == [log.visible[0]] + [log.visible[1]] * 3
-    look = LogLook(wrapped=True)
+    look = LogOptions(wrapped=True)
     line = log.lines[log.visible[1]]
     drawn = [rows.cells(line, row, look, WALL_S, ASCII) for row in rows.ids[1:]]
     assert [text_of(row["text"]) for row in drawn] == ["one two three", "four five six", "seven"]

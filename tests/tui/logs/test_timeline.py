@@ -152,11 +152,11 @@ def test_returned_copies_are_reported_once():
     found(totals, 418, 0, 1.0, away=("c",))
     totals.returned("c", "n3", 2.0)
     found(totals, 6, 0, 3.0)
-    assert totals.take_free(4.0) == ""
-    assert totals.take_free(6.0) == "412 chunks needed no repair: n3 still has them"
-    assert totals.take_free(9.0) == ""
+    assert totals.take_recovered_message(4.0) == ""
+    assert totals.take_recovered_message(6.0) == "412 chunks needed no repair: n3 still has them"
+    assert totals.take_recovered_message(9.0) == ""
     found(totals, 0, 0, 10.0)
-    assert totals.take_free(10.0, over=True) == "418 chunks needed no repair: n3 still has them"
+    assert totals.take_recovered_message(10.0, over=True) == "418 chunks needed no repair: n3 still has them"
 
 
 def test_a_node_that_was_not_absent_returns_no_copies():
@@ -164,7 +164,7 @@ def test_a_node_that_was_not_absent_returns_no_copies():
     found(totals, 5, 0, 1.0)
     totals.returned("c", "n3", 2.0)
     found(totals, 0, 0, 3.0)
-    assert (totals.recovered, totals.take_free(9.0, over=True)) == (0, "")
+    assert (totals.recovered, totals.take_recovered_message(9.0, over=True)) == (0, "")
 
 
 def test_a_finished_incident_is_summarised_in_one_line():
@@ -172,9 +172,9 @@ def test_a_finished_incident_is_summarised_in_one_line():
     found(totals, 718, 0, 1.0, away=("c",))
     left = replace(report("n1"), under_chunks=718, repair=Repair(718, 718, 3 << 30))
     totals.observe(left, {}, (), 2.0)
-    totals.bringing([(9, "n2"), (3, "n4")])
-    totals.bringing([(0, "n2"), (1, "n4")])
-    totals.bringing([(0, "n2"), (0, "n4")])
+    totals.note_slowest([(9, "n2"), (3, "n4")])
+    totals.note_slowest([(0, "n2"), (1, "n4")])
+    totals.note_slowest([(0, "n2"), (0, "n4")])
     assert totals.summary(31.2) == "repaired in 31 s: 0 unreadable at any time, 718 chunks, 3.00 GiB, slowest n4"
     totals.blind = True
     assert "0 seen unreadable" in totals.summary(31.2)
@@ -203,7 +203,7 @@ def test_past_incidents_are_reconstructed_from_the_recorded_events_of_a_node(sta
     )
     timeline = Timeline()
     for node in ("n1", "n2"):  # each tells the same, once
-        timeline.recall([Noted(level, text, node, at) for at, level, text in past], 1000.0)
+        timeline.load_history([Noted(level, text, node, at) for at, level, text in past], 1000.0)
     (incident,) = timeline.incidents
-    assert (incident.title, incident.open, len(incident.moments)) == ("n3", False, 4)
+    assert (incident.title, incident.open, len(incident.steps)) == ("n3", False, 4)
     assert said(timeline)[1].startswith(f"the cluster is {state}")

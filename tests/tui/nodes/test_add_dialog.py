@@ -22,7 +22,7 @@ async def propose(new: NewNode) -> NodeProposal:
 
 
 def dialog_of(new: NewNode | None = None, trouble: str = "") -> AddNodeDialog:
-    return AddNodeDialog(new or NewNode(), propose=propose, list_folder=listing, glyphs=UNICODE, trouble=trouble)
+    return AddNodeDialog(new or NewNode(), propose=propose, list_directory=listing, glyphs=UNICODE, error=trouble)
 
 
 async def answered(dialog: Shown) -> object:
@@ -100,7 +100,7 @@ async def test_enter_waits_for_the_check_and_needs_its_success():
     async def slow(new: NewNode) -> NodeProposal | str:
         return await asyncio.shield(told)
 
-    async with shown(lambda: AddNodeDialog(NewNode(), propose=slow, list_folder=listing, glyphs=UNICODE)) as dialog:
+    async with shown(lambda: AddNodeDialog(NewNode(), propose=slow, list_directory=listing, glyphs=UNICODE)) as dialog:
         await dialog.press("enter")
         assert dialog.app.answers == []
         told.set_result("the cluster's folder cannot be read")

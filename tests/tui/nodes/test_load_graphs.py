@@ -9,11 +9,11 @@ from dfs_core.client import Load
 from dfs_tui.nodes.load_graphs import (
     brief_load_lines,
     height_for,
-    limits,
     load_lines,
-    load_words,
+    load_summary,
     machines,
     node_load_lines,
+    overload_summary,
 )
 from dfs_tui.nodes.state import NodeRow, NodeState
 from dfs_tui.nodes.traffic import LoadHistory
@@ -33,29 +33,29 @@ def drawn(rows: list[NodeRow], history: LoadHistory, now: float, height: int = 1
 
 def test_a_graph_moves_only_with_new_samples():
     history = LoadHistory()
-    history.note("n1", 0.0, IDLE)
+    history.record("n1", 0.0, IDLE)
     rows = [row("n1", IDLE)]
     assert drawn(rows, history, 200.0) == drawn(rows, history, 300.0)  # it never changed
-    history.note("n1", 300.0, BUSY)
-    history.note("n1", 310.0, IDLE)
+    history.record("n1", 300.0, BUSY)
+    history.record("n1", 310.0, IDLE)
     assert drawn(rows, history, 320.1) == drawn(rows, history, 321.9) != drawn(rows, history, 322.1)
 
 
 def test_a_node_of_an_older_version_says_so():
     lines = drawn([row("n1", IDLE), row("old", Load())], LoadHistory(), 10.0)
     assert any(line.startswith("old") and "runs an older release" in line for line in lines)
-    assert "runs an older release" in load_words(Load(), UNICODE)
+    assert "runs an older release" in load_summary(Load(), UNICODE)
     assert "older release" in text_of(node_load_lines(row("old", Load()), LoadHistory(), 1.0, 40, 9, UNICODE)[0])
 
 
 def test_overloaded_machines_come_first():
     rows = [row(f"n{number}", IDLE) for number in range(1, 40)] + [row("slow", BUSY), row("off", BUSY, NodeState.DOWN)]
-    assert limits(rows) == "slow: disk busy 96 %"
+    assert overload_summary(rows) == "slow: disk busy 96 %"
     lines = drawn(rows, LoadHistory(), 10.0, height=6)
     assert len(lines) == 6  # the headings, and five of forty
     assert lines[0].startswith("TOP 5 OF 40 ")
     assert lines[1].startswith("slow")
-    assert not limits([row("n1", IDLE)])
+    assert not overload_summary([row("n1", IDLE)])
 
 
 def test_nodes_on_one_machine_share_its_graphs_and_have_their_own_numbers():
@@ -63,7 +63,7 @@ def test_nodes_on_one_machine_share_its_graphs_and_have_their_own_numbers():
     for number, where in enumerate(("127.0.0.1:3000", "127.0.0.1:7000", "10.0.0.9:7420", "10.0.0.9:7421"), 1):
         load = replace(BUSY, own_processor=10 * number, own_memory_bytes=number << 26)
         rows.append(replace(row(f"n{number}", load), address=where))
-    assert limits(rows[:2]) == "this machine: disk busy 96 %"
+    assert overload_summary(rows[:2]) == "this machine: disk busy 96 %"
     assert [machine.name for machine in machines(rows)] == ["this machine", "n3", "n4"], "two behind one router"
     lines = drawn(rows[:2], LoadHistory(), 10.0)
     processors = [" ".join(line[:30].split()) for line in lines[1:4]]
@@ -78,8 +78,8 @@ def test_an_overloaded_disk_of_one_node_is_shown_although_others_share_its_machi
     calm = replace(BUSY, disk=3, written_bytes_s=0)
     rows = [replace(row(name, load), address="127.0.0.1:1") for name, load in (("n1", calm), ("n2", BUSY))]
     for each in rows:
-        history.note(each.node, 0.0, each.load)
-    assert limits(rows) == "n2: disk busy 96 %"
+        history.record(each.node, 0.0, each.load)
+    assert overload_summary(rows) == "n2: disk busy 96 %"
     lines = drawn(rows, history, 1.0)
     assert [line.count(" 96 %") for line in lines[1:4]] == [1, 0, 1]
     assert " 3 %" in lines[2]
@@ -89,11 +89,11 @@ def test_an_overloaded_disk_of_one_node_is_shown_although_others_share_its_machi
 
 def test_the_graphs_of_all_machines_line_up_in_time():
     history = LoadHistory()
-    history.note("old", 0.0, IDLE)
-    history.note("new", 90.0, IDLE)
+    history.record("old", 0.0, IDLE)
+    history.record("new", 90.0, IDLE)
     for name in ("old", "new"):
-        history.note(name, 94.0, BUSY)
-        history.note(name, 98.0, IDLE)
+        history.record(name, 94.0, BUSY)
+        history.record(name, 98.0, IDLE)
     lines = drawn([row("old", IDLE), row("new", IDLE)], history, 100.0, height=5)
     old, new = (next(line for line in lines if line.startswith(name)) for name in ("old", "new"))
     peaks = [[at for at, sign in enumerate(line) if sign in "⣿⣾⣷⢸⡇⣶⣸⣇"] for line in (old, new)]
@@ -103,7 +103,7 @@ def test_the_graphs_of_all_machines_line_up_in_time():
 def test_a_time_without_reports_stays_blank_in_a_graph():
     history = LoadHistory()
     for at, load in ((0.0, BUSY), (40.0, Load()), (80.0, BUSY)):
-        history.note("n1", at, load)
+        history.record("n1", at, load)
     graph = drawn([row("n1", BUSY)], history, 120.0)[-1]
     processor = graph[24:53]
     assert re.fullmatch("⣿+.? {5,}.?⣿+", processor.strip())
@@ -121,7 +121,7 @@ def test_small_graphs_have_their_headings_above_them(width):
 
 def test_a_graph_is_full_as_soon_as_there_is_a_sample():
     history = LoadHistory()
-    history.note("n1", 0.0, BUSY)
+    history.record("n1", 0.0, BUSY)
     graph = drawn([row("n1", BUSY)], history, 1.0)[-1]
     assert graph.count("⣿") > 100
 

@@ -18,7 +18,7 @@ from dfs_tui.nodes.render import (
     preview_lines,
 )
 from dfs_tui.nodes.state import NodeRow, NodeState, node_rows, row_id
-from dfs_tui.nodes.traffic import ROUND_TRIPS_MAX, Moved, Traffic
+from dfs_tui.nodes.traffic import ROUND_TRIPS_MAX, NodeRates, Traffic
 from dfs_tui.widgets.cells import ASCII, Cell, fit, text_of
 from dfs_tui.widgets.filter import parse_rows
 from dfs_tui.widgets.table import GUTTER
@@ -75,7 +75,7 @@ def test_a_row_keeps_its_identity_when_its_node_gets_an_id():
 
 
 def test_the_throughput_of_a_node_is_shown_only_while_it_runs():
-    moved = Moved(Rate(0, 1, 0, 0, 2048.0), Rate(0, 1, 0, 0, 0.0), 0.72)
+    moved = NodeRates(Rate(0, 1, 0, 0, 2048.0), Rate(0, 1, 0, 0, 0.0), 0.72)
     cells = node_cells(row(healthy(), "n1"), ASCII, moved)
     assert [text_of(cells[name]) for name in ("taken", "handed", "rtt")] == ["2.0K", "0B", "0.7"]
     killed = reduce(healthy(), events.LocalNodesListed((local("n1", ProcessState.KILLED),)), 1.0)
@@ -96,7 +96,7 @@ def test_each_report_adds_one_round_trip_time_up_to_a_limit_and_a_node_shows_the
     for _ in range(3):
         traffic.observe(view)
     traffic.observe(told(view, 2.0, 2.5))
-    assert traffic.moved(N2).rtt_ms == pytest.approx(1.5), "n1 says 2.5, n3 says 0.5"
+    assert traffic.rates(N2).rtt_ms == pytest.approx(1.5), "n1 says 2.5, n3 says 0.5"
     assert list(traffic.round_trips(N1, N2)) == [1.5, 2.5]
     assert list(traffic.round_trips(N2, N1)) == [0.5]
     assert list(traffic.round_trips(N1, N1)) == [], "a node is no peer of its own"
@@ -115,13 +115,13 @@ def test_throughput_is_computed_from_the_growth_of_totals():
     for second in range(1, 4):
         view = told(view, float(second), stored=1000 * second, served=500 * second)
         traffic.observe(view)
-    moved = traffic.moved(N1)
-    assert moved.taken.per_s == pytest.approx(1000)
-    assert moved.handed.per_s == pytest.approx(500)
+    moved = traffic.rates(N1)
+    assert moved.received.per_s == pytest.approx(1000)
+    assert moved.sent.per_s == pytest.approx(500)
     traffic.observe(told(view, 5.0, stored=10))
-    moved = traffic.moved(N1)
-    assert moved.taken.per_s == 0, "it was started again: it counts from the beginning"
-    assert traffic.moved("unknown") is None
+    moved = traffic.rates(N1)
+    assert moved.received.per_s == 0, "it was started again: it counts from the beginning"
+    assert traffic.rates("unknown") is None
 
 
 FOUND = preview_of(
@@ -160,7 +160,7 @@ def test_too_few_nodes_for_the_copies_are_named():
 
 def test_the_duration_of_a_change_is_shown_only_if_known():
     assert not any("takes" in line for line in said_draining(preview_lines(FOUND, {})))
-    known = said_draining(preview_lines(FOUND, {}, seen_bytes_s=1 << 20))
+    known = said_draining(preview_lines(FOUND, {}, recent_bytes_s=1 << 20))
     assert "takes    about 1 h 08 min at the recent rate of 1.00 MiB/s" in known
     many = shared(tuple((f"{number:064x}", 1, 2) for number in range(SHARES_MAX + 3)))
     assert "and 3 more nodes" in said_draining(preview_lines(many, {}))[-1]

@@ -2,8 +2,8 @@
 
 from dfs_tui.cluster import events
 from dfs_tui.cluster.state import reduce
-from dfs_tui.peers.render import TREND_WIDTH, ban_lines, disconnect_lines, peer_cells, reach_lines
-from dfs_tui.peers.state import peer_links, reach_of
+from dfs_tui.peers.render import TREND_WIDTH, ban_lines, disconnect_lines, peer_cells, reachability_lines
+from dfs_tui.peers.state import peer_links, reachability_of
 from dfs_tui.widgets.cells import ASCII, UNICODE, Row, text_of
 from tests.tui.values import peer_of, replace, status_of
 from tests.tui.worlds import N1, N2, healthy, report, view_of
@@ -73,12 +73,12 @@ def test_a_network_split_is_shown_as_groups():
     view = healthy()
     for name, other in (("n1", {"n3": "down"}), ("n2", {"n3": "down"}), ("n3", {"n1": "down", "n2": "down"})):
         view = reduce(view, events.NodeReported(name, report(name, **other)), 0.0)
-    reach = reach_of(view)
-    assert reach.parts() == [("n1", "n2"), ("n3",)]
-    assert "n1 n2 | n3" in text_of(reach_lines(reach, ASCII)[0])
+    reach = reachability_of(view)
+    assert reach.groups() == [("n1", "n2"), ("n3",)]
+    assert "n1 n2 | n3" in text_of(reachability_lines(reach, ASCII)[0])
 
 
 def test_a_one_way_connection_is_named():
     view = reduce(healthy(), events.NodeReported("n1", report("n1", n2="down")), 0.0)
-    said = [text_of(line) for line in reach_lines(reach_of(view), ASCII)]
+    said = [text_of(line) for line in reachability_lines(reachability_of(view), ASCII)]
     assert any("n2 reaches n1, but not the other way round" in line for line in said)

@@ -4,7 +4,7 @@ from unittest import mock
 
 from dfs_tui.cluster.events import LinkLost, NodeReported
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.gateways.actions import AGAIN_S
+from dfs_tui.gateways.actions import POLL_S
 from dfs_tui.peers.state import peer_links
 from tests.tui.app_driver import Drive, dashboard
 from tests.tui.values import replace, watched_of
@@ -189,7 +189,7 @@ async def test_copies_on_a_restarted_node_are_reported_as_returned(drive):
     await drive.sees("repaired in")
     await drive.until(lambda: drive.app.bridge.timeline.current is None)
     (incident,) = drive.app.bridge.timeline.incidents
-    short = f"{incident.reckoning.worst_under:,}"
+    short = f"{incident.totals.worst_under:,}"
     assert f"{short} chunks" in incident.outcome
     assert f"{short} came back" in incident.outcome, "nobody had begun to make copies"
     assert "0 unreadable at any time" in incident.outcome
@@ -236,7 +236,7 @@ async def test_gateways_access_keys_and_operators_are_listed(drive):
     assert "dfs-core access revoke DEMOBACKUPS000000001" in drive.text
     drive.answer(list_access=mock.AsyncMock(side_effect=SourceError("no majority")))
     await drive.press("escape")
-    await drive.pass_time(AGAIN_S)
+    await drive.pass_time(POLL_S)
     await drive.sees("Could not list the access keys: no majority")
 
 

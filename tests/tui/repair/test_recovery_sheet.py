@@ -8,7 +8,7 @@ import zxingcpp
 
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.crypto.secrets import ClusterSecrets
-from dfs_core.local.recovery_sheet import matrix_of
+from dfs_core.local.recovery_sheet import qr_matrix
 from dfs_core.model.ids import ClusterId
 from dfs_tui.cluster.types import Sheet
 from dfs_tui.repair.recovery_sheet import SheetDialog
@@ -16,7 +16,7 @@ from dfs_tui.widgets.cells import ASCII, UNICODE
 from tests.tui.dialog_host import Shown, shown
 
 REAL = RecoverySheet(ClusterId(bytes(16)), ClusterSecrets.generate(os.urandom))
-SHEET = Sheet(REAL.text(), tuple(map(tuple, matrix_of(REAL.picture_text()))))
+SHEET = Sheet(REAL.text(), tuple(map(tuple, qr_matrix(REAL.qr_text()))))
 HALVES = {" ": (False, False), "▀": (True, False), "▄": (False, True), "█": (True, True)}
 SCALE = 4
 

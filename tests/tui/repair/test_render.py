@@ -6,7 +6,16 @@ from dfs_core.client import Repair
 from dfs_tui.cluster.events import KeyStored, LocalNodesListed, NodeReported
 from dfs_tui.cluster.state import reduce
 from dfs_tui.cluster.types import ProcessState
-from dfs_tui.repair.render import AGAIN_S, WeakKeys, heal_line, histogram, limit_line, next_limit, outlook, weak_cells
+from dfs_tui.repair.render import (
+    RESCAN_S,
+    UnderReplicatedKeys,
+    histogram,
+    limit_line,
+    next_limit,
+    outlook,
+    repair_summary,
+    under_replicated_cells,
+)
 from dfs_tui.widgets.cells import ASCII, text_of
 from tests.tui.values import entry_of, replace
 from tests.tui.worlds import WALL_S, healthy, index_of, local, picture_of, report
@@ -24,12 +33,12 @@ def test_chunks_are_counted_by_copies_and_surplus_ones_are_not_shown():
 
 
 def test_the_short_form_names_missing_copies_even_before_repair_starts():
-    assert "31 chunks under-replicated" in text_of(heal_line(SHORT, ASCII))
+    assert "31 chunks under-replicated" in text_of(repair_summary(SHORT, ASCII))
     busy = replace(SHORT, under_chunks=187_243, repair=Repair(187_243, 99_000, 128 << 30, 3 << 30, 200.0))
-    assert len(text_of(heal_line(busy, ASCII))) < 80
+    assert len(text_of(repair_summary(busy, ASCII))) < 80
     waiting = replace(SHORT, repair=Repair())
-    assert text_of(heal_line(waiting, ASCII)) == "! 31 chunks under-replicated"
-    assert heal_line(report("n1"), ASCII) == ()
+    assert text_of(repair_summary(waiting, ASCII)) == "! 31 chunks under-replicated"
+    assert repair_summary(report("n1"), ASCII) == ()
 
 
 MIB = 1 << 20
@@ -77,15 +86,15 @@ def test_too_few_nodes_for_the_copies_are_named_instead_of_the_limit():
 
 def test_keys_with_the_fewest_copies_come_first_and_uncounted_ones_are_omitted():
     index = index_of(*(entry_of(name, 1, 5, 0.0, copies) for name, copies in zip("abcd", (2, 1, 3, -1), strict=True)))
-    weakest, picture = WeakKeys(), picture_of(healthy(), index)
+    weakest, picture = UnderReplicatedKeys(), picture_of(healthy(), index)
     assert weakest.rows(picture) == ["b", "a"]
     assert weakest.count == 2
     index.apply([KeyStored(entry_of("b", 1, 5, 0.0, 3))], WALL_S)
     assert weakest.rows(picture) == ["b", "a"], "the list is looked for once a second only"
-    assert weakest.rows(replace(picture, now=picture.now + AGAIN_S)) == ["a"]
+    assert weakest.rows(replace(picture, now=picture.now + RESCAN_S)) == ["a"]
 
 
 def test_a_row_shows_its_copies_and_when_it_will_be_complete():
-    assert text_of(weak_cells(entry_of("\x1b", 1, 5, 0.0, 1), 3, ASCII)["said"]) == "1 of 3"
-    assert text_of(weak_cells(entry_of("\x1b", 1, 5, 0.0, 3), 3, ASCII)["said"]) == "+ done"
-    assert text_of(weak_cells(entry_of("\x1b", 1, 5, 0.0, 3), 3, ASCII)["key"]) == "\\x1b"
+    assert text_of(under_replicated_cells(entry_of("\x1b", 1, 5, 0.0, 1), 3, ASCII)["said"]) == "1 of 3"
+    assert text_of(under_replicated_cells(entry_of("\x1b", 1, 5, 0.0, 3), 3, ASCII)["said"]) == "+ done"
+    assert text_of(under_replicated_cells(entry_of("\x1b", 1, 5, 0.0, 3), 3, ASCII)["key"]) == "\\x1b"

@@ -7,11 +7,11 @@ from dfs_tui.cluster.state import reduce
 from dfs_tui.repair.state import (
     WorkerAt,
     WorkerRequest,
-    done_words,
-    line_of,
+    command_line_of,
+    describe_paused,
     pace_items,
     parse_worker_request,
-    paused_words,
+    result_message,
     worker_cells,
     worker_items,
     worker_nodes,
@@ -48,10 +48,10 @@ def test_a_paused_worker_and_one_about_to_pause_look_different():
     assert worker_state(replace(paused, state="busy")) == "pausing"
     assert worker_state(replace(paused, state="stopped")) == "stopped"
     view = healthy()
-    assert paused_words(view) == []
+    assert describe_paused(view) == []
     for name in ("n1", "n2"):
         view = reduce(view, events.WorkersReported(name, (paused, BUSY)), 0.0)
-    assert paused_words(view) == ["scrub is paused on n1 and n2"]
+    assert describe_paused(view) == ["scrub is paused on n1 and n2"]
     assert worker_nodes(view) == [("n1", "n1"), ("n2", "n2")]
 
 
@@ -69,7 +69,7 @@ SCRUB = WorkerAt("n3", "n3", "scrub")
 )
 def test_a_worker_command_round_trips(typed, wish):
     assert parse_worker_request(typed.split()) == wish
-    assert line_of(wish) == f":workers {typed}"
+    assert command_line_of(wish) == f":workers {typed}"
 
 
 @pytest.mark.parametrize(
@@ -90,12 +90,12 @@ def test_an_invalid_worker_command_is_explained(typed, said):
 
 
 def test_the_result_names_workers_and_nodes_and_warns_if_repair_is_paused():
-    assert done_words(WorkerRequest("pause", "scrub"), [SCRUB]) == "scrub on n3 is paused, even across restarts"
+    assert result_message(WorkerRequest("pause", "scrub"), [SCRUB]) == "scrub on n3 is paused, even across restarts"
     two = [WorkerAt("n1", "n1", "resync"), WorkerAt("n3", "n3", "scrub")]
-    said = done_words(WorkerRequest("pause", "all"), two)
+    said = result_message(WorkerRequest("pause", "all"), two)
     assert said == "resync and scrub on n1 and n3 are paused, even across restarts; repair needs it"
-    assert done_words(WorkerRequest("resume", "all"), two) == "resync and scrub on n1 and n3 have resumed"
-    assert "now idles 4 times as long as it works" in done_words(WorkerRequest("pace", "scrub", "", 4.0), [SCRUB])
+    assert result_message(WorkerRequest("resume", "all"), two) == "resync and scrub on n1 and n3 have resumed"
+    assert "now idles 4 times as long as it works" in result_message(WorkerRequest("pace", "scrub", "", 4.0), [SCRUB])
 
 
 def test_the_menu_offers_pause_or_resume_and_all_nodes_if_there_are_several():

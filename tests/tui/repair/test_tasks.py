@@ -8,7 +8,7 @@ from dfs_core.client import CollectReported, KeyVerified, PendingFree
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.events import ActivityBegun, ActivityEnded, Noted, SourceEvent
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.cluster.types import Level, filled
+from dfs_tui.cluster.types import Level, with_defaults
 from dfs_tui.logs.actions import save_log
 from dfs_tui.repair import actions as repair
 from dfs_tui.repair.state import WorkerAt, WorkerRequest
@@ -32,9 +32,9 @@ def said(bridge):
 @pytest.mark.parametrize(
     ("found", "level", "text"),
     [
-        (filled(KeyVerified, chunks=4, good=12), Level.INFO, "12 good copies of 4 chunks"),
-        (filled(KeyVerified, chunks=2, good=1, missing=2), Level.WARNING, "2 missing"),
-        (filled(KeyVerified, chunks=9, lost=1), Level.ERROR, "1 chunk without a reachable good copy"),
+        (with_defaults(KeyVerified, chunks=4, good=12), Level.INFO, "12 good copies of 4 chunks"),
+        (with_defaults(KeyVerified, chunks=2, good=1, missing=2), Level.WARNING, "2 missing"),
+        (with_defaults(KeyVerified, chunks=9, lost=1), Level.ERROR, "1 chunk without a reachable good copy"),
     ],
 )
 async def test_the_result_of_a_check_is_reported_by_its_severity(bridge, monkeypatch, found, level, text):
@@ -76,14 +76,14 @@ EVERY = [WorkerAt(name, name, "scrub") for name in ("n1", "n2")]
 
 
 async def test_a_command_to_all_nodes_names_those_that_do_not_answer(bridge, monkeypatch):
-    ask = bridge.source.ask
+    ask = bridge.source.call
 
     async def answer(use, link):
         if link == "n2":
             raise SourceError("no answer within 15 s")
         return await ask(use, link)
 
-    monkeypatch.setattr(bridge.source, "ask", answer)
+    monkeypatch.setattr(bridge.source, "call", answer)
     await repair.set_workers(bridge, WorkerRequest("pause", "scrub"), EVERY)
     assert said(bridge) == ["n2: no answer within 15 s", "scrub on n1 is paused, even across restarts"]
     (action,) = bridge.activity.entries.values()

@@ -9,7 +9,7 @@ from unittest import mock
 import pytest
 
 from dfs_core.local import state
-from dfs_core.local.process import mark_of
+from dfs_core.local.process import start_mark
 from dfs_core.local.state import ClusterRecord, NodeRecord
 from dfs_tui.startup.shutdown import SIGNALS, Shutdown, hang_up, still_running
 
@@ -82,7 +82,7 @@ def test_nodes_that_keep_running_are_named_with_the_command_to_stop_them(tmp_pat
     root = tmp_path / "my data" / "local"
     assert still_running() == ""
     root.mkdir(parents=True)
-    lives = NodeRecord("n1", 1, pid=os.getpid(), mark=mark_of(os.getpid()) or "")
+    lives = NodeRecord("n1", 1, pid=os.getpid(), mark=start_mark(os.getpid()) or "")
     state.save(root, ClusterRecord(made=2, nodes=(lives, NodeRecord("n2", 2))))
     line = still_running()
     assert line.startswith("dfs-tui: n1 is still running; stop with: ")

@@ -6,7 +6,7 @@ import sys
 import pyte
 import pytest
 
-from dfs_tui.startup.splash import SplashScreen, first_picture
+from dfs_tui.startup.splash import SplashScreen, render_splash
 from dfs_tui.widgets.cells import ASCII, UNICODE
 from tests.support.terminal import Terminal
 
@@ -14,7 +14,7 @@ from tests.support.terminal import Terminal
 @pytest.mark.parametrize("size", [(120, 36), (80, 24), (60, 16), (10, 4)])
 def test_the_splash_screen_matches_the_layout_and_fits_the_terminal(size):
     screen = pyte.Screen(*size)
-    pyte.Stream(screen).feed(first_picture(*size, "demo", UNICODE, colour=True))
+    pyte.Stream(screen).feed(render_splash(*size, "demo", UNICODE, colour=True))
     lines = screen.display
     assert lines[0].startswith(" dfs ▸ dem")
     assert lines[2].strip() == "" or size[1] < 6
@@ -24,7 +24,7 @@ def test_the_splash_screen_matches_the_layout_and_fits_the_terminal(size):
 
 
 def test_the_splash_screen_respects_ascii_and_no_color():
-    said = first_picture(80, 24, "local", ASCII, colour=False)
+    said = render_splash(80, 24, "local", ASCII, colour=False)
     assert said.isascii()
     assert not re.search(r"\x1b\[[0-9;]*m", said)
 

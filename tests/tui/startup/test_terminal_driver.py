@@ -18,7 +18,7 @@ from textual.events import Key
 from textual.message import Message
 
 from dfs_tui.files.terminal_images import Graphics
-from dfs_tui.startup.terminal_capabilities import QUESTION, Capabilities
+from dfs_tui.startup.terminal_capabilities import QUERY, Capabilities
 from dfs_tui.startup.terminal_driver import BlockingDriver
 
 PATIENCE_S = 30.0
@@ -97,7 +97,7 @@ def test_replies_of_the_terminal_are_not_taken_for_keys(terminal, cut):
     terminal.capabilities.write = asked.put
     asking = threading.Thread(target=terminal.capabilities.graphics)
     asking.start()
-    assert asked.get(timeout=PATIENCE_S) == QUESTION
+    assert asked.get(timeout=PATIENCE_S) == QUERY
     answer = "\x1bP>|foot(1.16)\x1b\\"
     terminal.type(f"a{answer[:cut]}")
     assert terminal.key() == "a"
@@ -121,8 +121,8 @@ def test_concurrent_callers_get_the_same_graphics():
 
     with ThreadPoolExecutor() as pool, mock.patch("dfs_tui.files.terminal_images.Graphics", slowly):
         waiting = [pool.submit(capabilities.graphics) for _ in range(2)]
-        assert asked.get(timeout=PATIENCE_S) == QUESTION
-        capabilities.heard("\x1b[?62;4;22c")
+        assert asked.get(timeout=PATIENCE_S) == QUERY
+        capabilities.filter_input("\x1b[?62;4;22c")
         first, second = (each.result(PATIENCE_S) for each in waiting)
     assert first is second is capabilities.known is not None
     assert asked.empty()
@@ -132,7 +132,7 @@ def test_tmux_is_queried_only_once_about_image_passthrough():
     capabilities = Capabilities("auto", {"TMUX": "/tmp/tmux"})
     capabilities.write = lambda _: None
     threading.Thread(target=capabilities.graphics).start()
-    capabilities.heard("\x1bP>|tmux 3.4\x1b\\\x1b[?1;2;4c")
+    capabilities.filter_input("\x1bP>|tmux 3.4\x1b\\\x1b[?1;2;4c")
     said = mock.Mock(stdout="off xterm-kitty\n")
     with mock.patch("subprocess.run", return_value=said) as run:
         assert [capabilities.graphics() for _ in range(3)] == [None] * 3

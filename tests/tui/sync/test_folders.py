@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 
 from dfs_core.client.sync_service import state as state_module
-from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, changing, listed, place
-from dfs_core.client.sync_service.state import FolderState, Pending, Question, write_state
+from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, default_config_dir, edit_folders, load_folders
+from dfs_core.client.sync_service.state import FolderState, PendingFile, Question, write_state
 from dfs_core.local import folder_service
 from dfs_tui.cluster.connect import DEMO
 from dfs_tui.sync.render import stopped_text
-from dfs_tui.sync.tasks import reach_of
+from dfs_tui.sync.tasks import node_target
 from tests.tui.app_driver import dashboard
 
 ASKED = Question("/srv/letters", "is empty, as if a disk were not mounted", "remove 3 files from letters/", 3)
@@ -21,16 +21,16 @@ ASKED = Question("/srv/letters", "is empty, as if a disk were not mounted", "rem
 def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     """A machine with a runner, which does nothing."""
     monkeypatch.setenv("DFS_HOME", str(tmp_path / "dfs"))
-    monkeypatch.setattr(state_module, "runner_pid", lambda _: 1)
-    monkeypatch.setattr(folder_service, "keep_running", lambda: "")
+    monkeypatch.setattr(state_module, "daemon_pid", lambda _: 1)
+    monkeypatch.setattr(folder_service, "ensure_running", lambda: "")
     return tmp_path
 
 
 def keep(path: Path | str, **state: object) -> SyncedFolder:
     made = SyncedFolder(Path(path).name, str(path), Path(path).name)
-    with changing() as folders:
+    with edit_folders() as folders:
         folders.append(made)
-    write_state(FolderState(made.id, **state), place())
+    write_state(FolderState(made.id, **state), default_config_dir())
     return made
 
 
@@ -42,9 +42,9 @@ async def test_a_folder_that_needs_confirmation_is_reported_and_can_be_confirmed
     await drive.press("enter")
     assert "remove 3 files from letters/" in drive.text
     await drive.press("B")
-    await drive.until(lambda: listed()[0].wish.act == "keep")
+    await drive.until(lambda: load_folders()[0].wish.act == "keep")
     await drive.press("P")
-    await drive.until(lambda: listed()[0].paused)
+    await drive.until(lambda: load_folders()[0].paused)
     await drive.until(lambda: "paused" in drive.text)
 
 
@@ -53,12 +53,12 @@ async def test_what_is_pending_and_each_conflict_are_shown_with_both_versions_si
     copy.parent.mkdir()
     copy.write_text("tea\nmilk\nsugar\n")
     (home / "letters/tea.txt").write_text("tea\nlemon\n")
-    waiting = (Pending("store", "large", 5 << 20),)
+    waiting = (PendingFile("store", "large", 5 << 20),)
     made = keep(home / "letters", state="same", pending=waiting)
     async with dashboard() as drive:
         await drive.press("8")
         await drive.until(lambda: "large" in drive.text)
-        write_state(FolderState(made.id, "same", conflicts=(str(copy),), pending=waiting), place())
+        write_state(FolderState(made.id, "same", conflicts=(str(copy),), pending=waiting), default_config_dir())
         await drive.until(lambda: "1 conflict" in drive.text)
         assert "5.00 MiB" in drive.text
         await drive.press("enter", "enter")
@@ -71,12 +71,12 @@ async def test_what_is_pending_and_each_conflict_are_shown_with_both_versions_si
 
 def test_a_new_folder_uses_the_cluster_on_screen(home, monkeypatch):
     monkeypatch.delenv("DFS_DATA_DIR", raising=False)
-    assert reach_of("", "") == NodeTarget(), "any node of the local cluster"
-    assert reach_of("nas:7400", str(home)) == NodeTarget(connect="nas:7400", operator_dir=str(home))
-    assert reach_of(str(home), "") == NodeTarget(data_dir=str(home))
-    assert reach_of(str(home / "control.sock"), "") == NodeTarget(control=str(home / "control.sock"))
+    assert node_target("", "") == NodeTarget(), "any node of the local cluster"
+    assert node_target("nas:7400", str(home)) == NodeTarget(connect="nas:7400", operator_dir=str(home))
+    assert node_target(str(home), "") == NodeTarget(data_dir=str(home))
+    assert node_target(str(home / "control.sock"), "") == NodeTarget(control=str(home / "control.sock"))
     monkeypatch.setenv("DFS_DATA_DIR", str(home))
-    assert reach_of(str(home), "") == NodeTarget(), "this machine's own node is the usual one"
+    assert node_target(str(home), "") == NodeTarget(), "this machine's own node is the usual one"
 
 
 def test_a_stopped_sync_service_is_shown_with_the_shortcut_that_starts_it():

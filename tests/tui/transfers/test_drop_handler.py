@@ -11,7 +11,7 @@ from textual.widgets import Input
 from dfs_tui.app.command_prompt import PromptDialog
 from dfs_tui.transfers import drop_parser
 from dfs_tui.transfers.store_dialog import StoreDialog
-from dfs_tui.transfers.upload_plan import AT_ONCE_BYTES, ToStore
+from dfs_tui.transfers.upload_plan import INSTANT_BYTES_MAX, PlannedFile
 from tests.tui.app_driver import keys_of, make_tree
 
 
@@ -129,7 +129,7 @@ async def test_a_small_dropped_file_is_stored_immediately_unless_its_key_exists_
 
 async def test_undo_during_an_instant_upload_cancels_it(tmp_path, drive):
     with (tmp_path / "big.raw").open("wb") as file:
-        file.truncate(AT_ONCE_BYTES - 1)
+        file.truncate(INSTANT_BYTES_MAX - 1)
     await drive.command("drop instant")
     await drive.paste(str(tmp_path / "big.raw"))
     await drive.sees("Storing big.raw now")
@@ -148,7 +148,7 @@ async def test_undo_after_all_bytes_were_sent_waits_for_the_upload(held, tmp_pat
     confirmed = asyncio.Event()
     store = drive.app.bridge.source.store_one
 
-    async def slow(item: ToStore, moved: Callable[[int], None], *more: object) -> None:
+    async def slow(item: PlannedFile, moved: Callable[[int], None], *more: object) -> None:
         moved(item.size_bytes)
         await confirmed.wait()
         await store(item, moved, *more)

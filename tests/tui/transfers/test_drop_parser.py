@@ -130,11 +130,11 @@ def type_in(guard: BurstGuard[str], text: str, gap_s: float, start: float = 0.0)
     decided, now = list[KeyDecision[str]](), start
     for char in text:
         if guard.holding and guard.due < now:
-            decided.append(guard.settle())
+            decided.append(guard.flush())
         decided += guard.key(char, char, now)
         now += gap_s
     if guard.holding:
-        decided.append(guard.settle())
+        decided.append(guard.flush())
     passed = "".join(key for each in decided for key in each.keys)
     return passed, "".join(each.pasted for each in decided), now
 
@@ -173,7 +173,7 @@ def test_a_single_key_that_could_start_a_path_is_delayed_briefly():
     guard: BurstGuard[str] = BurstGuard()
     assert guard.key("/", "/", 1.0) == []
     assert guard.due == pytest.approx(1.0 + HOLD_S)
-    assert guard.settle().keys == ("/",)
+    assert guard.flush().keys == ("/",)
     assert not guard.holding
 
 
@@ -197,7 +197,7 @@ def test_a_path_that_arrives_in_pieces_is_joined(pauses):
     for number, (char, pause) in enumerate(zip(PATH, pauses, strict=True)):
         assert guard.key(char, char, now) == []
         now += 0.0005 if number < OPENED_KEYS else pause
-    assert guard.settle().pasted == PATH
+    assert guard.flush().pasted == PATH
 
 
 def test_a_key_some_time_after_a_path_is_a_command():

@@ -5,7 +5,7 @@ from textual import events
 
 from dfs_core.client import IfExists
 from dfs_tui.transfers.retrieve_dialog import RetrieveDialog, flat_names, shared_folder
-from dfs_tui.transfers.state import RetrieveRequested
+from dfs_tui.transfers.state import DownloadRequest
 from dfs_tui.widgets.cells import UNICODE
 from tests.tui.dialog_host import shown
 from tests.tui.values import entry_of
@@ -36,7 +36,7 @@ async def test_a_target_can_be_pasted_or_completed_and_is_never_empty():
         await dialog.press("tab")
         await dialog.sees("writes  /home/me/downloads/")
         await dialog.press("enter")
-        assert dialog.app.answers == [(RetrieveRequested(ENTRY.key, ENTRY.size, "/home/me/downloads/"),)]
+        assert dialog.app.answers == [(DownloadRequest(ENTRY.key, ENTRY.size, "/home/me/downloads/"),)]
 
 
 @pytest.mark.parametrize("text", ["/mnt/some disk/", "'/mnt/some disk/'", "/mnt/some\\ disk/"])
@@ -47,7 +47,7 @@ async def test_a_whole_path_replaces_the_proposed_folder(text):
         await dialog.press("ctrl+u")
         await dialog.write("/home/me//srv/a")
         await dialog.press("enter")
-        assert dialog.app.answers == [(RetrieveRequested(ENTRY.key, ENTRY.size, "/srv/a"),)]
+        assert dialog.app.answers == [(DownloadRequest(ENTRY.key, ENTRY.size, "/srv/a"),)]
 
 
 MANY = [entry_of("photos/2024/a.raw", 1, 5 << 20, 0.0, 3), entry_of("photos/2025/x/b.raw", 2, 7 << 20, 0.0, 3)]

@@ -7,11 +7,11 @@ from dfs_core.util.rate import Rate
 from dfs_tui.cluster.events import TransferAdvanced, TransferEnded, TransferHeld, TransferPrioritised, TransferQueued
 from dfs_tui.cluster.types import Direction, TransferState
 from dfs_tui.transfers import state
-from dfs_tui.transfers.render import priority_words
+from dfs_tui.transfers.render import priority_message
 from dfs_tui.transfers.state import (
     ENDED_MAX,
     LINGER_S,
-    NAMES,
+    TAB_NAMES,
     Transfer,
     Transfers,
     in_order,
@@ -27,7 +27,7 @@ QUEUED = TransferQueued("own/1", Direction.STORE, "photos/", 1000, 2, frozenset(
 
 
 def own(now: float = 0.0) -> Transfers:
-    return state.after({}, QUEUED, now)
+    return state.apply_event({}, QUEUED, now)
 
 
 def told(state: TransferState = TransferState.ACTIVE, key: str = "x", done: int = 10) -> NodeTransfer:
@@ -40,49 +40,51 @@ def one(book: Transfers) -> Transfer:
 
 
 def test_events_about_ended_or_unknown_transfers_change_nothing():
-    ended = state.after(own(), TransferEnded("own/1", TransferState.FAILED, "disk full"), 9.0)
+    ended = state.apply_event(own(), TransferEnded("own/1", TransferState.FAILED, "disk full"), 9.0)
     for book, name in ((ended, "own/1"), (ended, "?"), ({}, "?")):
-        assert state.after(book, TransferAdvanced(name, 5, 0), 10.0) == book
-        assert state.after(book, TransferEnded(name, TransferState.DONE), 10.0) == book
+        assert state.apply_event(book, TransferAdvanced(name, 5, 0), 10.0) == book
+        assert state.apply_event(book, TransferEnded(name, TransferState.DONE), 10.0) == book
 
 
 def test_a_report_about_an_own_transfer_adds_durable_bytes_but_no_row():
-    book = state.reported(own(), "n1", told(key="photos/b"), 1.0)
+    book = state.apply_report(own(), "n1", told(key="photos/b"), 1.0)
     assert one(book).node_progress.chunks == {"a": 1}
-    assert (one(book).node_progress.safe_bytes, one(book).safe_bytes) == (10, 0), "no more is safe than has left"
-    book = state.after(book, TransferAdvanced("own/1", 400, 1, stored_bytes=300), 2.0)
-    assert one(book).safe_bytes == 300
+    assert (one(book).node_progress.durable_bytes, one(book).durable_bytes) == (10, 0), "no more is safe than has left"
+    book = state.apply_event(book, TransferAdvanced("own/1", 400, 1, stored_bytes=300), 2.0)
+    assert one(book).durable_bytes == 300
     assert one(book).own
 
 
 def test_small_files_that_a_node_reports_by_their_folder_add_no_row():
-    assert one(state.reported(own(), "n1", told(key="photos/"), 1.0)).own
-    assert one(state.reported(of_two_folders(), "n1", told(key="/"), 1.0)).own
+    assert one(state.apply_report(own(), "n1", told(key="photos/"), 1.0)).own
+    assert one(state.apply_report(of_two_folders(), "n1", told(key="/"), 1.0)).own
     for folder in ("photos/older/", "/"):
-        assert len(state.reported(own(), "n1", told(key=folder), 1.0)) == 2
-    mine = state.after(of_two_folders(), TransferEnded("own/1", TransferState.DONE), 9.0)
-    assert one(state.reported(mine, "n1", told(TransferState.DONE, "/", 100), 60.0)).own, "copies are made afterwards"
+        assert len(state.apply_report(own(), "n1", told(key=folder), 1.0)) == 2
+    mine = state.apply_event(of_two_folders(), TransferEnded("own/1", TransferState.DONE), 9.0)
+    assert one(state.apply_report(mine, "n1", told(TransferState.DONE, "/", 100), 60.0)).own, (
+        "copies are made afterwards"
+    )
 
 
 def of_two_folders() -> Transfers:
-    return state.after({}, replace(QUEUED, keys=frozenset(("photos/a", "notes/b"))), 0.0)
+    return state.apply_event({}, replace(QUEUED, keys=frozenset(("photos/a", "notes/b"))), 0.0)
 
 
 @pytest.mark.parametrize("key", ["/", "photos/", "photos/a"])
 def test_what_others_store_later_under_the_same_name_has_its_own_row(key):
-    mine = state.after(of_two_folders(), TransferEnded("own/1", TransferState.DONE), 9.0)
-    book = state.reported(mine, "n1", told(key=key), 60.0)
-    book = state.reported(book, "n1", told(TransferState.DONE, key, 100), 61.0)
+    mine = state.apply_event(of_two_folders(), TransferEnded("own/1", TransferState.DONE), 9.0)
+    book = state.apply_report(mine, "n1", told(key=key), 60.0)
+    book = state.apply_report(book, "n1", told(TransferState.DONE, key, 100), 61.0)
     assert book["own/1"] == mine["own/1"]
     assert (book["n1/t1"].name, book["n1/t1"].state) == (key, TransferState.DONE)
 
 
 def test_a_report_about_another_clients_transfer_or_the_other_direction_adds_a_row():
     retrieve = transfer_of("t2", Direction.RETRIEVE, "photos/a", TransferState.ACTIVE, 1, 10)
-    assert len(state.reported(own(), "n1", retrieve, 1.0)) == 2
-    book = state.reported({}, "n1", told(), 10.0)
+    assert len(state.apply_report(own(), "n1", retrieve, 1.0)) == 2
+    book = state.apply_report({}, "n1", told(), 10.0)
     assert (one(book).id, one(book).own, one(book).begun_at, one(book).done_bytes) == ("n1/t1", False, 8.0, 10)
-    book = state.reported(book, "n1", told(TransferState.DONE, done=100), 11.0)
+    book = state.apply_report(book, "n1", told(TransferState.DONE, done=100), 11.0)
     assert (one(book).state, one(book).ended_at) == (TransferState.DONE, 11.0)
 
 
@@ -90,8 +92,8 @@ def test_the_number_of_ended_transfers_is_limited():
     book: Transfers = {}
     for number in range(ENDED_MAX + 5):
         name = f"own/{number}"
-        book = state.after(book, TransferQueued(name, Direction.STORE, "k", 1, 1), number)
-        book = state.after(book, TransferEnded(name, TransferState.DONE), float(number))
+        book = state.apply_event(book, TransferQueued(name, Direction.STORE, "k", 1, 1), number)
+        book = state.apply_event(book, TransferEnded(name, TransferState.DONE), float(number))
     assert len(book) == ENDED_MAX
     assert "own/4" not in book
     assert "own/5" in book
@@ -100,11 +102,11 @@ def test_the_number_of_ended_transfers_is_limited():
 def book_of_all_states() -> Transfers:
     book: Transfers = {}
     for number in range(4):
-        book = state.after(book, TransferQueued(f"own/{number}", Direction.STORE, "k", 1000, 1), float(number))
-    book = state.after(book, TransferAdvanced("own/2", 0, 0), 4.0)
-    book = state.after(book, TransferAdvanced("own/2", 500, 0), 5.0)
-    book = state.after(book, TransferEnded("own/0", TransferState.FAILED, "no"), 6.0)
-    return state.after(book, TransferEnded("own/1", TransferState.DONE), 7.0)
+        book = state.apply_event(book, TransferQueued(f"own/{number}", Direction.STORE, "k", 1000, 1), float(number))
+    book = state.apply_event(book, TransferAdvanced("own/2", 0, 0), 4.0)
+    book = state.apply_event(book, TransferAdvanced("own/2", 500, 0), 5.0)
+    book = state.apply_event(book, TransferEnded("own/0", TransferState.FAILED, "no"), 6.0)
+    return state.apply_event(book, TransferEnded("own/1", TransferState.DONE), 7.0)
 
 
 def test_running_transfers_come_first_and_the_home_screen_omits_those_that_ended_a_while_ago():
@@ -126,29 +128,29 @@ def test_the_summary_adds_up_running_transfers():
 
 
 def test_a_lost_link_fails_only_the_transfers_reported_by_its_node():
-    book = state.reported(own(), "n1", told(), 1.0)
-    book = state.reported(book, "n2", told(), 1.0)
-    book = state.link_gone(book, "n1", 2.0)
+    book = state.apply_report(own(), "n1", told(), 1.0)
+    book = state.apply_report(book, "n2", told(), 1.0)
+    book = state.fail_lost_transfers(book, "n1", 2.0)
     assert {name: t.ended for name, t in book.items()} == {"own/1": False, "n1/t1": True, "n2/t1": False}
 
 
 def test_a_priority_moves_only_waiting_transfers():
-    waiting = state.after(book_of_all_states(), TransferQueued("own/8", Direction.STORE, "late", 1, 1), 9.0)
+    waiting = state.apply_event(book_of_all_states(), TransferQueued("own/8", Direction.STORE, "late", 1, 1), 9.0)
     assert [t.id for t in in_order(waiting.values())][:3] == ["own/2", "own/3", "own/8"]
     for name in waiting:
-        waiting = state.after(waiting, TransferPrioritised(name, 2 if name == "own/8" else 0), 0.0)
+        waiting = state.apply_event(waiting, TransferPrioritised(name, 2 if name == "own/8" else 0), 0.0)
     assert [t.id for t in in_order(waiting.values())][:3] == ["own/2", "own/8", "own/3"]
     assert waiting["own/8"].priority == 2
-    over = state.after(waiting, TransferPrioritised("own/0", 5), 0.0)
+    over = state.apply_event(waiting, TransferPrioritised("own/0", 5), 0.0)
     assert over["own/0"].priority == 0
 
 
 def test_only_a_transfer_with_remaining_files_waits():
-    book = state.after({}, TransferQueued("own/1", Direction.STORE, "x", 10, 2), 0.0)
+    book = state.apply_event({}, TransferQueued("own/1", Direction.STORE, "x", 10, 2), 0.0)
     assert book["own/1"].waits
-    book = state.after(book, TransferAdvanced("own/1", 1, 0), 0.0)
+    book = state.apply_event(book, TransferAdvanced("own/1", 1, 0), 0.0)
     assert book["own/1"].waits, "one of its two files is still to begin"
-    book = state.after(book, TransferAdvanced("own/1", 5, 1), 0.0)
+    book = state.apply_event(book, TransferAdvanced("own/1", 5, 1), 0.0)
     assert not book["own/1"].waits
 
 
@@ -161,18 +163,18 @@ def test_the_mean_rate_of_a_paused_transfer_counts_from_its_continuation():
         (60.0, TransferAdvanced("own/1", 600, 0)),
         (64.0, TransferEnded("own/1", TransferState.DONE)),
     ):
-        book = state.after(book, event, now)
+        book = state.apply_event(book, event, now)
     assert book["own/1"].mean_per_s == 100
 
 
 def test_a_priority_is_described_by_its_effect():
-    assert priority_words("x", 2) == "x goes before others (+2); running files continue"
-    assert priority_words("x", 0) == "x goes in the default order"
-    assert priority_words("They", -1, many=True) == "They go after others (-1); running files continue"
+    assert priority_message("x", 2) == "x goes before others (+2); running files continue"
+    assert priority_message("x", 0) == "x goes in the default order"
+    assert priority_message("They", -1, many=True) == "They go after others (-1); running files continue"
 
 
 def test_every_transfer_is_in_one_tab_besides_all_and_tabs_can_be_cycled():
     every = [Transfer(each, Direction.STORE, "x", each, 1, Rate.begin(0.0), 0.0, own=True) for each in TransferState]
-    assert sorted(found.state for tab in NAMES for found in in_tab(every, tab)) == sorted([*TransferState] * 2)
+    assert sorted(found.state for tab in TAB_NAMES for found in in_tab(every, tab)) == sorted([*TransferState] * 2)
     assert {found.state for found in in_tab(every, "active")} == {TransferState.ACTIVE, TransferState.PAUSED}
-    assert (next_tab("all", -1), next_tab(NAMES[-1], 1)) == (NAMES[-1], "all")
+    assert (next_tab("all", -1), next_tab(TAB_NAMES[-1], 1)) == (TAB_NAMES[-1], "all")

@@ -4,8 +4,8 @@ import shutil
 import threading
 from pathlib import Path
 
-from dfs_tui.app.saved_state import SavedSettings, written
-from dfs_tui.transfers.actions import downloads
+from dfs_tui.app.saved_state import SavedState, state_to_json
+from dfs_tui.transfers.actions import default_download_dir
 from tests.tui.app_driver import dashboard, make_tree
 
 
@@ -48,24 +48,24 @@ async def test_the_next_run_suggests_the_last_target_folder(tmp_path):
         await drive.press("4", "r")
         await drive.enter(f"{tmp_path}/file/", instead=True)
         await drive.sees("was not retrieved")
-        assert (drive.app.preferences.remembered.place, drive.app.bridge.transfers) == ("", {}), "it was not used"
+        assert (drive.app.preferences.saved_state.place, drive.app.bridge.transfers) == ("", {}), "it was not used"
         await drive.press("r")
         await drive.enter(f"{folder}/back.raw", instead=True)
         await drive.until(lambda: f"{folder}/" in state.read_text())
     async with dashboard(state=state) as drive:
-        await drive.until(lambda: drive.app.transfers.downloads == f"{folder}/")
+        await drive.until(lambda: drive.app.transfers.download_dir == f"{folder}/")
         await drive.press("r")
         assert "mine/" in drive.text
     shutil.rmtree(folder)
     folder.write_text("a file now")
     async with dashboard(state=state) as drive:
         await drive.sees("is no longer a directory")
-        assert drive.app.transfers.downloads == downloads()
-        assert drive.app.preferences.remembered.place == f"{folder}/", "it may be there again the next time"
+        assert drive.app.transfers.download_dir == default_download_dir()
+        assert drive.app.preferences.saved_state.place == f"{folder}/", "it may be there again the next time"
 
 
 async def test_a_target_on_a_disk_that_hangs_does_not_block_the_dashboard(tmp_path, monkeypatch):
-    (tmp_path / "state.json").write_text(written(SavedSettings(place="/dead/mount/", flat=True)))
+    (tmp_path / "state.json").write_text(state_to_json(SavedState(place="/dead/mount/", flat=True)))
     hangs = threading.Event()
     monkeypatch.setattr(Path, "is_dir", lambda path: hangs.wait() if str(path) == "/dead/mount" else False)
     async with dashboard(state=tmp_path / "state.json") as drive:
@@ -87,6 +87,6 @@ async def test_storing_is_disabled_while_most_nodes_are_down():
 
 def test_files_are_retrieved_to_the_downloads_folder_if_it_exists(tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", str(tmp_path))
-    assert downloads() == "~/"
+    assert default_download_dir() == "~/"
     (tmp_path / "Downloads").mkdir()
-    assert downloads() == "~/Downloads/"
+    assert default_download_dir() == "~/Downloads/"

@@ -7,26 +7,26 @@ from textual import events
 
 from dfs_core.client.excludes import Excluded
 from dfs_tui.transfers import store_dialog
-from dfs_tui.transfers.state import StoreRequested
+from dfs_tui.transfers.state import UploadRequest
 from dfs_tui.transfers.store_dialog import StoreDialog
-from dfs_tui.transfers.upload_plan import ALL, Found, Scan, Skipped, plan
+from dfs_tui.transfers.upload_plan import NO_EXCLUDES, Scan, ScannedFile, SkippedPath, plan
 from dfs_tui.widgets.cells import UNICODE
 from tests.tui.dialog_host import shown
 from tests.tui.values import entry_of
 
-FOLDER = tuple(Found(f"/d/pics/{number:02}.raw", f"pics/{number:02}.raw", 1 << 20) for number in range(9))
+FOLDER = tuple(ScannedFile(f"/d/pics/{number:02}.raw", f"pics/{number:02}.raw", 1 << 20) for number in range(9))
 WHY = "a key must be valid UTF-8: 'pics/invalid-name-that-is-rather-long.txt'"
-SKIPPED = tuple(Skipped(f"/d/pics/lock{number}", WHY) for number in range(5))
+SKIPPED = tuple(SkippedPath(f"/d/pics/lock{number}", WHY) for number in range(5))
 
 
-async def scan(paths, excluded=ALL):
+async def scan(paths, excluded=NO_EXCLUDES):
     if paths == ("/slow",):
         return "the disk did not answer within 5 s"
     if "[" in excluded.patterns:
         return "not a valid pattern: ["
-    files: list[Found] = []
+    files: list[ScannedFile] = []
     for path in paths:
-        files += {"/d/pics": FOLDER, "/empty": ()}.get(path, [Found(path, path.rpartition("/")[2], 100)])
+        files += {"/d/pics": FOLDER, "/empty": ()}.get(path, [ScannedFile(path, path.rpartition("/")[2], 100)])
     kept = tuple(file for file in files if file.name.rpartition("/")[2] not in excluded.patterns)
     return Scan(tuple(paths), kept[excluded.caches :], SKIPPED if "/d/pics" in paths else ())
 
@@ -40,7 +40,7 @@ async def dropped(text):
 
 
 def dialog_of(*paths, room=lambda _: (3, 1 << 40), existing=()):
-    cluster = {"room": room, "existing": existing}
+    cluster = {"free_space": room, "existing": existing}
     return StoreDialog(paths, scan=scan, list_folder=listed, dropped=dropped, glyphs=UNICODE, **cluster)
 
 
@@ -86,7 +86,7 @@ async def test_an_unreadable_path_is_reported_and_can_be_replaced_by_typing_or_i
         await dialog.press("j", "s")
         await dialog.sees("9 files")
         await dialog.press("enter")
-        assert isinstance(dialog.app.answers[0], StoreRequested)
+        assert isinstance(dialog.app.answers[0], UploadRequest)
 
 
 async def test_ctrl_t_selects_what_happens_to_existing_keys():

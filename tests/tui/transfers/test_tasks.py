@@ -28,26 +28,26 @@ from dfs_core.client.folders.store import no_turn
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.source import with_names
 from dfs_tui.cluster.types import TransferState
-from dfs_tui.transfers.progress import RETRIEVE, STORE, StoreTally, advised
-from dfs_tui.transfers.state import RetrieveRequested, StoreRequested
+from dfs_tui.transfers.progress import DOWNLOAD_ADVICE, UPLOAD_ADVICE, UploadTracker, with_advice
+from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.tasks import PauseGate, PrioritySlots, retrieve_line, store_line
-from dfs_tui.transfers.upload_plan import Found, Scan, ToStore, plan
+from dfs_tui.transfers.upload_plan import PlannedFile, Scan, ScannedFile, plan
 from tests.tui.values import entry_of
 from tests.tui.worlds import HandClock, RealSource
 from tests.world import until
 
 
 def test_a_transfer_is_described_as_its_command():
-    one = StoreRequested(plan(Scan(("/d/a b",), (Found("/d/a b", "a b", 1),)), "x/y", ()), "/d/a b")
+    one = UploadRequest(plan(Scan(("/d/a b",), (ScannedFile("/d/a b", "a b", 1),)), "x/y", ()), "/d/a b")
     assert store_line(one) == "dfs-core store '/d/a b' --key x/y"
     home = str(Path.home())
-    scan = Scan((home,), (Found("/d/1", "d/1", 1), Found("/d/2", "d/2", 1)))
-    many = StoreRequested(plan(scan, "", ()), f"{home}/d")
+    scan = Scan((home,), (ScannedFile("/d/1", "d/1", 1), ScannedFile("/d/2", "d/2", 1)))
+    many = UploadRequest(plan(scan, "", ()), f"{home}/d")
     assert store_line(many) == "dfs-core store -r ~/d"
-    some = StoreRequested(plan(scan, "x/", ()), f"{home}/d", "x/", Excluded(("*.tmp", "!a b"), caches=True))
+    some = UploadRequest(plan(scan, "x/", ()), f"{home}/d", "x/", Excluded(("*.tmp", "!a b"), caches=True))
     assert store_line(some) == "dfs-core store -r ~/d --prefix x --exclude '*.tmp' --exclude '!a b' --exclude-caches"
-    assert retrieve_line(RetrieveRequested("a b", 1, "/x/")) == "dfs-core retrieve 'a b' -o /x/ --if-exists number"
-    older = RetrieveRequested("a", 1, "/x", version=4, if_exists=IfExists.REPLACE)
+    assert retrieve_line(DownloadRequest("a b", 1, "/x/")) == "dfs-core retrieve 'a b' -o /x/ --if-exists number"
+    older = DownloadRequest("a", 1, "/x", version=4, if_exists=IfExists.REPLACE)
     assert retrieve_line(older) == "dfs-core retrieve a -o /x --version 4 --if-exists replace"
 
 
@@ -61,8 +61,8 @@ async def test_an_existing_file_is_kept_skipped_or_replaced(world, tmp_path):
         (IfExists.REPLACE, out, TransferState.DONE),
     ):
         assert out.read_text() == "mine"
-        wanted = RetrieveRequested(world.key("x.md"), 5, f"{tmp_path}/", if_exists=if_exists)
-        assert await bridge.own.retrieve(wanted) == str(written)
+        wanted = DownloadRequest(world.key("x.md"), 5, f"{tmp_path}/", if_exists=if_exists)
+        assert await bridge.own_transfers.retrieve(wanted) == str(written)
         bridge.pump()
         assert [*bridge.transfers.values()][-1].state is state
     assert out.read_text() == (tmp_path / "x-2.md").read_text() == "hello"
@@ -74,7 +74,7 @@ async def test_a_folder_is_retrieved_also_by_a_dashboard_that_only_reads(world, 
     await world.put("pics/large", data=bytes(9 << 20))
     bridge = Bridge(RealSource(world.client), HandClock(), read_only=True)
     keys = frozenset(world.key(name) for name in ("pics/a", "pics/sub/b", "pics/large"))
-    assert await bridge.own.retrieve(RetrieveRequested(world.key("pics/"), 10, f"{tmp_path}/", keys=keys))
+    assert await bridge.own_transfers.retrieve(DownloadRequest(world.key("pics/"), 10, f"{tmp_path}/", keys=keys))
     assert (tmp_path / "pics/sub/b").read_bytes() == b"hello"
     assert (tmp_path / "pics/large").stat().st_size == 9 << 20
     bridge.pump()
@@ -86,8 +86,8 @@ async def test_a_folder_that_cannot_be_retrieved_whole_names_the_file_that_is_mi
     await world.put("pics/a", "pics/b", "pics/c")
     (tmp_path / "pics" / "b" / "in the way").mkdir(parents=True)
     bridge = Bridge(RealSource(world.client), HandClock())
-    assert not await bridge.own.retrieve(
-        RetrieveRequested(world.key("pics/"), 3, f"{tmp_path}/", if_exists=IfExists.REPLACE)
+    assert not await bridge.own_transfers.retrieve(
+        DownloadRequest(world.key("pics/"), 3, f"{tmp_path}/", if_exists=IfExists.REPLACE)
     )
     bridge.pump()
     said = [*bridge.log.lines.values()][-1].text
@@ -96,19 +96,19 @@ async def test_a_folder_that_cannot_be_retrieved_whole_names_the_file_that_is_mi
 
 async def test_a_file_that_cannot_be_retrieved_says_why_and_what_to_do(world, tmp_path):
     bridge = Bridge(RealSource(world.client), HandClock())
-    assert not await bridge.own.retrieve(RetrieveRequested("nothing", 5, f"{tmp_path}/"))
+    assert not await bridge.own_transfers.retrieve(DownloadRequest("nothing", 5, f"{tmp_path}/"))
     bridge.pump()
     (failed,) = bridge.transfers.values()
     assert failed.text.startswith("no such key: 'nothing'")
     assert failed.text.endswith("The key has been removed. Nothing was written")
 
 
-FILES = [ToStore(f"/d/{name}", name, 10) for name in "abcd"]
+FILES = [PlannedFile(f"/d/{name}", name, 10) for name in "abcd"]
 
 
 def test_upload_progress_counts_files_and_never_decreases():
     told: list[tuple[int, int, int]] = []
-    tally = StoreTally(FILES, [ToStore("/d", "folder", 0)], lambda *through: told.append(through), no_turn, {})
+    tally = UploadTracker(FILES, [PlannedFile("/d", "folder", 0)], lambda *through: told.append(through), no_turn, {})
     assert len(tally.begin()) == 5
     tally.moved(10)
     tally.stored(FoundFile("/d/a", "a", Path("/").stat()), entry_of("a", 1, 10, 0.0))
@@ -122,7 +122,7 @@ def test_upload_progress_counts_files_and_never_decreases():
     tally.moved(5)
     tally.unchanged(FoundFile("/d/b", "b", Path("/").stat()), entry_of("b", 1, 10, 0.0))
     assert told[-1] == (20, 2, 20)
-    assert tally.left() == FILES[2:]
+    assert tally.remaining() == FILES[2:]
     assert tally.same == {"b"}
 
 
@@ -130,14 +130,14 @@ async def test_a_paused_transfer_lets_others_run():
     turns, gate, end, begun = PrioritySlots(1), PauseGate(), asyncio.Event(), asyncio.Event()
 
     async def move() -> None:
-        async with turns.turn(lambda: 0):
+        async with turns.slot(lambda: 0):
             begun.set()
             await end.wait()
 
     running = asyncio.create_task(gate.run_unpaused(move))
     await begun.wait()
     gate.pause()
-    async with asyncio.timeout(5), turns.turn(lambda: 0):
+    async with asyncio.timeout(5), turns.slot(lambda: 0):
         assert not running.done()
     gate.resume()
     end.set()
@@ -193,7 +193,7 @@ class Waiters:
             await asyncio.sleep(0)
 
     async def _wait(self, name: str) -> None:
-        async with self.turns.turn(lambda: self.ranks.get(name, 0)):
+        async with self.turns.slot(lambda: self.ranks.get(name, 0)):
             self.had.append(name)
             await self.ends[name].wait()
 
@@ -223,7 +223,7 @@ async def test_a_cancelled_waiting_transfer_takes_no_slot():
 
 async def test_the_slot_of_a_transfer_cancelled_as_it_is_granted_goes_to_the_next():
     waiters = Waiters(1)
-    async with waiters.turns.turn(lambda: 0):
+    async with waiters.turns.slot(lambda: 0):
         await waiters.come("b", "c")
     waiters.tasks["b"].cancel()  # it was given the turn just now, and does not know yet
     await until(lambda: waiters.had == ["c"])
@@ -236,27 +236,39 @@ ID, CHUNK = "ab" * 32, "cd" * 32
 @pytest.mark.parametrize(
     ("advice", "error", "said"),
     [
-        (STORE, NotEnoughCopies(2, 1, {ID: "its disk is full"}), ("1 of 2", "n2: its disk", "Uploaded data is kept")),
-        (STORE, NoMajority([ID]), ("unreachable: n2", "R sends only what is missing")),
-        (STORE, StoreFull("/data is full"), ("/data is full", "R sends")),
-        (STORE, PeerUnreachable(ID, "the link broke"), ("n2: the link broke", "R sends")),
-        (STORE, FileUnusable("/a.raw", "Permission denied"), ("/a.raw: Permission denied", "fix the cause")),
-        (STORE, OutcomeUnknown("00ff"), ("not known", "Check in Keys")),
-        (STORE, Cancelled("somebody else cancelled it"), ("somebody else cancelled it",)),
-        (RETRIEVE, KeyNotFound("a"), ("'a'", "has been removed", "Nothing was written")),
-        (RETRIEVE, VersionNotFound("a", 3), ("no version 3", "h shows")),
-        (RETRIEVE, ChunkCorrupt(CHUNK, f"every node ({ID[:12]})"), (CHUNK[:12], "damaged", "(n2)", "Nothing was")),
-        (RETRIEVE, ChunkNotFound(CHUNK), (CHUNK[:12], "any reachable node", "h has older versions")),
-        (RETRIEVE, IntegrityError("it does not hash to b3"), ("does not hash", "R retrieves it again")),
-        (RETRIEVE, FileUnusable("/dl", "Read-only file system"), ("/dl: Read-only", "r for another destination")),
         (
-            RETRIEVE,
+            UPLOAD_ADVICE,
+            NotEnoughCopies(2, 1, {ID: "its disk is full"}),
+            ("1 of 2", "n2: its disk", "Uploaded data is kept"),
+        ),
+        (UPLOAD_ADVICE, NoMajority([ID]), ("unreachable: n2", "R sends only what is missing")),
+        (UPLOAD_ADVICE, StoreFull("/data is full"), ("/data is full", "R sends")),
+        (UPLOAD_ADVICE, PeerUnreachable(ID, "the link broke"), ("n2: the link broke", "R sends")),
+        (UPLOAD_ADVICE, FileUnusable("/a.raw", "Permission denied"), ("/a.raw: Permission denied", "fix the cause")),
+        (UPLOAD_ADVICE, OutcomeUnknown("00ff"), ("not known", "Check in Keys")),
+        (UPLOAD_ADVICE, Cancelled("somebody else cancelled it"), ("somebody else cancelled it",)),
+        (DOWNLOAD_ADVICE, KeyNotFound("a"), ("'a'", "has been removed", "Nothing was written")),
+        (DOWNLOAD_ADVICE, VersionNotFound("a", 3), ("no version 3", "h shows")),
+        (
+            DOWNLOAD_ADVICE,
+            ChunkCorrupt(CHUNK, f"every node ({ID[:12]})"),
+            (CHUNK[:12], "damaged", "(n2)", "Nothing was"),
+        ),
+        (DOWNLOAD_ADVICE, ChunkNotFound(CHUNK), (CHUNK[:12], "any reachable node", "h has older versions")),
+        (DOWNLOAD_ADVICE, IntegrityError("it does not hash to b3"), ("does not hash", "R retrieves it again")),
+        (
+            DOWNLOAD_ADVICE,
+            FileUnusable("/dl", "Read-only file system"),
+            ("/dl: Read-only", "r for another destination"),
+        ),
+        (
+            DOWNLOAD_ADVICE,
             PeerUnreachable(ID, f"chunk {CHUNK[:12]} is on no reachable node"),
             ("n2", "Downloaded data is kept"),
         ),
     ],
 )
 def test_a_failure_names_node_and_chunk_briefly_and_says_what_to_do(advice, error, said):
-    text = advised(error, with_names(str(error), {ID: "n2"}), advice)
+    text = with_advice(error, with_names(str(error), {ID: "n2"}), advice)
     assert all(words in text for words in said), text
     assert CHUNK not in text

@@ -6,17 +6,17 @@ import tempfile
 
 import pytest
 
-from dfs_tui.transfers.temp_dirs import PrivateFolder
+from dfs_tui.transfers.temp_dirs import PrivateTempDir
 
 CODE = """
 import os
-from dfs_tui.transfers.temp_dirs import PrivateFolder, changed_at, note_opened
-kept = PrivateFolder()
+from dfs_tui.transfers.temp_dirs import PrivateTempDir, mtime_ns, mark_opened
+kept = PrivateTempDir()
 for name in ("changed", "exported", "as it was"):
     file = kept.path / name.replace(" ", "-") / "letter.odt"
     file.parent.mkdir()
     file.write_text("dear")
-    note_opened(file, changed_at(file) - (name == "changed"))
+    mark_opened(file, mtime_ns(file) - (name == "changed"))
     if name == "exported": file.with_suffix(".pdf").touch()
 if "crash" in os.environ: os._exit(9)
 """
@@ -27,7 +27,7 @@ def test_only_opened_files_with_changes_that_are_not_stored_outlive_their_proces
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     env = {"TMPDIR": str(tmp_path)} | ({"crash": "1"} if crash else {})
     subprocess.run([sys.executable, "-c", CODE], env=env, check=False)
-    with PrivateFolder() as folder, PrivateFolder():  # a second one leaves that of a living process alone
+    with PrivateTempDir() as folder, PrivateTempDir():  # a second one leaves that of a living process alone
         assert folder.is_dir()
         left = {file.parent.name for file in tmp_path.rglob("letter.odt") if file.read_text()}
         assert left == {"changed", "exported"}
@@ -38,16 +38,16 @@ def test_other_folders_are_left_alone(tmp_path, monkeypatch):
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     other = tmp_path / "dfs-tui-notes-1"
     other.mkdir()
-    with PrivateFolder():
+    with PrivateTempDir():
         assert other.is_dir()
 
 
 def test_the_folder_of_a_process_in_a_container_is_left_alone(tmp_path, monkeypatch):
     """Its number means another process here, or none."""
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
-    with PrivateFolder() as folder:
+    with PrivateTempDir() as folder:
         seen = folder.rename(tmp_path / f"dfs-tui-{2**31 - 1}-x")
-        with PrivateFolder():
+        with PrivateTempDir():
             assert seen.is_dir()
-    with PrivateFolder():
+    with PrivateTempDir():
         assert seen.is_dir() is False

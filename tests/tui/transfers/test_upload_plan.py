@@ -4,23 +4,23 @@ import pytest
 
 from dfs_core.limits import KEY_BYTES_MAX
 from dfs_tui.transfers.upload_plan import (
-    AT_ONCE_BYTES,
+    INSTANT_BYTES_MAX,
     Conflict,
-    Found,
     Scan,
-    Skipped,
-    at_once,
+    ScannedFile,
+    SkippedPath,
     conflict_line,
+    instant_plan,
     key_problem,
     plan,
-    room_lines,
+    space_lines,
     suggestion,
 )
 from dfs_tui.widgets.cells import ASCII, text_of
 from dfs_tui.widgets.path_completion import free_name
 
-BEACH = Found("/pics/beach.raw", "beach.raw", 100)
-FOLDER = (Found("/pics/2024/a.raw", "2024/a.raw", 10), Found("/pics/2024/sub/b.raw", "2024/sub/b.raw", 20))
+BEACH = ScannedFile("/pics/beach.raw", "beach.raw", 100)
+FOLDER = (ScannedFile("/pics/2024/a.raw", "2024/a.raw", 10), ScannedFile("/pics/2024/sub/b.raw", "2024/sub/b.raw", 20))
 
 
 SINGLE = Scan(("/pics/beach.raw",), (BEACH,))
@@ -48,10 +48,10 @@ def test_a_single_file_suggests_its_own_name_and_several_suggest_nothing():
 
 
 def test_the_plan_counts_what_it_will_do():
-    made = plan(Scan(MANY.roots, FOLDER, (Skipped("/pics/2024/lock", "not readable"),)), "p", {"p/2024/a.raw"})
+    made = plan(Scan(MANY.roots, FOLDER, (SkippedPath("/pics/2024/lock", "not readable"),)), "p", {"p/2024/a.raw"})
     assert (made.size_bytes, made.existing, made.name, made.problem) == (30, 1, "p/2024/", "")
     assert [left.why for left in made.skipped] == ["not readable"]
-    two = Scan(("/a", "/b"), (Found("/a", "a", 1), Found("/b", "b", 1)))
+    two = Scan(("/a", "/b"), (ScannedFile("/a", "a", 1), ScannedFile("/b", "b", 1)))
     assert plan(two, "", ()).name == "2 files", "they have no folder in common"
 
 
@@ -61,7 +61,7 @@ def test_changed_files_or_all_of_them_get_a_new_version():
 
 
 def test_a_renamed_file_gets_a_free_key_that_is_unique_in_the_drop():
-    files = tuple(Found(f"/d/{name}", f"d.x/{name}", 1) for name in ("a.txt", "a-2.txt", "plain"))
+    files = tuple(ScannedFile(f"/d/{name}", f"d.x/{name}", 1) for name in ("a.txt", "a-2.txt", "plain"))
     there = {"d.x/a.txt", "d.x/a-3.txt", "d.x/plain", "d.x/plain-2"}
     made = plan(Scan(("/d",), files), "", there, conflict=Conflict.RENAME)
     assert [file.key for file in made.files] == ["d.x/a-4.txt", "d.x/a-2.txt", "d.x/plain-3"]
@@ -75,27 +75,27 @@ def test_excluded_files_are_not_stored_and_the_others_keep_their_folder():
 
 
 def test_only_a_single_small_new_file_is_stored_without_a_dialog():
-    made = at_once(SINGLE, "", (), 3, 300)
+    made = instant_plan(SINGLE, "", (), 3, 300)
     assert [file.key for file in made.files] == ["beach.raw"]
-    assert at_once(SINGLE, "", (), 3, -1) == made, "no room is not known of"
-    large = Found("/pics/beach.raw", "beach.raw", AT_ONCE_BYTES)
-    odd = Found("/pics/\udcff", "\udcff", 1)
+    assert instant_plan(SINGLE, "", (), 3, -1) == made, "no room is not known of"
+    large = ScannedFile("/pics/beach.raw", "beach.raw", INSTANT_BYTES_MAX)
+    odd = ScannedFile("/pics/\udcff", "\udcff", 1)
     for scan, existing, free_bytes in (
         (MANY, (), 1000),
         (SINGLE, ("beach.raw",), 1000),
         (SINGLE, (), 299),
         (Scan(SINGLE.roots, (large,)), (), 1 << 40),
         (Scan(SINGLE.roots, (odd,)), (), 1 << 40),
-        (Scan(SINGLE.roots, (BEACH,), (Skipped("/pics/x", "a fifo"),)), (), 1000),
+        (Scan(SINGLE.roots, (BEACH,), (SkippedPath("/pics/x", "a fifo"),)), (), 1000),
         (Scan((), ()), (), 1000),
     ):
-        assert at_once(scan, "", existing, 3, free_bytes) is None
+        assert instant_plan(scan, "", existing, 3, free_bytes) is None
 
 
 def test_a_plan_for_nothing_or_with_two_files_for_one_key_is_refused():
     assert plan(Scan(("/empty",), ()), "", ()).problem == "there is nothing to store"
     assert plan(MANY, "", (), left_out={file.path for file in FOLDER}).problem.startswith("all files are excluded")
-    two = Scan(("/x/a", "/y/a"), (Found("/x/a", "a", 1), Found("/y/a", "a", 1)))
+    two = Scan(("/x/a", "/y/a"), (ScannedFile("/x/a", "a", 1), ScannedFile("/y/a", "a", 1)))
     assert "two files" in plan(two, "", ()).problem
 
 
@@ -131,7 +131,7 @@ def test_a_taken_name_gets_a_number(wanted, taken, name):
     assert free_name(wanted, taken) == name
 
 
-FOUR = Scan(("/d",), tuple(Found(f"/d/{name}", f"d/{name}", 100) for name in ("a", "b", "c", "new")))
+FOUR = Scan(("/d",), tuple(ScannedFile(f"/d/{name}", f"d/{name}", 100) for name in ("a", "b", "c", "new")))
 ALL = {"d/a", "d/b", "d/c"}
 
 
@@ -163,7 +163,7 @@ def test_effects_on_existing_keys_are_counted(existing, conflict, text):
     ],
 )
 def test_the_needed_space_is_compared_with_the_free_space(free_bytes, texts):
-    lines = [text_of(line).strip() for line in room_lines(plan(FOUR, "", ()), 3, free_bytes, ASCII)]
+    lines = [text_of(line).strip() for line in space_lines(plan(FOUR, "", ()), 3, free_bytes, ASCII)]
     assert len(lines) == len(texts)
     for line, text in zip(lines, texts, strict=True):
         assert line.endswith(text)

@@ -2,7 +2,14 @@
 
 import pytest
 
-from dfs_tui.web.access import PASSWORD_LENGTH_MIN, WRONG_MAX, AccessControl, ListenAddress, TokenCheck, parse_address
+from dfs_tui.web.access import (
+    PASSWORD_LENGTH_MIN,
+    WRONG_PASSWORDS_MAX,
+    AccessControl,
+    ListenAddress,
+    TokenCheck,
+    parse_address,
+)
 
 HERE = ListenAddress("127.0.0.1", 7480)
 PASSWORD = "correct horse battery"
@@ -63,7 +70,7 @@ def test_on_such_an_address_both_link_and_password_are_needed_and_wrong_ones_use
     assert access.enter(token, PASSWORD) is TokenCheck.ADMITTED
     access.new_token()
     token = token_of(access)
-    answers = [access.enter(token, f"guess {number}") for number in range(WRONG_MAX)]
+    answers = [access.enter(token, f"guess {number}") for number in range(WRONG_PASSWORDS_MAX)]
     assert answers[-1] is TokenCheck.REFUSED
     assert access.enter(token, PASSWORD) is TokenCheck.REFUSED
 
@@ -71,11 +78,11 @@ def test_on_such_an_address_both_link_and_password_are_needed_and_wrong_ones_use
 def test_only_issued_cookies_are_accepted():
     access = AccessControl(HERE)
     cookie = access.new_cookie()
-    assert access.knows(cookie)
-    assert not access.knows(cookie + "x")
-    assert not access.knows("")
-    assert not access.knows(None)
-    assert not AccessControl(HERE).knows(cookie)
+    assert access.is_valid_cookie(cookie)
+    assert not access.is_valid_cookie(cookie + "x")
+    assert not access.is_valid_cookie("")
+    assert not access.is_valid_cookie(None)
+    assert not AccessControl(HERE).is_valid_cookie(cookie)
 
 
 @pytest.mark.parametrize(
@@ -95,15 +102,15 @@ def test_only_issued_cookies_are_accepted():
     ],
 )
 def test_a_foreign_host_name_that_resolves_here_is_refused(host, known):
-    assert AccessControl(HERE).is_addressed(host) == known
+    assert AccessControl(HERE).is_valid_host(host) == known
 
 
 def test_served_on_all_addresses_any_ip_address_but_no_name_is_accepted():
     access = AccessControl(ListenAddress("0.0.0.0", 7480), PASSWORD)
-    assert access.is_addressed("192.168.1.5:7480")
-    assert not access.is_addressed("evil.example:7480")
+    assert access.is_valid_host("192.168.1.5:7480")
+    assert not access.is_valid_host("evil.example:7480")
     assert access.link.startswith("http://127.0.0.1:7480/"), "0.0.0.0 is no address to open"
-    assert AccessControl(ListenAddress("nas.lan", 7480), PASSWORD).is_addressed("nas.lan:7480")
+    assert AccessControl(ListenAddress("nas.lan", 7480), PASSWORD).is_valid_host("nas.lan:7480")
 
 
 @pytest.mark.parametrize(
@@ -121,10 +128,10 @@ def test_served_on_all_addresses_any_ip_address_but_no_name_is_accepted():
     ],
 )
 def test_only_a_page_of_the_same_origin_is_accepted(origin, own):
-    assert AccessControl(HERE).is_own_page(origin, "127.0.0.1:7480") == own
+    assert AccessControl(HERE).is_same_origin(origin, "127.0.0.1:7480") == own
 
 
 def test_the_repr_of_the_access_control_has_no_secret():
     access = AccessControl(ListenAddress("0.0.0.0", 7480), PASSWORD)
-    for secret in (PASSWORD, token_of(access), access.place):
+    for secret in (PASSWORD, token_of(access), access.secret_path):
         assert secret not in repr(access)

@@ -16,7 +16,7 @@ import pytest
 
 from dfs_tui.web import page
 from dfs_tui.web.access import AccessControl, ListenAddress
-from dfs_tui.web.serve import bound
+from dfs_tui.web.serve import bind_socket
 from dfs_tui.web.server import BROWSERS_MAX, WebServer, listening
 
 PASSWORD = "correct horse battery"
@@ -30,11 +30,11 @@ class Served:
 
     @property
     def base(self):
-        return f"http://127.0.0.1:{self.access.where.port}"
+        return f"http://127.0.0.1:{self.access.address.port}"
 
     @property
     def home(self):
-        return f"{self.base}/{self.access.place}/"
+        return f"{self.base}/{self.access.secret_path}/"
 
     async def status(self, url, **headers):
         async with self.http.get(url, headers=headers, allow_redirects=False) as answer:
@@ -54,7 +54,7 @@ class Served:
 
 @asynccontextmanager
 async def serve(where, password="", command=None):
-    taken = bound(where)
+    taken = bind_socket(where)
     access = AccessControl(ListenAddress(where.host, taken.getsockname()[1]), password)
     used: list[str] = []
     server = WebServer(access, command or ["false"], "dfs", lambda: used.append(access.new_token()))
@@ -84,7 +84,7 @@ async def test_a_link_is_exchanged_for_a_cookie_once(served):
     async with served.http.get(link, allow_redirects=False) as answer:
         assert answer.status == 303
         cookie = answer.headers["Set-Cookie"]
-    for wanted in ("HttpOnly", "SameSite=Strict", f"Path=/{served.access.place}/"):
+    for wanted in ("HttpOnly", "SameSite=Strict", f"Path=/{served.access.secret_path}/"):
         assert wanted in cookie
     assert "Domain" not in cookie
     assert await served.status(served.home) == 200
@@ -96,7 +96,7 @@ async def test_a_link_is_exchanged_for_a_cookie_once(served):
 
 async def test_a_foreign_host_name_is_refused_even_with_the_cookie(served):
     await served.enter()
-    evil = f"evil.example:{served.access.where.port}"
+    evil = f"evil.example:{served.access.address.port}"
     assert await served.status(served.home, Host=evil) == 421
     assert await served.status(served.access.link, Host=evil) == 421
     assert await served.socket_status(Host=evil, Origin=f"http://{evil}") == 421
@@ -200,9 +200,9 @@ async def test_the_number_of_windows_is_limited():
 
 async def test_an_occupied_port_is_an_error(served):
     with pytest.raises(OSError, match="in use"):
-        bound(served.access.where)
-    with contextlib.closing(bound(served.access.where, others=5)) as next_free:
-        assert 0 < next_free.getsockname()[1] - served.access.where.port <= 5
+        bind_socket(served.access.address)
+    with contextlib.closing(bind_socket(served.access.address, others=5)) as next_free:
+        assert 0 < next_free.getsockname()[1] - served.access.address.port <= 5
 
 
 @pytest.mark.parametrize("text", [page.terminal_page("dfs", "n"), page.password_page("t", "")])

@@ -178,13 +178,13 @@ def test_the_home_directory_is_shown_as_a_tilde(path, home, said, monkeypatch):
 
 @pytest.mark.parametrize("path", ["~/a b", "~/it's", "~/", "/d/~/$HOME", "~other", "plain"])
 def test_a_quoted_path_is_read_correctly_by_a_shell(path):
-    command = f"printf %s {fmt.in_a_shell(path)}"
+    command = f"printf %s {fmt.quote_path(path)}"
     read = subprocess.run(["/bin/sh", "-c", command], env={"HOME": "/h"}, capture_output=True)
     assert read.stdout.decode() == path.replace("~/", "/h/", 1 if path.startswith("~/") else 0)
 
 
 def test_names_and_counts_are_written_as_words():
-    assert [fmt.named(names) for names in ([], ["a"], ["a", "b", "c", "d"])] == ["", "a", "a, b, c and d"]
+    assert [fmt.join_names(names) for names in ([], ["a"], ["a", "b", "c", "d"])] == ["", "a", "a, b, c and d"]
     assert fmt.count(1204) == "1,204"
     assert fmt.plural(1, "copy", "copies") == "1 copy"
     assert fmt.plural(2000, "file") == "2,000 files"

@@ -39,7 +39,7 @@ def test_a_bar_shows_any_progress_and_is_full_only_at_the_end(share, drawn):
 def test_an_upper_layer_is_never_longer_than_the_one_below(shares, drawn):
     signs = ("#", "=", ">")
     layered = [(share, sign, "") for share, sign in zip(shares, signs, strict=True)]
-    assert text_of(charts.layers(layered, 10, ASCII)) == drawn
+    assert text_of(charts.stacked_bar(layered, 10, ASCII)) == drawn
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,6 @@
 """Confirmation dialogs and menus."""
 
-from dfs_tui.widgets.cells import UNICODE, Item
+from dfs_tui.widgets.cells import UNICODE, MenuItem
 from dfs_tui.widgets.confirm_dialogs import ConfirmDialog, MenuDialog, ask_name
 from tests.tui.dialog_host import shown
 
@@ -69,9 +69,9 @@ async def test_only_the_name_itself_confirms():
 
 
 ITEMS = (
-    Item("start", "S", "Start", "it", "already running"),
-    Item("kill", "K", "Kill", "abruptly"),
-    Item("log", "l", "Log"),
+    MenuItem("start", "S", "Start", "it", "already running"),
+    MenuItem("kill", "K", "Kill", "abruptly"),
+    MenuItem("log", "l", "Log"),
 )
 
 

@@ -31,9 +31,9 @@ async def test_returned_text_is_inserted_at_the_cursor_without_control_character
     async with hosted(lambda: DropInput(value="ad")) as host:
         field = host.app.query_one(DropInput)
         field.cursor_position = 1
-        field.take_text("b\x1bc❤️\nrest")
+        field.insert_pasted("b\x1bc❤️\nrest")
         assert field.value == "abc❤️d"
-        field.take_text("")
+        field.insert_pasted("")
         assert field.value == "abc❤️d"
 
 

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from dfs_tui.files.key_table import KeyTable
 from dfs_tui.widgets.cells import Column, Row, cell
-from dfs_tui.widgets.filter import Ordering, example, parse, parse_rows, rank, size_of
+from dfs_tui.widgets.filter import Ordering, example, parse, parse_rows, parse_size, rank
 from tests.tui.values import entry_of, matches
 
 NOW = 1_000_000.0
@@ -69,8 +69,14 @@ def test_letters_of_a_fuzzy_word_are_not_a_pattern(text):
 
 
 def test_a_size_is_parsed_in_common_notations():
-    assert [size_of(text) for text in ("80M", "1.5g", "4096", "2MiB/s", "0")] == [80 << 20, 3 << 29, 4096, 2 << 20, 0]
-    assert [size_of(text) for text in ("", "fast", "8x", "-1", "1 M")] == [None] * 5
+    assert [parse_size(text) for text in ("80M", "1.5g", "4096", "2MiB/s", "0")] == [
+        80 << 20,
+        3 << 29,
+        4096,
+        2 << 20,
+        0,
+    ]
+    assert [parse_size(text) for text in ("", "fast", "8x", "-1", "1 M")] == [None] * 5
 
 
 @pytest.mark.parametrize(
@@ -98,9 +104,9 @@ def test_rows_without_a_value_come_last_in_both_directions():
     rows: dict[str, Row] = {name: {"size": cell(text)} for name, text in (("a", "2"), ("b", "10"), ("c", "2"))}
     rows |= {"none": {}, "wide": {">size": cell("gone")}}
     names, cells = ["a", "none", "b", "c", "wide"], rows.__getitem__
-    assert Ordering("size").in_this_order(names, cells) == ["a", "c", "b", "wide", "none"]
-    assert Ordering("size", True).in_this_order(names, cells) == ["wide", "b", "a", "c", "none"]
-    assert Ordering().in_this_order(["b", "a"], cells) == ["b", "a"]
+    assert Ordering("size").sort(names, cells) == ["a", "c", "b", "wide", "none"]
+    assert Ordering("size", True).sort(names, cells) == ["wide", "b", "a", "c", "none"]
+    assert Ordering().sort(["b", "a"], cells) == ["b", "a"]
 
 
 def test_clicking_a_heading_sorts_reverses_and_resets():

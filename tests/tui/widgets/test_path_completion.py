@@ -4,13 +4,13 @@ from collections.abc import Sequence
 
 import pytest
 
-from dfs_tui.app.command_parser import understood
+from dfs_tui.app.command_parser import parse_command
 from dfs_tui.widgets.path_completion import (
     TypedPath,
     complete,
     expand,
     key_folders,
-    path_offers,
+    path_completions,
     quoted,
     split_path,
     typed_path,
@@ -88,14 +88,14 @@ def test_a_path_is_completed_where_the_command_accepts_one(line, found):
 
 def test_a_completed_path_is_parsed_back():
     typed = typed_path("store ~/p")
-    offers = path_offers(typed, ["pics/", "p a.txt", "other"])
+    offers = path_completions(typed, ["pics/", "p a.txt", "other"])
     assert [offer.line for offer in offers] == ["store ~/pics/", "store '~/p a.txt'"]
-    assert understood(offers[1].line).words == ("~/p a.txt",)
-    (only,) = path_offers(TypedPath("store ", "/d/o"), ["pics/", "other"])
+    assert parse_command(offers[1].line).words == ("~/p a.txt",)
+    (only,) = path_completions(TypedPath("store ", "/d/o"), ["pics/", "other"])
     assert only.line == "store /d/other"
-    assert path_offers(TypedPath("store ", "/d/zz"), ["pics/"]) == []
+    assert path_completions(TypedPath("store ", "/d/zz"), ["pics/"]) == []
 
 
 @pytest.mark.parametrize("path", ["~/a", "it's", "a b", '"', "a\\b", "$(x)"])
 def test_a_completed_path_is_one_word_for_any_name(path):
-    assert understood(f"store {quoted(path)} {quoted(path)}").words == (path, path)
+    assert parse_command(f"store {quoted(path)} {quoted(path)}").words == (path, path)

@@ -27,7 +27,7 @@ async def listed(folder):
 
 
 def dialog_of(folder="/data/ann"):
-    return BrowseDialog(folder, list_folder=listed, glyphs=UNICODE)
+    return BrowseDialog(folder, list_directory=listed, glyphs=UNICODE)
 
 
 async def test_directories_come_first_and_enter_selects_a_file():

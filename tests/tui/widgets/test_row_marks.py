@@ -4,7 +4,7 @@ import shlex
 
 from dfs_tui.app import clipboard
 from dfs_tui.cluster.types import Level
-from dfs_tui.keymap import USUAL
+from dfs_tui.keymap import DEFAULT_KEY_TABLE
 from dfs_tui.logs.state import LogLine
 from dfs_tui.widgets.cells import ASCII, text_of
 from dfs_tui.widgets.row_marks import NOUNS, VISITS_MAX, Marks, ViewHistory, marked_line
@@ -16,9 +16,9 @@ ROWS = ["a", "b", "c", "d", "e"]
 def test_a_range_can_be_marked_in_both_directions():
     for start, end in (("b", "d"), ("d", "b")):
         marks = Marks()
-        assert not marks.span(ROWS, start)
+        assert not marks.mark_range(ROWS, start)
         assert marks.anchor == start
-        assert marks.span(ROWS, end)
+        assert marks.mark_range(ROWS, end)
         assert marks.marked == {"b", "c", "d"}
         assert marks.anchor == ""
 
@@ -26,25 +26,25 @@ def test_a_range_can_be_marked_in_both_directions():
 def test_marking_up_to_a_row_starts_at_the_last_mark_or_the_top():
     marks = Marks()
     marks.toggle("c")
-    marks.up_to(ROWS, "e")
+    marks.mark_up_to(ROWS, "e")
     assert marks.marked == {"c", "d", "e"}
     other = Marks()
-    other.up_to(ROWS, "b")
+    other.mark_up_to(ROWS, "b")
     assert other.marked == {"a", "b"}
 
 
 def test_clearing_ends_the_range_first_and_then_the_marks():
     marks = Marks()
     marks.toggle("a")
-    marks.span(ROWS, "b")
+    marks.mark_range(ROWS, "b")
     assert marks.clear()
     assert (marks.anchor, len(marks)) == ("", 1)
     assert marks.clear()
     assert not marks.marked
     assert not marks.clear()
     marks.toggle("a")
-    marks.span(ROWS, "b")
-    marks.drop()
+    marks.mark_range(ROWS, "b")
+    marks.reset()
     assert (marks.anchor, len(marks)) == ("", 0), "both at once"
 
 
@@ -58,12 +58,12 @@ def test_marks_of_missing_rows_are_forgotten():
 def test_a_range_that_was_begun_says_how_it_ends():
     marks = Marks()
     marks.mark(["a", "b"])
-    marks.span(ROWS, "b")
+    marks.mark_range(ROWS, "b")
     assert "v ends it" in text_of(marked_line(marks, "nodes", 0, ASCII))
 
 
 def test_every_view_with_marks_has_a_name_for_its_rows():
-    assert set(NOUNS) == set(USUAL.by_id["mark"].views)
+    assert set(NOUNS) == set(DEFAULT_KEY_TABLE.by_id["mark"].views)
 
 
 def test_views_have_a_history_as_in_a_browser():
@@ -77,7 +77,7 @@ def test_views_have_a_history_as_in_a_browser():
     assert visits.move(1) == "", "what came after is forgotten"
     for expected in ("keys", "nodes", "keys"):
         visits.go(visits.last)
-        assert visits.here == expected, "the last two can be switched"
+        assert visits.current == expected, "the last two can be switched"
     for number in range(3 * VISITS_MAX):
         visits.go(f"view {number}")
     assert sum(1 for _ in iter(lambda: visits.move(-1), "")) == VISITS_MAX - 1

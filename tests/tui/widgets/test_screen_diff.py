@@ -26,7 +26,7 @@ class Terminals:
 
     def __init__(self, width, height):
         self.painting = ScreenDiff()
-        self.painting.forget((width, height))
+        self.painting.invalidate((width, height))
         self.screens = [pyte.Screen(width, height), pyte.Screen(width, height)]
         self._streams = [pyte.Stream(screen) for screen in self.screens]
         for stream in self._streams:  # with automatic wrapping, pyte begins a new line for an accent at a line's end
@@ -34,7 +34,7 @@ class Terminals:
         self.sent = 0
 
     def write(self, text):
-        short = self.painting.sent(text)
+        short = self.painting.diff(text)
         self.sent += len(short.encode())
         for stream, said in zip(self._streams, (text, short), strict=True):
             stream.feed(re.sub(r"\x1b\]22;[^\x07]*\x07", "", said))  # the shape of the pointer, unknown to pyte
@@ -87,9 +87,9 @@ def test_a_character_of_uncertain_width_after_a_long_text_is_sent_as_it_is():
 
 def test_what_was_painted_for_a_wider_window_is_not_relied_on():
     painting = ScreenDiff()
-    painting.forget((4, 1))
-    painting.sent("\x1b[1;1Habcdef\x1b[1;1H")  # on its way when the window became narrow: the last cell shows f
-    assert "d" in painting.sent("\x1b[1;1Habcd\x1b[1;1H")
+    painting.invalidate((4, 1))
+    painting.diff("\x1b[1;1Habcdef\x1b[1;1H")  # on its way when the window became narrow: the last cell shows f
+    assert "d" in painting.diff("\x1b[1;1Habcd\x1b[1;1H")
 
 
 def test_what_was_painted_for_a_taller_window_leaves_nothing_in_the_last_row():

@@ -124,12 +124,12 @@ async def test_enter_and_a_second_click_choose_a_row():
 
 async def test_a_resize_computes_the_columns_again():
     async with listed(2) as (made, host, _):
-        wide = made.name_width("name")
+        wide = made.column_width("name")
         await host.pilot.resize_terminal(40, 12)
-        while made.name_width("name") == wide:  # pytest's timeout bounds it
+        while made.column_width("name") == wide:  # pytest's timeout bounds it
             await host.pilot.pause()
-        assert made.name_width("name") == wide - 20
-        assert made.name_width("nothing") == 0
+        assert made.column_width("name") == wide - 20
+        assert made.column_width("nothing") == 0
         assert max(len(line) for line in host.lines) <= 40
 
 
@@ -140,7 +140,7 @@ async def test_the_text_of_an_empty_table_is_wrapped():
         made.set_rows([], Counted(), empty=[cell("word " * (room // 5) + "and the end")])
         await host.pilot.pause()
         assert "and the end" in host.text
-        assert made.lines_wanted == 5
+        assert made.full_height == 5
         long = "x" * (room - 2)
         made.set_rows([], Counted(), empty=[cell(f"a {long} b")])
         await host.pilot.pause()
@@ -190,14 +190,14 @@ async def test_a_filtered_table_shows_matching_rows_and_the_total():
     async with hosted(made) as host:
         made.set_rows(NAMES, cells)
         made.set_title("Fruit", "ripe")
-        made.show_only(parse_rows("p !u", COLUMNS))
+        made.set_filter(parse_rows("p !u", COLUMNS))
         await host.pilot.pause()
         assert list(made.ids) == ["apple", "pear"]
         assert "2 of 3 · /p !u · ripe" in host.text
         made.set_rows([*NAMES, "peach"], cells)
         assert list(made.ids) == ["apple", "pear", "peach"], "what comes later is filtered, too"
         assert made.hidden(["apple", "plum"]) == 1
-        made.show_only(parse_rows("", COLUMNS))
+        made.set_filter(parse_rows("", COLUMNS))
         await host.pilot.pause()
         assert len(made.ids) == 4
         assert made.hidden(["apple", "plum"]) == 0
@@ -208,14 +208,14 @@ async def test_a_filter_without_matches_is_explained_and_keeps_the_height():
     made = VirtualTable("t", COLUMNS, noun="fruit")
     async with hosted(made) as host:
         made.set_rows(NAMES, cells)
-        before = made.lines_wanted
-        made.show_only(parse_rows("nut", COLUMNS))
+        before = made.full_height
+        made.set_filter(parse_rows("nut", COLUMNS))
         await host.pilot.pause()
         assert "No fruit matches nut." in host.text
-        assert made.lines_wanted == before
+        assert made.full_height == before
         assert made.select("plum"), "what leads to a row takes the filter away"
         assert len(made.ids) == 3
-        made.show_only(parse_rows("nut", COLUMNS))
+        made.set_filter(parse_rows("nut", COLUMNS))
         assert not made.select("nothing of the kind")
         assert made.filter
 

@@ -2,9 +2,9 @@
 
 from dfs_tui.app.help import HelpDialog
 from dfs_tui.files.preview import FilePreview
-from dfs_tui.files.preview_dialog import LookDialog
+from dfs_tui.files.preview_dialog import PreviewDialog
 from dfs_tui.files.versions_dialog import VersionRequest, VersionsDialog
-from dfs_tui.keymap import ACTIONS, MOVES, USUAL
+from dfs_tui.keymap import ACTIONS, DEFAULT_KEY_TABLE, MOVES
 from dfs_tui.widgets.cells import UNICODE, cell
 from dfs_tui.widgets.text_dialog import TextDialog
 from tests.tui.dialog_host import shown
@@ -20,7 +20,7 @@ async def test_a_text_scrolls_can_start_at_its_end_and_be_reloaded_and_an_empty_
         await dialog.sees("line 99")
         await dialog.press("r")
         assert dialog.app.answers == [], "it cannot be read again"
-    async with shown(lambda: TextDialog("A log", LINES, UNICODE, start="end", again="r reloads")) as dialog:
+    async with shown(lambda: TextDialog("A log", LINES, UNICODE, start="end", reload_hint="r reloads")) as dialog:
         await dialog.sees("line 99")
         await dialog.press("r")
         assert dialog.app.answers == ["again"]
@@ -35,7 +35,7 @@ async def test_more_of_a_long_text_is_read_on_request():
         asked.append(text_bytes)
         return FilePreview("the first 2 lines", [cell("one"), cell("two " * 30)], more=len(asked) < 2)
 
-    async with shown(lambda: LookDialog("a.log", read, UNICODE)) as dialog:
+    async with shown(lambda: PreviewDialog("a.log", read, UNICODE)) as dialog:
         await dialog.sees("m shows more")
         assert sum(line.count("two") for line in dialog.text.splitlines()) == 30, "long lines are wrapped"
         await dialog.press("m", "m")
@@ -50,7 +50,7 @@ async def test_the_start_of_a_text_comes_back_even_if_its_end_is_not_text():
             FilePreview("the start", [cell("one")], cut=True) if text_bytes > 0 else FilePreview("data", [cell("00")])
         )
 
-    async with shown(lambda: LookDialog("a.log", read, UNICODE)) as dialog:
+    async with shown(lambda: PreviewDialog("a.log", read, UNICODE)) as dialog:
         await dialog.sees("e shows the end")
         await dialog.press("e")
         await dialog.sees("e shows the start")
@@ -59,7 +59,7 @@ async def test_the_start_of_a_text_comes_back_even_if_its_end_is_not_text():
 
 
 async def test_help_lists_every_action_and_movement_key():
-    async with shown(lambda: HelpDialog(USUAL, "cluster", UNICODE), (130, 160)) as dialog:
+    async with shown(lambda: HelpDialog(DEFAULT_KEY_TABLE, "cluster", UNICODE), (130, 160)) as dialog:
         seen = dialog.text
         for action in ACTIONS:
             assert action.text in seen
@@ -69,7 +69,7 @@ async def test_help_lists_every_action_and_movement_key():
 
 
 async def test_enter_chooses_an_action_and_ignores_headings():
-    async with shown(lambda: HelpDialog(USUAL, "peers", UNICODE)) as dialog:
+    async with shown(lambda: HelpDialog(DEFAULT_KEY_TABLE, "peers", UNICODE)) as dialog:
         await dialog.press("enter")
         assert dialog.app.answers == []
         await dialog.press("j", "enter")
@@ -77,7 +77,7 @@ async def test_enter_chooses_an_action_and_ignores_headings():
 
 
 async def test_the_symbols_on_screen_are_explained_and_found_by_their_words():
-    async with shown(lambda: HelpDialog(USUAL, "cluster", UNICODE)) as dialog:
+    async with shown(lambda: HelpDialog(DEFAULT_KEY_TABLE, "cluster", UNICODE)) as dialog:
         assert "this node leads" not in dialog.text
         await dialog.press("slash")
         await dialog.write("leads")
@@ -86,7 +86,7 @@ async def test_the_symbols_on_screen_are_explained_and_found_by_their_words():
 
 
 async def test_the_key_that_opens_help_closes_it():
-    async with shown(lambda: HelpDialog(USUAL, "keys", UNICODE)) as dialog:
+    async with shown(lambda: HelpDialog(DEFAULT_KEY_TABLE, "keys", UNICODE)) as dialog:
         await dialog.press("question_mark")
         assert dialog.app.answers == [None]
 

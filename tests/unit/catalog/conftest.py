@@ -14,7 +14,7 @@ from dfs_core.encoding.commands import (
     encode_batch,
     encode_command,
 )
-from dfs_core.model.layout import LEVEL
+from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.raft_types import COMMAND, LogEntry
 
 from .drafts import Drafts
@@ -99,6 +99,6 @@ def ledger(empty, drafts):
 @pytest.fixture
 def raised(ledger, drafts):
     """The same at the newest level. Afterwards, the digest must be that of the rows."""
-    assert ledger.apply(RaiseLevel(drafts.bytes(), LEVEL, ledger.reader.layout().revision)).reason == ""
+    assert ledger.apply(RaiseLevel(drafts.bytes(), FEATURE_LEVEL, ledger.reader.layout().revision)).reason == ""
     yield ledger
     ledger.reader.check()

@@ -10,7 +10,7 @@ from dfs_core.catalog import apply as apply_module
 from dfs_core.catalog.apply import Applier
 from dfs_core.encoding.commands import Tick, encode_batch, encode_command
 from dfs_core.errors import CatalogHalted, StoreError, StoreFull
-from dfs_core.model.ids import bucket_of, split_addresses
+from dfs_core.model.ids import partition_of, split_addresses
 from dfs_core.model.raft_types import COMMAND, CONFIGURATION, NOOP, Configuration, LogEntry
 
 from .conftest import rows_of
@@ -156,7 +156,7 @@ def test_on_a_full_disk_nothing_is_applied_and_the_entries_can_be_applied_later(
     entry = ledger.entry(*(drafts.commit(f"key {number}", [drafts.page(1, 900)]) for number in range(5)))
     (pages,) = connection.execute("PRAGMA page_count").fetchone()
     connection.execute(f"PRAGMA max_page_count = {pages + 2}")
-    with pytest.raises(StoreFull, match="free space"):
+    with pytest.raises(StoreFull, match="free up space"):
         ledger.applier.apply([entry])
     assert rows_of(ledger.path) == before
     connection.execute("PRAGMA max_page_count = 1000000")
@@ -200,7 +200,7 @@ def test_partitions_with_changed_references_are_reported_once(ledger, drafts):
     ledger.applier.take_touched()
     upload, page = drafts.bytes(), drafts.page(1, 3)
     ledger.apply(drafts.refer(upload, page))
-    touched = {bucket_of(address) for address in split_addresses(page.addresses)}
+    touched = {partition_of(address) for address in split_addresses(page.addresses)}
     assert ledger.applier.take_touched() == touched
     assert ledger.applier.take_touched() == set()
     ledger.apply(drafts.abandon(upload))

@@ -4,14 +4,14 @@ import pytest
 
 from dfs_core.catalog.apply_context import MembersChanged, RecoveryChanged, SettingChanged
 from dfs_core.catalog.schema import MARKER, SCHEMA_VERSION
-from dfs_core.catalog.settings import SETTINGS, refusal, smallest, unwise
+from dfs_core.catalog.settings import SETTINGS, refusal, user_minimums, user_refusal
 from dfs_core.catalog.snapshot import check_snapshot, write_snapshot
 from dfs_core.db.connection import open_readonly
 from dfs_core.encoding.commands import ConfirmSheet, DropSnapshot, Outcome, PlaceOnVaults, RaiseLevel, SetPresence
 from dfs_core.errors import CatalogHalted, StoreError
 from dfs_core.limits import SNAPSHOTS_KEPT
 from dfs_core.model.ids import split_addresses
-from dfs_core.model.layout import LEVEL
+from dfs_core.model.layout import FEATURE_LEVEL
 
 
 def test_the_founder_is_the_first_member(empty, drafts):
@@ -116,16 +116,16 @@ def test_the_target_number_of_copies_is_part_of_the_layout(ledger, drafts):
 def test_a_level_is_raised_once_and_only_for_the_checked_member_list(ledger, drafts):
     revision = ledger.reader.layout().revision
     assert ledger.apply(drafts.admit(level=0)).reason == "", "an older release can join until then"
-    assert ledger.apply(RaiseLevel(drafts.bytes(), LEVEL, revision)).reason == "state"
+    assert ledger.apply(RaiseLevel(drafts.bytes(), FEATURE_LEVEL, revision)).reason == "state"
     assert ledger.reader.level() == 0
     now = ledger.reader.layout().revision
-    assert ledger.apply(RaiseLevel(drafts.bytes(), LEVEL, now)).reason == ""
-    assert ledger.apply(RaiseLevel(drafts.bytes(), LEVEL, now)).reason == "level"
-    assert ledger.reader.level() == LEVEL
+    assert ledger.apply(RaiseLevel(drafts.bytes(), FEATURE_LEVEL, now)).reason == ""
+    assert ledger.apply(RaiseLevel(drafts.bytes(), FEATURE_LEVEL, now)).reason == "level"
+    assert ledger.reader.level() == FEATURE_LEVEL
 
 
 def test_a_release_that_does_not_know_the_level_halts_at_its_entry(ledger, drafts):
-    entry = ledger.entry(RaiseLevel(drafts.bytes(), LEVEL + 1, ledger.reader.layout().revision))
+    entry = ledger.entry(RaiseLevel(drafts.bytes(), FEATURE_LEVEL + 1, ledger.reader.layout().revision))
     with pytest.raises(CatalogHalted, match="this dfs knows"):
         ledger.applier.apply([entry])
 
@@ -140,8 +140,8 @@ def test_an_older_release_opens_neither_the_catalog_nor_a_snapshot_of_it(raised,
 
 
 def test_a_node_that_does_not_know_the_level_is_not_admitted(raised, drafts):
-    assert raised.apply(drafts.admit(level=LEVEL - 1)).reason == "level"
-    assert raised.apply(drafts.admit(level=LEVEL)).reason == ""
+    assert raised.apply(drafts.admit(level=FEATURE_LEVEL - 1)).reason == "level"
+    assert raised.apply(drafts.admit(level=FEATURE_LEVEL)).reason == ""
 
 
 def test_changing_the_copies_on_vaults_changes_the_layout(raised, drafts):
@@ -171,19 +171,19 @@ def test_a_setting_has_bounds_that_include_its_default(name):
         assert refusal(name, value) == ""
     for value in (setting.least - 1, setting.most + 1):
         assert setting.means in refusal(name, value)
-    for value in (*smallest(setting), setting.default, setting.most):
-        assert unwise(name, value) == ""
-    assert name in unwise(name, setting.most + 1)
+    for value in (*user_minimums(setting), setting.default, setting.most):
+        assert user_refusal(name, value) == ""
+    assert name in user_refusal(name, setting.most + 1)
 
 
 def test_a_value_in_the_wrong_unit_is_refused_with_the_right_notation():
     assert refusal("grace_ms", 3) == "", "an entry may have it"
-    assert unwise("grace_ms", 3) == (
+    assert user_refusal("grace_ms", 3) == (
         "grace_ms is 0 or 1,000 (1 s) to 315,360,000,000 (3,650 d), not 3 milliseconds;"
         " days are written 3d, seconds 90s"
     )
-    assert "repair_bytes_s is 0 or 16,384 (16 KiB) to" in unwise("repair_bytes_s", 4)
-    assert "there is no setting 'colour'" in unwise("colour", 3)
+    assert "repair_bytes_s is 0 or 16,384 (16 KiB) to" in user_refusal("repair_bytes_s", 4)
+    assert "there is no setting 'colour'" in user_refusal("colour", 3)
 
 
 @pytest.fixture

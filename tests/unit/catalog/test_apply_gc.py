@@ -2,8 +2,8 @@
 
 import pytest
 
-from dfs_core.catalog.apply_context import Condemned, RecoveryChanged
-from dfs_core.catalog.query import GenerationFacts, Verdict
+from dfs_core.catalog.apply_context import DeletionRecorded, RecoveryChanged
+from dfs_core.catalog.query import DeletionRecord, GenerationRecord
 from dfs_core.encoding.commands import BeginGeneration, Condemn, Expire, LiftHold
 from dfs_core.limits import CONDEMN_CHUNKS_MAX, SEALED_BYTES_MAX
 
@@ -15,7 +15,7 @@ def test_an_unreferenced_chunk_is_condemned_and_its_reference_row_removed(ledger
     assert ledger.reader.unreferenced(9) == [(tea, 4_112, 500)]
     (applied,) = ledger.results(drafts.condemn(tea))
     assert applied.outcome.reason == ""
-    assert applied.changes == (Condemned(applied.index, 1, 4_112),)
+    assert applied.changes == (DeletionRecorded(applied.index, 1, 4_112),)
     assert ledger.reader.unreferenced(9) == []
     assert ledger.reader.condemned([tea]) == {tea: applied.index}
     counts = ledger.reader.counts()
@@ -33,17 +33,17 @@ def test_deletion_records_are_listed_entry_by_entry_in_log_order(ledger, drafts)
     addresses = sorted(drafts.addresses(3))
     first = ledger.apply(drafts.condemn(*addresses[:2])).revision
     second = ledger.apply(drafts.condemn(addresses[2])).revision
-    assert ledger.reader.verdict(0) == Verdict(first, tuple(addresses[:2]))
-    assert ledger.reader.verdict(first) == Verdict(second, (addresses[2],))
-    assert ledger.reader.verdict(second) == Verdict(second, ())
+    assert ledger.reader.next_deletion_record(0) == DeletionRecord(first, tuple(addresses[:2]))
+    assert ledger.reader.next_deletion_record(first) == DeletionRecord(second, (addresses[2],))
+    assert ledger.reader.next_deletion_record(second) == DeletionRecord(second, ())
 
 
 def test_without_deletion_records_the_index_of_the_last_one_is_returned(ledger, drafts):
     page = drafts.page()
     index = ledger.apply(drafts.condemn(page.addresses)).revision
     ledger.apply(drafts.commit("key", [page], as_of=index))
-    assert ledger.reader.verdict(0) == Verdict(index, ())
-    assert ledger.reader.verdict(index + 7) == Verdict(index + 7, ()), "nobody is led back"
+    assert ledger.reader.next_deletion_record(0) == DeletionRecord(index, ())
+    assert ledger.reader.next_deletion_record(index + 7) == DeletionRecord(index + 7, ()), "nobody is led back"
     assert ledger.applier.condemned_at == index
 
 
@@ -71,18 +71,18 @@ ID, OTHER = b"g" * 16, b"h" * 16
 
 
 def test_generations_are_numbered_without_gaps_and_each_pauses_gc(ledger, drafts):
-    assert ledger.reader.generation() == GenerationFacts(0, b"", held=False)
+    assert ledger.reader.generation() == GenerationRecord(0, b"", held=False)
     assert ledger.apply(BeginGeneration(drafts.bytes(), 1, b"short")).reason == "invalid"
     assert ledger.apply(BeginGeneration(drafts.bytes(), 2, ID)).reason == "generation"
     assert ledger.changes(BeginGeneration(drafts.bytes(), 1, ID)) == (RecoveryChanged(),)
-    assert ledger.reader.generation() == GenerationFacts(1, ID, held=True)
+    assert ledger.reader.generation() == GenerationRecord(1, ID, held=True)
     assert ledger.apply(Condemn(drafts.bytes(), b"a" * 32, [4096])).reason == "held"
     assert ledger.apply(Expire(drafts.bytes(), "key", [1])).reason == "held"
     assert ledger.apply(LiftHold(drafts.bytes(), 2)).reason == "generation"
     assert ledger.changes(LiftHold(drafts.bytes(), 1)) == (RecoveryChanged(),)
     assert ledger.changes(LiftHold(drafts.bytes(), 1)) == ()
-    assert ledger.reader.generation() == GenerationFacts(1, ID, held=False)
+    assert ledger.reader.generation() == GenerationRecord(1, ID, held=False)
     assert ledger.apply(Condemn(drafts.bytes(), b"a" * 32, [4096])).reason == ""
     assert ledger.apply(BeginGeneration(drafts.bytes(), 2, OTHER)).reason == ""
-    assert ledger.reader.generation() == GenerationFacts(2, OTHER, held=True)
+    assert ledger.reader.generation() == GenerationRecord(2, OTHER, held=True)
     assert ledger.apply(LiftHold(drafts.bytes(), 1)).reason == "generation"

@@ -3,7 +3,7 @@
 import pytest
 
 from dfs_core.encoding.commands import EndVersion, Expire, LockVersion, MarkRemoved, RaiseLevel
-from dfs_core.model.layout import LEVEL, LOCKS_VERSIONS
+from dfs_core.model.layout import FEATURE_LEVEL, LEVEL_OBJECT_LOCK
 
 DAY_MS = 86_400_000
 
@@ -12,7 +12,7 @@ DAY_MS = 86_400_000
 def locking(ledger, drafts):
     """A cluster in which versions can be locked, with versions 1 and 2 of the key `k`."""
     assert ledger.apply(MarkRemoved(drafts.bytes(), "k", 1)).reason == "level"
-    ledger.apply(RaiseLevel(drafts.bytes(), LEVEL, ledger.reader.layout().revision))
+    ledger.apply(RaiseLevel(drafts.bytes(), FEATURE_LEVEL, ledger.reader.layout().revision))
     for _ in range(2):
         ledger.apply(drafts.commit("k", [drafts.page()], page_count=1))
     yield ledger
@@ -24,7 +24,7 @@ def lock(drafts, mode, days, **more):
 
 
 def test_nothing_deletes_a_locked_version(locking, drafts):
-    assert LOCKS_VERSIONS <= LEVEL
+    assert LEVEL_OBJECT_LOCK <= FEATURE_LEVEL
     assert locking.apply(lock(drafts, "compliance", 1)).reason == ""
     assert locking.reader.locked() == {1}
     assert locking.apply(EndVersion(drafts.bytes(), "k", 1)).reason == "locked"

@@ -83,7 +83,7 @@ def kinds(drafts) -> dict[str, Kind]:
         ),
         "objects": Kind(
             lambda path: ObjectIndex(path, synced=True),
-            lambda index, n: index.note(Entry(Address(Random(n).randbytes(32)), n, True)),
+            lambda index, n: index.put(Entry(Address(Random(n).randbytes(32)), n, True)),
             lambda index, _: (index.page(None, 1000), index.totals),
             may_be_older=True,
             older_pages=False,  # the next scrub compares the list with the service
@@ -176,7 +176,7 @@ def test_damage_is_noticed_or_does_no_harm(kinds, tmp_path, name, killed):
     [
         (page_checksums, "connect", partial(page_checksums.connect, checked=False), "objects", False),
         (log, "hash_of", lambda _: b"", "log", False),
-        (log_end_marker.LogEnd, "read", lambda _: None, "log", True),
+        (log_end_marker.LogEndMarker, "read", lambda _: None, "log", True),
         (node_state, "_hash", lambda _: b"", "state", False),
     ],
     ids=["checksums of pages", "hashes of entries", "the end of the log", "hashes of documents"],

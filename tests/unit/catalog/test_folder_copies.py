@@ -8,7 +8,7 @@ import pytest
 from dfs_core.catalog import folder_copies as module
 from dfs_core.catalog.schema import logical_rows, open_catalog, recompute
 from dfs_core.encoding.commands import EndVersion, RaiseLevel, Recount, SetCopies
-from dfs_core.model.layout import CHOOSES_COPIES
+from dfs_core.model.layout import LEVEL_FOLDER_COPIES
 
 FOLDERS = ("a", "a/b", "a/b/c", "a!", "b")
 KEYS = (*(f"{folder}/{name}" for folder in FOLDERS for name in "12"), "a", "c")
@@ -17,14 +17,14 @@ KEYS = (*(f"{folder}/{name}" for folder in FOLDERS for name in "12"), "a", "c")
 @pytest.fixture
 def chosen(ledger, drafts):
     """A cluster whose folders can have numbers of their own."""
-    assert ledger.apply(RaiseLevel(drafts.bytes(), CHOOSES_COPIES, 1)).reason == ""
+    assert ledger.apply(RaiseLevel(drafts.bytes(), LEVEL_FOLDER_COPIES, 1)).reason == ""
     return ledger
 
 
 def needed(ledger):
     """What each chunk needs, as its definition says it: the largest number of all references."""
     reader, found = ledger.reader, dict[bytes, int]()
-    for version in reader.chunked("", 0, 10_000):
+    for version in reader.chunked_versions("", 0, 10_000):
         (number,) = reader.copies_for([version.key])
         for address, _ in reader.chunks_of(version.version_id):
             found[address] = max(found.get(address, 0), number or 3)
@@ -90,7 +90,7 @@ def test_each_chunk_needs_the_largest_number_of_its_references(chosen, drafts, m
         chosen.apply(drafts.remove(chances.choice(KEYS), purge=chances.random() < 0.7))
 
     def end() -> None:
-        if versions := chosen.reader.chunked("", 0, 100):
+        if versions := chosen.reader.chunked_versions("", 0, 100):
             one = chances.choice(versions)
             chosen.apply(EndVersion(drafts.bytes(), one.key, one.number))
 

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dfs_core.catalog.listing import key_behind
+from dfs_core.catalog.listing import prefix_upper_bound
 
 PARTS = ["a", "b", "a b", "a-", "a.", "ä", "\ud7ff", "\ue000", "\U0010ffff", "\U0010ffffa", "z/z", "0"]
 
@@ -22,7 +22,7 @@ def walked(keys, prefix, delimiter):
 
 def paged(reader, prefix, delimiter, limit, **kinds):
     found, after = [], ""
-    while page := reader.one_level(prefix, after, limit, delimiter=delimiter, **kinds):
+    while page := reader.list_with_delimiter(prefix, after, limit, delimiter=delimiter, **kinds):
         assert len(page) <= limit
         found += [one if isinstance(one, str) else one.key for one in page]
         after = found[-1]
@@ -60,14 +60,17 @@ def test_a_folder_listing_equals_one_computed_from_all_keys(many):
 
 def test_a_folder_listing_continues_after_a_key_inside_a_subfolder(ledger, drafts):
     ledger.results(*(drafts.commit(key) for key in ("a", "f/1", "f/2", "g")))
-    names = [one if isinstance(one, str) else one.key for one in ledger.reader.one_level("", "f/1", 10)]
+    names = [one if isinstance(one, str) else one.key for one in ledger.reader.list_with_delimiter("", "f/1", 10)]
     assert names == ["f/", "g"], "there are keys of the folder behind f/1"
-    assert [one.key for one in ledger.reader.one_level("", "f/", 10)] == ["g"]
+    assert [one.key for one in ledger.reader.list_with_delimiter("", "f/", 10)] == ["g"]
 
 
 def test_a_folder_listing_includes_heads_on_request(ledger, drafts):
     ledger.apply(drafts.commit("key"))
-    (plain,), (full,) = ledger.reader.one_level("", "", 9), ledger.reader.one_level("", "", 9, heads=True)
+    (plain,), (full,) = (
+        ledger.reader.list_with_delimiter("", "", 9),
+        ledger.reader.list_with_delimiter("", "", 9, heads=True),
+    )
     assert (plain.head, full.head[:11]) == (b"", b"sealed head")
 
 
@@ -75,4 +78,4 @@ def test_a_folder_listing_includes_heads_on_request(ledger, drafts):
     ("prefix", "behind"), [("", None), ("a/", "a0"), ("\ud7ff", "\ue000"), ("a\U0010ffff", "b"), ("\U0010ffff", None)]
 )
 def test_the_end_of_a_prefix_is_the_next_text_in_byte_order(prefix, behind):
-    assert key_behind(prefix) == behind
+    assert prefix_upper_bound(prefix) == behind

@@ -81,7 +81,7 @@ def test_a_delimited_listing_at_a_point_in_time_has_the_folders_that_had_files_t
                 one = prefix + name + slash if slash else (key, number)
                 wanted += [one] if one not in wanted else []
         found = []
-        while page := story.reader.one_level(
+        while page := story.reader.list_with_delimiter(
             prefix, "" if not found else found[-1] if isinstance(found[-1], str) else found[-1][0], limit, at_ms=at_ms
         ):
             found += [one if isinstance(one, str) else (one.key, one.number) for one in page]

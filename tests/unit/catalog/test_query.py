@@ -3,7 +3,7 @@
 import apsw
 import pytest
 
-from dfs_core.catalog.query import ClusterFacts, Pending
+from dfs_core.catalog.query import ClusterInfo, PendingDeletions
 from dfs_core.catalog.schema import IS_FOLDER
 from dfs_core.catalog.settings import SETTINGS
 from dfs_core.errors import StoreError
@@ -159,10 +159,10 @@ def test_a_removed_key_is_listed_as_removed_until_it_is_stored_again_or_purged(l
     assert [(version.key, version.removed) for version in listed] == [("a/1", True), ("a/4", True)]
     assert keys(ledger.reader.list("", "a/1", 2, removed=True)) == ["a/4", "ab"]
     assert keys(ledger.reader.list("a/", "a/4", 2, removed=True)) == []
-    assert ledger.reader.remembered("a", "a/3", 2) == ["a/4", "ab"]
+    assert ledger.reader.names_with_history("a", "a/3", 2) == ["a/4", "ab"]
     ledger.apply(drafts.remove("a/1", purge=True))
     assert keys(ledger.reader.list("a/", removed=True)) == ["a/4"]
-    assert ledger.reader.remembered("a/", "", 10) == ["a/2", "a/3", "a/4"], "all with a history"
+    assert ledger.reader.names_with_history("a/", "", 10) == ["a/2", "a/3", "a/4"], "all with a history"
 
 
 @pytest.mark.parametrize("text", ["a", "A", "/b", "%", "_", "\\", "B/C", "é", "É", "日本", "-rf", "\n", "nothing"])
@@ -227,13 +227,13 @@ def test_versions_with_chunks_are_listed_by_key_and_number(ledger, drafts):
     first, other, second = (ledger.apply(drafts.commit(key, [drafts.page(1, 2)])).version for key in "bab")
     ledger.apply(drafts.commit("inline"))
     ledger.apply(drafts.remove("a"))
-    found = ledger.reader.chunked("", 0, 10)
+    found = ledger.reader.chunked_versions("", 0, 10)
     assert [(each.key, each.number, each.chunks) for each in found] == [
         ("a", other, 2),
         ("b", first, 2),
         ("b", second, 2),
     ]
-    assert ledger.reader.chunked("a", other, 1) == found[1:2]
+    assert ledger.reader.chunked_versions("a", other, 1) == found[1:2]
 
 
 def test_a_check_finds_a_row_changed_outside_the_catalog(ledger, drafts):
@@ -256,25 +256,25 @@ def test_chunks_are_due_by_the_time_they_lost_their_last_reference(ledger, draft
 
 
 def test_pending_deletions_are_unreferenced_and_condemned_chunks(ledger, drafts):
-    assert ledger.reader.pending(0) == Pending(0, 0, -1, 0, 0)
+    assert ledger.reader.pending(0) == PendingDeletions(0, 0, -1, 0, 0)
     ledger.apply(drafts.commit("a", [drafts.page()]))
     ledger.apply(drafts.remove("a", purge=True), elapsed_ms=70)
     index = ledger.apply(drafts.condemn(drafts.bytes(32), sizes=[5])).revision
-    assert ledger.reader.pending(index - 1) == Pending(1, 4_112, 70, 1, 5)
-    assert ledger.reader.pending(index) == Pending(1, 4_112, 70, 0, 0)
+    assert ledger.reader.pending(index - 1) == PendingDeletions(1, 4_112, 70, 1, 5)
+    assert ledger.reader.pending(index) == PendingDeletions(1, 4_112, 70, 0, 0)
 
 
 def test_one_entry_drops_a_limited_number_of_deletion_records(ledger, drafts):
     indexes = [ledger.apply(drafts.condemn(*drafts.addresses(CONDEMN_CHUNKS_MAX))).revision for _ in range(6)]
-    assert ledger.reader.forgettable(indexes[0] - 1) == 0
-    assert ledger.reader.forgettable(indexes[0]) == indexes[0]
-    assert ledger.reader.forgettable(indexes[5]) == indexes[3]
+    assert ledger.reader.next_horizon(indexes[0] - 1) == 0
+    assert ledger.reader.next_horizon(indexes[0]) == indexes[0]
+    assert ledger.reader.next_horizon(indexes[5]) == indexes[3]
 
 
 def test_the_description_of_a_cluster_has_all_its_fields(empty, drafts):
     found = drafts.found(copies=2)
     empty.apply(found, elapsed_ms=40)
     settings = {name: setting.default for name, setting in SETTINGS.items()} | {"copies": 2, "chunk_bytes": 65_536}
-    assert empty.reader.cluster() == ClusterFacts(
+    assert empty.reader.cluster() == ClusterInfo(
         found.cluster, drafts.founder.node, founded_at=1, copies=2, chunk_bytes=65_536, settings=settings, log_ms=40
     )

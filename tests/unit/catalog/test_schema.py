@@ -19,7 +19,7 @@ from dfs_core.catalog.schema import (
     Rows,
     logical_rows,
     recompute,
-    row_number,
+    row_digest,
 )
 from dfs_core.db import page_checksums
 from dfs_core.db.connection import transaction
@@ -32,7 +32,7 @@ from dfs_core.encoding.commands import (
     SetCopies,
     SetPresence,
 )
-from dfs_core.model.layout import LEVEL
+from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.raft_types import CONFIGURATION, Configuration, LogEntry
 
 DOCUMENT = Path(__file__).parents[3] / "docs" / "catalog.md"
@@ -120,7 +120,7 @@ def full(ledger, drafts):
         BeginGeneration(drafts.bytes(), 1, drafts.bytes()),
     )
     assert ledger.apply(drafts.keep_snapshot()).reason == ""
-    assert ledger.apply(RaiseLevel(drafts.bytes(), LEVEL, ledger.reader.layout().revision)).reason == ""
+    assert ledger.apply(RaiseLevel(drafts.bytes(), FEATURE_LEVEL, ledger.reader.layout().revision)).reason == ""
     assert ledger.apply(GrantAccess(drafts.bytes(), "ID", "name", True, "bucket", 1, 5, sealed=b"s")).reason == ""
     node = ledger.reader.layout().members[0].node.digest
     assert ledger.apply(SetPresence(drafts.bytes(), node, 1000)).reason == ""
@@ -147,7 +147,7 @@ def test_the_digest_detects_a_change_in_any_column(full, connection, table):
 
 
 def test_equal_rows_of_different_tables_have_different_digests():
-    assert row_number(TABLES[1], ("x", 1)) != row_number(TABLES[4], ("x", 1))
+    assert row_digest(TABLES[1], ("x", 1)) != row_digest(TABLES[4], ("x", 1))
 
 
 def test_logical_rows_are_ordered_by_primary_key(full, connection, drafts):

@@ -25,15 +25,15 @@ from dfs_core.catalog.snapshot import (
     first_free_version,
     install_snapshot,
     move_catalog,
-    snapshot_facts,
+    snapshot_info,
     write_snapshot,
 )
-from dfs_core.catalog.untrusted_snapshot import check_foreign
+from dfs_core.catalog.untrusted_snapshot import check_untrusted
 from dfs_core.db import page_checksums
 from dfs_core.encoding.commands import BeginGeneration, GrantAccess, RaiseLevel, encode_batch, encode_command
 from dfs_core.errors import StoreError
-from dfs_core.model.ids import BUCKET_COUNT
-from dfs_core.model.layout import LEVEL
+from dfs_core.model.ids import PARTITION_COUNT
+from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.raft_types import COMMAND, CONFIGURATION, Configuration, LogEntry
 
 from .conftest import rows_of
@@ -47,7 +47,7 @@ def busy(ledger, drafts):
     for number in range(40):
         ledger.apply(drafts.commit(f"key {number % 7}", [drafts.page(addresses=3)]), elapsed_ms=10)
     ledger.apply(drafts.secret_epoch())
-    ledger.apply(RaiseLevel(drafts.bytes(), LEVEL, ledger.reader.layout().revision))
+    ledger.apply(RaiseLevel(drafts.bytes(), FEATURE_LEVEL, ledger.reader.layout().revision))
     assert ledger.apply(GrantAccess(drafts.bytes(), "ID", "name", True, "bucket", 1, 5, sealed=b"s")).reason == ""
     ledger.apply(drafts.remove("key 3"))
     ledger.apply(drafts.refer(drafts.bytes(), drafts.page(addresses=2)))
@@ -68,7 +68,7 @@ def test_a_snapshot_names_its_log_index_and_has_every_row(busy, tmp_path):
     assert (facts.index, facts.term, facts.digest) == (busy.applier.applied_index, 1, busy.applier.digest)
     assert facts.size_bytes == (tmp_path / "snapshot").stat().st_size
     assert rows_of(tmp_path / "snapshot") == rows_of(busy.path)
-    assert check_snapshot(tmp_path / "snapshot") == snapshot_facts(tmp_path / "snapshot") == facts
+    assert check_snapshot(tmp_path / "snapshot") == snapshot_info(tmp_path / "snapshot") == facts
 
 
 def test_a_snapshot_written_during_uploads_is_consistent(busy, drafts, tmp_path):
@@ -113,7 +113,7 @@ def test_readers_and_the_applier_use_an_installed_snapshot_immediately(busy, dra
         before = connection.execute(question).fetchone()
         behind.install(snapshot)
         assert connection.execute(question).fetchone() == before, "a running query finishes in the old catalog"
-    assert len(behind.take_touched()) == BUCKET_COUNT  # whoever audits by buckets looks at all of them
+    assert len(behind.take_touched()) == PARTITION_COUNT  # whoever audits by buckets looks at all of them
     assert [version.key for version in reader.list()] == [version.key for version in busy.reader.list()]
     assert (behind.applied_index, behind.digest) == (busy.applier.applied_index, busy.applier.digest)
     assert behind.durable_index == behind.applied_index
@@ -156,12 +156,12 @@ def test_a_snapshot_of_a_release_without_checksums_gets_them(busy, snapshot, tmp
         connection.execute("VACUUM INTO ?", (str(older),))
     foreign = tmp_path / "foreign.sqlite"
     shutil.copy(older, foreign)
-    assert page_checksums.has_sums(older) and not page_checksums.were_written(older)
+    assert page_checksums.has_checksums(older) and not page_checksums.has_valid_first_page(older)
     install_snapshot(older, tmp_path / "new.sqlite")
     assert rows_of(tmp_path / "new.sqlite") == rows_of(busy.path)
-    assert page_checksums.were_written(tmp_path / "new.sqlite")
+    assert page_checksums.has_valid_first_page(tmp_path / "new.sqlite")
     strange = shutil.copy(foreign, tmp_path / "strange.sqlite")
-    check_foreign(foreign)
+    check_untrusted(foreign)
     connection = page_checksums.connect(strange, mode="rw", checked=False)
     connection.execute("CREATE VIEW more AS SELECT 1")
     connection.close()

@@ -46,7 +46,7 @@ async def surroundings(place):
     with (
         patch.dict(os.environ, kept | own | {"DFS_MDNS": "off"}, clear=True),
         patch.object(logging, "lastResort", logging.NullHandler()),  # the node's log
-        patch.object(folder_service, "keep_running", return_value=""),  # it would change the services of the tester
+        patch.object(folder_service, "ensure_running", return_value=""),  # it would change the services of the tester
         patch.object(folder_service, "end"),
         chdir(place / "work"),
     ):

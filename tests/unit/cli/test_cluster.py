@@ -79,8 +79,8 @@ async def test_drain_reports_each_progress_once_until_the_node_is_empty(at, worl
         return replace(before, nodes=[before.nodes[0], draining, before.nodes[2]])
 
     answers[GetLayout] = layout
-    monkeypatch.setattr(cluster, "LOOK_S", 0.0)
-    monkeypatch.setattr(cluster, "REPORTED_S", 0.0)
+    monkeypatch.setattr(cluster, "POLL_S", 0.0)
+    monkeypatch.setattr(cluster, "REPORT_DELAY_S", 0.0)
     ended = await at("drain", "attic", "--yes")
     assert (ended.code, "attic is empty and can be removed" in ended.out) == (0, True)
     told = [line.split(" chunk")[0].removeprefix("dfs-core: ") for line in ended.err.splitlines()]

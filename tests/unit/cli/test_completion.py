@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from dfs_core.cli import completion
-from dfs_core.cli.completion import SCRIPTS, Typed, read_line
+from dfs_core.cli.completion import SCRIPTS, PartialLine, read_line
 from dfs_core.cli.main import dfs_core_command, main
 
 from .command import Stream
@@ -16,16 +16,16 @@ from .command import Stream
 @pytest.mark.parametrize(
     ("line", "typed"),
     [
-        ("", Typed((), "")),
-        ("dfs-core ", Typed(("dfs-core",), "")),
-        ("dfs-core ls a", Typed(("dfs-core", "ls"), "a")),
-        (r"dfs-core ls my\ f", Typed(("dfs-core", "ls"), "my f")),
-        ("dfs-core ls 'my f", Typed(("dfs-core", "ls"), "my f", "'")),
-        ('dfs-core ls "a\\"b', Typed(("dfs-core", "ls"), 'a"b', '"')),
-        ("dfs-core ls 'a b' ", Typed(("dfs-core", "ls", "a b"), "")),
-        ("dfs-core ls '' x", Typed(("dfs-core", "ls", ""), "x")),
-        ("dfs-core ls a:b", Typed(("dfs-core", "ls"), "a:b", cut=2)),
-        (r"dfs-core ls a\:b", Typed(("dfs-core", "ls"), "a:b")),
+        ("", PartialLine((), "")),
+        ("dfs-core ", PartialLine(("dfs-core",), "")),
+        ("dfs-core ls a", PartialLine(("dfs-core", "ls"), "a")),
+        (r"dfs-core ls my\ f", PartialLine(("dfs-core", "ls"), "my f")),
+        ("dfs-core ls 'my f", PartialLine(("dfs-core", "ls"), "my f", "'")),
+        ('dfs-core ls "a\\"b', PartialLine(("dfs-core", "ls"), 'a"b', '"')),
+        ("dfs-core ls 'a b' ", PartialLine(("dfs-core", "ls", "a b"), "")),
+        ("dfs-core ls '' x", PartialLine(("dfs-core", "ls", ""), "x")),
+        ("dfs-core ls a:b", PartialLine(("dfs-core", "ls"), "a:b", cut=2)),
+        (r"dfs-core ls a\:b", PartialLine(("dfs-core", "ls"), "a:b")),
     ],
 )
 def test_an_unfinished_line_is_split_as_the_shell_splits_it(line, typed):
@@ -77,7 +77,7 @@ def test_without_a_node_or_with_a_wrong_line_nothing_is_printed(monkeypatch, tmp
     monkeypatch.setenv("_DFS_CORE_COMPLETE", "bash")
     for line in ("dfs-core cat l", "dfs-core nonsense l", f"dfs-core cat --control {tmp_path}/none l"):
         monkeypatch.setenv("_DFS_CORE_LINE", line)
-        assert completion.answer(dfs_core_command) == 0
+        assert completion.print_candidates(dfs_core_command) == 0
     assert capsys.readouterr() == ("", "")
 
 

@@ -22,7 +22,7 @@ def test_status_shows_one_line_or_one_json_object_per_node(run, tmp_path):
 
 def test_an_interrupted_up_names_the_running_nodes(run, tmp_path, monkeypatch):
     async def interrupted(*_: object, **__: object) -> None:
-        node = NodeRecord("n1", 3000, pid=os.getpid(), mark=process.mark_of(os.getpid()) or "")
+        node = NodeRecord("n1", 3000, pid=os.getpid(), mark=process.start_mark(os.getpid()) or "")
         state.save(tmp_path, ClusterRecord(made=1, nodes=(node,)))
         os.kill(os.getpid(), signal.SIGINT)  # as Ctrl-C does
         await asyncio.Event().wait()

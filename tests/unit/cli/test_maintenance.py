@@ -5,7 +5,7 @@ import unicodedata
 
 import pytest
 
-from dfs_core.cli.commands.maintenance import repair_in_words
+from dfs_core.cli.commands.maintenance import format_repair
 from dfs_core.client import FileMended, HealthItem, KeyVerified, Repair
 from dfs_core.encoding.admin_messages import GiveUpVersions, ItemsListed, ListItems, MendFile, SetWorker, VerifyKey
 
@@ -13,7 +13,7 @@ from .states import losses
 
 
 def test_without_progress_there_is_no_estimate():
-    assert repair_in_words(Repair(2, 1, 10)) == "1 of 2 copies made, 10 B left, 0 B/s"
+    assert format_repair(Repair(2, 1, 10)) == "1 of 2 copies made, 10 B left, 0 B/s"
 
 
 @pytest.mark.parametrize(

@@ -12,10 +12,10 @@ from dfs_core.catalog.apply import Applier
 from dfs_core.crypto.invitation import Invitation
 from dfs_core.encoding.commands import RaiseLevel, encode_batch, encode_command
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import LIMITS_RIGHTS, SERVES_OBJECTS
+from dfs_core.model.layout import LEVEL_PERMISSIONS, LEVEL_S3
 from dfs_core.model.raft_types import COMMAND, LogEntry
 from dfs_core.server.cluster_init import init
-from dfs_core.store.data_dir import DataFolder
+from dfs_core.store.data_dir import DataDir
 from tests.unit.catalog.drafts import Drafts
 
 
@@ -63,15 +63,15 @@ def test_a_capacity_beyond_the_disk_is_noticed(run, tmp_path, monkeypatch, answe
     assert (ended.code, (tmp_path / "data" / "marker").exists()) == (code, code == 0)
     assert "900 PiB is more than the size of the disk" in ended.err
     if code == 0:
-        assert DataFolder.open(tmp_path / "data").marker.capacity <= shutil.disk_usage(tmp_path).free
+        assert DataDir.open(tmp_path / "data").marker.capacity <= shutil.disk_usage(tmp_path).free
 
 
 @pytest.mark.parametrize(
     ("level", "code", "said"),
     [
         (0, 0, "can be used by dfs 0.2.0 and 0.1.0\n"),
-        (SERVES_OBJECTS, 0, "can be used by dfs 0.2.0\n"),
-        (LIMITS_RIGHTS, 2, "dfs 0.2.0 and 0.1.0 cannot use"),
+        (LEVEL_S3, 0, "can be used by dfs 0.2.0\n"),
+        (LEVEL_PERMISSIONS, 2, "dfs 0.2.0 and 0.1.0 cannot use"),
     ],
 )
 def test_downgrade_names_the_releases_that_can_read_the_catalog(run, tmp_path, level, code, said):

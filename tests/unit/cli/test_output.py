@@ -51,15 +51,15 @@ async def test_no_progress_is_shown_in_a_pipe_or_while_data_goes_to_the_terminal
     monkeypatch.setattr(sys, "stderr", said)
     monkeypatch.setattr(progress, "APPEARS_AFTER_S", 0.0)
     with ProgressBar("storing", 100) as bar:
-        assert not bar.watched
+        assert not bar.visible
         bar.moved(50)
         await asyncio.sleep(0.01)
-        bar.at(100)
+        bar.set_position(100)
     assert said.getvalue() == ""
     monkeypatch.setattr(sys, "stderr", Terminal())
     monkeypatch.setattr(sys, "stdout", Terminal())
-    with ProgressBar("retrieving", beside_data=True) as bar:
-        assert not bar.watched
+    with ProgressBar("retrieving", data_on_stdout=True) as bar:
+        assert not bar.visible
 
 
 async def test_a_long_run_on_a_terminal_shows_its_progress(monkeypatch):
@@ -69,7 +69,7 @@ async def test_a_long_run_on_a_terminal_shows_its_progress(monkeypatch):
     monkeypatch.setenv("COLUMNS", "100")
     monkeypatch.setattr(progress, "APPEARS_AFTER_S", 0.0)
     with ProgressBar("storing [red]a[/red]") as bar:
-        assert bar.watched
+        assert bar.visible
         bar.moved(40 * 2**20)
         await asyncio.sleep(0.01)
         bar.set_total(80 * 2**20)
@@ -172,7 +172,7 @@ async def test_waiting_for_a_majority_names_missing_nodes_and_the_outcome(at, wo
     world.held[kind] = decided
     world.answers[GetStatus] = without_majority(status)
     monkeypatch.setattr(progress, "say", say_and_go_on)
-    monkeypatch.setattr(progress, "SAID_AFTER_S", 0.0)
+    monkeypatch.setattr(progress, "NOTICE_AFTER_S", 0.0)
     ended = await at(*words.replace("OWN", status.node).split(), watched=True)
     waits = f"dfs-core: waiting for a majority of the 3 voters: attic, {THIRD[:12]} are not running\n"
     assert ended.err.startswith(waits)
@@ -185,13 +185,13 @@ async def test_waiting_for_a_majority_prints_nothing_in_a_script(monkeypatch):
             await asyncio.sleep(0)
         return "done"
 
-    monkeypatch.setattr(progress, "SAID_AFTER_S", 0.0)
+    monkeypatch.setattr(progress, "NOTICE_AFTER_S", 0.0)
     client = AsyncMock()
     client.status.side_effect = ZeroDivisionError
-    assert await progress.decision_of(client, work()) == "done"
+    assert await progress.with_wait_notice(client, work()) == "done"
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
     with pytest.raises(ZeroDivisionError):
-        await progress.decision_of(client, work())
+        await progress.with_wait_notice(client, work())
 
 
 async def test_waiting_with_a_majority_names_slow_nodes_or_an_election(world):

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import zxingcpp
 
-from dfs_core.cli.commands.recovery import BYTES_MAX, QUIET_ZONE, is_picture, lines_of, matrix_of, picture_of
+from dfs_core.cli.commands.recovery import BYTES_MAX, QUIET_ZONE, is_image, qr_image, qr_lines, qr_matrix
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.admin_messages import GetSecretEpochs, SecretEpochEntry, SecretEpochsListed
@@ -17,7 +17,7 @@ from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.server.cluster_init import init
 from dfs_core.server.recovery import force_quorum
 from dfs_core.server.recovery.force_quorum import ForceResult, Plan
-from dfs_core.server.recovery.restore import DrillResult, LostVersion, Restored, Snapshot
+from dfs_core.server.recovery.restore import DrillResult, LostVersion, RestoreResult, SnapshotSummary
 
 
 def typed(monkeypatch: pytest.MonkeyPatch, text: str, *, terminal: bool = False) -> None:
@@ -74,7 +74,7 @@ def test_restore_repairs_the_secrets_of_an_existing_node(run, tmp_path):
     assert (back.code, "secrets are restored" in back.out, secret.exists()) == (0, True, True)
 
 
-WHOLE = Snapshot(4, 90, 1, 12, 1_700_000_000_000, (), ("ab" * 32,), (), 1_700_000_060_000)
+WHOLE = SnapshotSummary(4, 90, 1, 12, 1_700_000_000_000, (), ("ab" * 32,), (), 1_700_000_060_000)
 LOSSES = (LostVersion("a", 7, True), LostVersion("b", 3, False))
 
 
@@ -109,7 +109,7 @@ def test_a_drill_ends_with_one_clear_line_and_its_exit_code(run, monkeypatch, fo
 
 
 def test_a_restored_cluster_is_started_in_the_folder_that_was_given(run, tmp_path, monkeypatch):
-    made = Restored("ab" * 32, "cd" * 16, str(tmp_path), WHOLE)
+    made = RestoreResult("ab" * 32, "cd" * 16, str(tmp_path), WHOLE)
     monkeypatch.setattr("dfs_core.server.recovery.restore.restore", lambda *_, **__: made)
     ended = run("recovery", "restore", *SHEET.text().split(), "--data-dir", str(tmp_path))
     assert (ended.code, f"'dfs-core node --data-dir {tmp_path}'" in ended.err) == (0, True)
@@ -160,7 +160,7 @@ def read(rows: list[list[bool]]) -> str:
 
 def test_the_qr_code_on_a_terminal_contains_the_sheet():
     rows: list[list[bool]] = []
-    for line in lines_of(SHEET.picture_text()):
+    for line in qr_lines(SHEET.qr_text()):
         cells = line.removeprefix("\x1b[30;107m").removesuffix("\x1b[0m")
         assert set(cells) <= set(" ▀▄█")
         rows += [[cell in "▀█" for cell in cells], [cell in "▄█" for cell in cells]]
@@ -168,11 +168,11 @@ def test_the_qr_code_on_a_terminal_contains_the_sheet():
 
 
 def test_the_qr_code_has_a_quiet_zone_and_a_maximum_length_and_can_be_an_image():
-    rows = matrix_of("A" * BYTES_MAX)
+    rows = qr_matrix("A" * BYTES_MAX)
     edges = [*rows[:QUIET_ZONE], *rows[-QUIET_ZONE:], *(row[:QUIET_ZONE] + row[-QUIET_ZONE:] for row in rows)]
     assert not any(module for edge in edges for module in edge)
     with pytest.raises(ValueError, match=str(BYTES_MAX)):
-        matrix_of("A" * (BYTES_MAX + 1))
-    assert picture_of("DFSR1-A", "svg").startswith(b"<?xml")
-    assert picture_of("DFSR1-A", "png").startswith(b"\x89PNG")
-    assert [is_picture(Path(name)) for name in ("a.svg", "a.PNG", "a.txt", "svg")] == [True, True, False, False]
+        qr_matrix("A" * (BYTES_MAX + 1))
+    assert qr_image("DFSR1-A", "svg").startswith(b"<?xml")
+    assert qr_image("DFSR1-A", "png").startswith(b"\x89PNG")
+    assert [is_image(Path(name)) for name in ("a.svg", "a.PNG", "a.txt", "svg")] == [True, True, False, False]

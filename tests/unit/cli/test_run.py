@@ -3,7 +3,7 @@
 import click
 import pytest
 
-from dfs_core.cli.run import EXIT_CODES, MEANINGS, OK, PART, exit_code_of_all, run_command
+from dfs_core.cli.run import EXIT_CODES, MEANINGS, OK, PARTIAL, exit_code_of_all, run_command
 from dfs_core.errors import DfsError, FileUnusable, InvalidInput, KeyNotFound
 
 
@@ -61,7 +61,7 @@ def test_every_error_code_has_an_exit_code_and_no_other_has():
         ([], OK),
         ([KeyNotFound("a")], 3),
         ([KeyNotFound("a"), KeyNotFound("b")], 3),
-        ([KeyNotFound("a"), InvalidInput("b")], PART),
+        ([KeyNotFound("a"), InvalidInput("b")], PARTIAL),
         ([FileUnusable("a", "gone")], 5),
     ],
 )

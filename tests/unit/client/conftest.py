@@ -10,7 +10,7 @@ import pytest_asyncio
 
 from dfs_core.client import Client
 from dfs_core.client.folders import common
-from dfs_core.client.tree import RECORD_FOLDER, RECORD_NAME
+from dfs_core.client.tree import STAT_CACHE_NAME, STATE_DIR
 from dfs_core.encoding.control_messages import FileFollows, SmallFile
 from dfs_core.transport.fd_passing import PassedFiles
 from tests.world import own_world, world, world_of_file
@@ -23,7 +23,7 @@ def own_record(tmp_path_factory, monkeypatch):
     """Give each test its own client state databases."""
     home = tmp_path_factory.mktemp("home")
     monkeypatch.setenv("DFS_HOME", str(home))
-    return home / RECORD_FOLDER / RECORD_NAME
+    return home / STATE_DIR / STAT_CACHE_NAME
 
 
 @pytest.fixture
@@ -106,7 +106,7 @@ def on_disk(folder):
 @pytest.fixture(autouse=True)
 def short_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the wait for a new leader, for tests in which none is elected."""
-    monkeypatch.setattr(common, "LEADER_BACK_S", 0.5)
+    monkeypatch.setattr(common, "LEADER_WAIT_S", 0.5)
 
 
 both_ways = pytest.mark.parametrize("client", [True, False], ids=["lent", "sent"], indirect=True)

@@ -16,7 +16,7 @@ from dfs_core.client.folders.check import check_folder
 from dfs_core.client.folders.command_policy import Direction, sync_policy
 from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
-from dfs_core.client.local_writer import other_name
+from dfs_core.client.local_writer import substitute_name
 from dfs_core.encoding.admin_messages import GetHealth, HealthFound, HealthReport
 from dfs_core.encoding.control_messages import GetStatus, ListKeys, ListLevel, StoreFile, StoreFiles
 
@@ -48,7 +48,7 @@ STORING = {"store -r": store_r, "sync": sync(Direction.UP), "sync --both": sync(
 each_storing = pytest.mark.parametrize("run", STORING.values(), ids=STORING)
 each_name = pytest.mark.parametrize(
     ("name", "local"),
-    [("a:b", other_name), ("cafe\u0301", partial(normalize, "NFC")), ("caf\xe9", partial(normalize, "NFD"))],
+    [("a:b", substitute_name), ("cafe\u0301", partial(normalize, "NFC")), ("caf\xe9", partial(normalize, "NFD"))],
     ids=["refused", "decomposed", "composed"],
 )
 
@@ -67,7 +67,7 @@ async def test_files_with_another_name_on_disk_keep_their_keys(world, folder, ru
     await run(world.client, folder, world.key("k"))
     assert sorted(await world.names("k/")) == names
     assert await world.client.retrieve(world.key(names[2])) == b"changed"
-    assert not (await check(world.client, folder, world.key("k"))).unlike.called
+    assert not (await check(world.client, folder, world.key("k"))).differs.called
 
 
 @pytest.mark.parametrize("direction", [Direction.DOWN, Direction.BOTH])
@@ -142,7 +142,7 @@ async def test_a_folder_that_cannot_be_read_is_not_missing_under_its_name_in_the
     with patch.object(os, "scandir", failing):
         watcher = await run(world.client, folder, world.key("k"))
     assert len(watcher.failed.call_args_list) == 1
-    assert not watcher.unlike.called
+    assert not watcher.differs.called
     assert await world.names("k/") == names
 
 
@@ -284,9 +284,9 @@ async def test_check_says_which_side_is_newer_and_reads_unchanged_files_only_onc
     root = root_of(folder, key=world.key("k"), recursive=True)
     for read in (["newer", "same"], ["newer"]):
         watcher, seen = MagicMock(), state_db.StatCache("c", tmp_path / "seen.sqlite")
-        with patch.object(upload, "open_now", wraps=upload.open_now) as opened:
-            await check_folder(world.client, root, watcher, seen=seen)
+        with patch.object(upload, "open_file_blocking", wraps=upload.open_file_blocking) as opened:
+            await check_folder(world.client, root, watcher, stat_cache=seen)
         seen.close()
         assert sorted(call.args[0].name for call in opened.call_args_list) == read
-        found = {call.args[0].key: call.args[0].newer for call in watcher.unlike.call_args_list}
+        found = {call.args[0].key: call.args[0].newer for call in watcher.differs.call_args_list}
         assert found == {world.key("k/newer"): "folder", world.key("k/older"): "store"}

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from dfs_core.client import Client, InvalidInput, KeyNotFound, NodeNotRunning, PeerUnreachable, Refused, StatusReported
-from dfs_core.client.connection import naming_loss
+from dfs_core.client.connection import label_link_errors
 from dfs_core.encoding.control_messages import GetHistory, KeyEntry, KeyPage, ListKeys, Watch
 from dfs_core.encoding.message import Done
 
@@ -107,7 +107,7 @@ async def test_in_a_local_cluster_the_first_node_that_answers_is_used(world, tmp
 def test_only_errors_of_the_clients_link_name_the_node():
     link = SimpleNamespace(name="/some/long/path/control.sock")
     for node, said in ((link.name, "the node"), ("ab" * 32, "abababababab")):
-        with pytest.raises(PeerUnreachable, match=f"^{said}: gone$"), naming_loss(link):
+        with pytest.raises(PeerUnreachable, match=f"^{said}: gone$"), label_link_errors(link):
             raise PeerUnreachable(node, "gone")
-    with pytest.raises(KeyNotFound), naming_loss(link):
+    with pytest.raises(KeyNotFound), label_link_errors(link):
         raise KeyNotFound("k")

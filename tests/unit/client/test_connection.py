@@ -5,13 +5,13 @@ from types import SimpleNamespace
 import pytest
 
 from dfs_core.client import PeerUnreachable, connection
-from dfs_core.client.connection import LONG_S, THE_NODE, lasting
+from dfs_core.client.connection import RETRY_RESET_S, THE_NODE, with_reconnect
 
 
-@pytest.mark.parametrize(("lasted_s", "tries"), [(1.0, 3), (LONG_S + 1, 8)])
+@pytest.mark.parametrize(("lasted_s", "tries"), [(1.0, 3), (RETRY_RESET_S + 1, 8)])
 async def test_a_long_transfer_may_lose_its_link_more_often(monkeypatch, lasted_s, tries):
     now, tried = 0.0, 0
-    monkeypatch.setattr(connection, "DIAL_AGAIN_AFTER_S", (0.0, 0.0))
+    monkeypatch.setattr(connection, "RECONNECT_DELAYS_S", (0.0, 0.0))
     monkeypatch.setattr(connection, "time", SimpleNamespace(monotonic=lambda: now))
 
     async def lose_link() -> None:
@@ -21,5 +21,5 @@ async def test_a_long_transfer_may_lose_its_link_more_often(monkeypatch, lasted_
         raise PeerUnreachable(THE_NODE, "gone")
 
     with pytest.raises(PeerUnreachable):
-        await lasting(lose_link)
+        await with_reconnect(lose_link)
     assert tried == tries

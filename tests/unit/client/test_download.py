@@ -15,7 +15,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dfs_core.client import FileThere, FileUnusable, IfExists, IntegrityError, PeerUnreachable, connection
-from dfs_core.client.download import MadeLink, PlannedLink, leads_out, make_links, request_for
+from dfs_core.client.download import CreatedSymlink, PlannedSymlink, escapes_root, make_symlinks, request_for
 from dfs_core.client.local_writer import partial_name
 from dfs_core.encoding.control_messages import RetrieveFile
 from dfs_core.limits import CLIENT_BLOCK_BYTES, MIB
@@ -221,7 +221,7 @@ async def test_the_hash_covers_what_arrived_before_and_after_a_lost_link(client,
 
 async def test_a_fifo_gets_the_rest_after_a_lost_link_and_nothing_twice(client, world, put, tmp_path, monkeypatch):
     """It is written to and never replaced."""
-    monkeypatch.setattr(connection, "DIAL_AGAIN_AFTER_S", (0.0, 0.0))
+    monkeypatch.setattr(connection, "RECONNECT_DELAYS_S", (0.0, 0.0))
     data = os.urandom(5 * MIB)
     await put("k", data)
     os.mkfifo(tmp_path / "fifo")
@@ -238,7 +238,7 @@ async def test_a_fifo_gets_the_rest_after_a_lost_link_and_nothing_twice(client, 
                 assert reading.result() == data
                 continue
             with pytest.raises(PeerUnreachable, match=r"fifo: received only the first [\d,]+ bytes"):
-                await connection.lasting(lambda: client.retrieve_path("k", tmp_path / "fifo", progress=lose))
+                await connection.with_reconnect(lambda: client.retrieve_path("k", tmp_path / "fifo", progress=lose))
             assert data.startswith(reading.result())
     assert (tmp_path / "fifo").is_fifo()
 
@@ -316,8 +316,8 @@ def test_links_in_a_target_are_resolved_step_by_step(tmp_path, text, out):
     (root / "in").mkdir(parents=True)
     (root / "a").touch()
     (root / "up").symlink_to("in/..")
-    assert leads_out(str(root), str(root / "link"), text, {}) is out
-    assert leads_out(str(root), str(root / "in" / "link"), f"../{text}", {}) is (out and text[0] != "/")
+    assert escapes_root(str(root), str(root / "link"), text, {}) is out
+    assert escapes_root(str(root), str(root / "in" / "link"), f"../{text}", {}) is (out and text[0] != "/")
 
 
 _parts = st.sampled_from(["a", "b", "c", "in", "..", "..", "."])
@@ -331,13 +331,15 @@ def test_no_combination_of_links_leads_out_of_the_folder(links, if_exists):
     with tempfile.TemporaryDirectory() as outside:
         root = Path(os.path.realpath(outside), "root")
         (root / "in" / "in").mkdir(parents=True)
-        planned = [PlannedLink(root / place, text, 0) for place, text in links.items()]
+        planned = [PlannedSymlink(root / place, text, 0) for place, text in links.items()]
         for _ in range(2):
-            made = make_links(root, planned, if_exists)
+            made = make_symlinks(root, planned, if_exists)
             assert len(made) == len(links)
             for path in root.rglob("*"):
                 assert Path(os.path.realpath(path)).is_relative_to(root), (path, path.readlink())
-        assert all(isinstance(one, MadeLink) for one, text in zip(made, links.values(), strict=True) if text == "in")
+        assert all(
+            isinstance(one, CreatedSymlink) for one, text in zip(made, links.values(), strict=True) if text == "in"
+        )
 
 
 @both_ways

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from dfs_core.client.excludes import Excluded
 from dfs_core.client.filenames import FOLDER_PART
-from dfs_core.client.folders.tree_diff import Outside
+from dfs_core.client.folders.tree_diff import IgnoredKeys
 from dfs_core.client.gitignore_pattern import Pattern
 from dfs_core.client.tree import Found, Problem, Root, Walked, walk
 
@@ -86,9 +86,9 @@ def test_what_is_included_is_stored_although_a_folder_above_it_is_excluded(tmp_p
 def test_a_key_without_a_file_is_excluded_as_its_file_would_be(tmp_path):
     """Otherwise `sync` would bring or remove it."""
     how = Walked(folders=True, excluded=Excluded(("build",), includes=("build/keep",)))
-    outside = Outside(Root(str(tmp_path), "t", True), how)
+    outside = IgnoredKeys(Root(str(tmp_path), "t", True), how)
     keys = ("t/build/o", f"t/build/{FOLDER_PART}", "t/build/sub/o", "t/build/keep/out", "t/a")
-    assert [outside.has(key) for key in keys] == [True, True, True, False, False]
+    assert [outside.ignores(key) for key in keys] == [True, True, True, False, False]
 
 
 @pytest.mark.parametrize("pattern", ["*a" * 40 + "b", "?*" * 40 + "b", "**/" * 40 + "*a*a*a*ab", "x" + " " * 10**6])

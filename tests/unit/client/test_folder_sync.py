@@ -25,12 +25,12 @@ from dfs_core.client.folders import delete_guard as guarding
 from dfs_core.client.folders import state_db as records
 from dfs_core.client.folders.command_policy import Direction, sync_policy
 from dfs_core.client.folders.plan import Planner, SyncOptions
-from dfs_core.client.folders.readonly_dirs import Unlocked
+from dfs_core.client.folders.readonly_dirs import ReadOnlyDirs
 from dfs_core.client.folders.state_db import StatCache, SyncBase, SyncBaseEntry
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.sync_run import SyncRun
-from dfs_core.client.folders.tree_diff import Outside
-from dfs_core.client.local_writer import other_name
+from dfs_core.client.folders.tree_diff import IgnoredKeys
+from dfs_core.client.local_writer import substitute_name
 from dfs_core.client.tree import Walked, root_of
 from dfs_core.disk import mounts
 from dfs_core.disk.mounts import Mount
@@ -173,14 +173,14 @@ async def test_what_an_editor_saves_before_sync_replaces_or_deletes_is_kept(worl
         await put(world, "letter", b"theirs", mtime_ns=7)
     else:
         await world.client.remove(world.key("k/letter"))
-    check, is_untouched = guarding.Guard.check, local_writer.is_untouched
+    check, is_untouched = guarding.DeleteGuard.check, local_writer.is_untouched
 
     def save(path: Path) -> None:
         if path.read_bytes() == b"old":
             date_ns = 0 if moment == "after the last look" else path.stat().st_mtime_ns
             write(folder.with_name("saved"), "new", when_ns=date_ns).replace(path)
 
-    def compared(guard: guarding.Guard, *arguments: Any) -> Any:
+    def compared(guard: guarding.DeleteGuard, *arguments: Any) -> Any:
         if moment == "after the comparison":
             save(folder / "letter")
         return check(guard, *arguments)
@@ -190,7 +190,7 @@ async def test_what_an_editor_saves_before_sync_replaces_or_deletes_is_kept(worl
         save(path)
         return answer if moment == "after the last look" else is_untouched(path, before)
 
-    monkeypatch.setattr(guarding.Guard, "check", compared)
+    monkeypatch.setattr(guarding.DeleteGuard, "check", compared)
     for module in (local_writer, remove):
         monkeypatch.setattr(module, "is_untouched", looked)
     await synchronise(world, folder, BOTH, delete=True)
@@ -354,7 +354,7 @@ async def test_read_only_folders_are_updated_and_stay_so(world, folder, monkeypa
             modes.append(path.parent.stat().st_mode & 0o777)
         remove(path, missing_ok)
 
-    with patch.object(Path, "unlink", unlink), patch.object(Unlocked, "lock"), patch.object(SyncRun, "record"):
+    with patch.object(Path, "unlink", unlink), patch.object(ReadOnlyDirs, "restore"), patch.object(SyncRun, "save"):
         await synchronise(world, other, BOTH, delete=True)
     assert modes[0] == 0o755
     for path in (other, folder, other):
@@ -366,7 +366,7 @@ async def test_read_only_folders_are_updated_and_stay_so(world, folder, monkeypa
 
 async def test_a_file_that_vanishes_or_moves_meanwhile_is_no_failure(world, folder, monkeypatch):
     fill(folder, "a", "b", "d/e", "z")
-    look = tree.look
+    look = tree.stat_path
     scan = os.scandir
 
     def vanishing(path: str, *more: Any) -> Any:
@@ -379,16 +379,16 @@ async def test_a_file_that_vanishes_or_moves_meanwhile_is_no_failure(world, fold
             shutil.rmtree(path, ignore_errors=True)
         return scan(path)
 
-    read = upload.open_now
+    read = upload.open_file_blocking
 
     def moving(path: Path) -> Any:
         if path.name == "z" and path.exists():
             path.rename(folder / "0")
         return read(path)
 
-    monkeypatch.setattr(tree, "look", vanishing)
+    monkeypatch.setattr(tree, "stat_path", vanishing)
     monkeypatch.setattr(os, "scandir", vanishing_folder)
-    with patch.object(upload, "open_now", moving), patch.object(store, "open_now", moving):
+    with patch.object(upload, "open_file_blocking", moving), patch.object(store, "open_file_blocking", moving):
         watcher = await synchronise(world, folder, BOTH, delete=True)
     assert watcher.problems == []
     assert await in_store(world) == {"a": b"a", "0": b"z"}
@@ -422,7 +422,7 @@ async def test_a_folder_that_was_missing_catches_up_when_it_returns(world, folde
 @pytest.mark.parametrize("size", [10, 3 * MIB])
 async def test_a_file_that_grows_while_it_is_stored_is_in_no_conflict_with_itself(world, folder, size):
     """As one that is being copied into the folder, or a log."""
-    film, read = folder / "film", upload.open_now
+    film, read = folder / "film", upload.open_file_blocking
 
     def growing(path: Path) -> Any:
         with film.open("ab") as file:
@@ -431,7 +431,7 @@ async def test_a_file_that_grows_while_it_is_stored_is_in_no_conflict_with_itsel
 
     film.write_bytes(b"it begins")
     for _ in range(3):
-        with patch.object(upload, "open_now", growing), patch.object(store, "open_now", growing):
+        with patch.object(upload, "open_file_blocking", growing), patch.object(store, "open_file_blocking", growing):
             assert not (await synchronise(world, folder, BOTH)).problems
     await synchronise(world, folder, BOTH)
     assert await in_store(world) == on_disk(folder) == {"film": film.read_bytes()}
@@ -581,7 +581,7 @@ async def test_on_a_usb_stick_only_files_that_may_have_changed_are_read_again(wo
     watcher = Watcher()
     sync = Synchroniser(world.client, usb_stick, world.key("k"), sync_options(BOTH, delete=True), watcher)
     await sync.run()
-    with patch.object(upload, "open_now", side_effect=AssertionError("is read")):
+    with patch.object(upload, "open_file_blocking", side_effect=AssertionError("is read")):
         await sync.run(changed=())
         await sync.run({world.key("k/photo")}, changed=())
     change_unseen(photo, "two", own_record)
@@ -600,7 +600,7 @@ async def test_files_that_store_r_knows_are_not_read_again(world, folder, monkey
     await store_all(world.client, folder, world.key("k"))
     world.requests.clear()
     is_read = {"side_effect": AssertionError("is read")}
-    with patch.object(upload, "open_now", **is_read), patch.object(store, "open_now", **is_read):
+    with patch.object(upload, "open_file_blocking", **is_read), patch.object(store, "open_file_blocking", **is_read):
         await store_all(world.client, folder, world.key("k"))
         assert (await synchronise(world, folder)).acts == []
     assert sent(world, StoreFile, StoreFiles, RetrieveFile) == 0
@@ -614,7 +614,7 @@ async def test_a_file_is_read_once_and_then_known_by_its_ctime(world, folder, mo
     with patch.object(os, "utime"), patch.object(os, "chmod"):
         assert (await synchronise(world, folder, DOWN)).acts == ["retrieve a", "retrieve b"]
         await synchronise(world, folder, DOWN)
-        with patch.object(upload, "open_now", side_effect=AssertionError("is read")):
+        with patch.object(upload, "open_file_blocking", side_effect=AssertionError("is read")):
             for direction in (DOWN, UP, BOTH):
                 assert (await synchronise(world, folder, direction)).acts == []
 
@@ -771,7 +771,7 @@ async def test_a_file_that_another_computer_edits_while_its_key_is_removed_stays
 
 async def test_nothing_is_decided_without_a_leader(world, folder, monkeypatch):
     """Keys that were changed wait for it only once, however many they are."""
-    monkeypatch.setattr(common, "LEADER_BACK_S", 0.0)
+    monkeypatch.setattr(common, "LEADER_WAIT_S", 0.0)
     await put(world, "a", b"a")
     write(folder / "b", "b")
     with world.without_leader():
@@ -834,7 +834,7 @@ async def while_another_computer_stores(client: Client, folder: Path, key: str, 
             await client.store(f"{key}/a", b"precious")
             return await delete_files(*arguments)
 
-    policy = sync_policy(BOTH)._replace(expects=expects)
+    policy = sync_policy(BOTH)._replace(conditional_writes=expects)
     with patch.object(sync, "delete_files", meanwhile):
         await Synchroniser(client, folder, key, SyncOptions(policy), Watcher()).run()
 
@@ -958,7 +958,7 @@ class TwoFolders:
             if FOLDER_PART not in key:
                 path = Path(name)
                 if is_folder:  # one of the same name takes it from the file
-                    path = path.with_name(other_name(path.name))
+                    path = path.with_name(substitute_name(path.name))
                 self.stored[str(path)] = self._contents[version.number]
 
     async def live(self, day: Day) -> None:
@@ -989,8 +989,8 @@ class TwoFolders:
         """Such a file is only removed to save space, if the store has it."""
         folder = next(folder for folder in self.folders.values() if path.is_relative_to(folder))
         key = f"k/{path.relative_to(folder)}"
-        outside = Outside(root_of(folder, key="k", recursive=True), Walked())
-        return outside.has(key) and path.read_bytes() in self.stored.values()
+        outside = IgnoredKeys(root_of(folder, key="k", recursive=True), Walked())
+        return outside.ignores(key) and path.read_bytes() in self.stored.values()
 
     def edit(self, act: str, side: str, *details: Any) -> None:
         folder = self.folders[side]

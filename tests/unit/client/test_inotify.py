@@ -71,7 +71,7 @@ def test_a_folder_that_may_be_read_again_is_watched(folder, monkeypatch):
     monkeypatch.setattr(INotify, "add_watch", refused)
     (folder / "old").chmod(0)
     events = FolderEvents(folder, inside)
-    assert events.blind == {}, "a comparison reports it"
+    assert events.unwatched == {}, "a comparison reports it"
     (folder / "old").chmod(0o755)
     assert changed(events, folder) == {"old"}
     (folder / "old/a").write_text("a")
@@ -108,19 +108,19 @@ def test_directories_beyond_the_watch_limit_are_reported_until_it_is_raised(fold
 
     monkeypatch.setattr(INotify, "add_watch", limited)
     events = FolderEvents(folder, inside)
-    assert events.blind.keys() == {folder / "old", folder / "old/deep"}
-    assert all("sudo sysctl fs.inotify.max_user_watches=" in reason for reason in events.blind.values())
-    assert events.read(everywhere=True).paths == events.blind.keys()
+    assert events.unwatched.keys() == {folder / "old", folder / "old/deep"}
+    assert all("sudo sysctl fs.inotify.max_user_watches=" in reason for reason in events.unwatched.values())
+    assert events.read(everywhere=True).paths == events.unwatched.keys()
     left += [1] * 9
     assert events.read(everywhere=True).paths == {folder / "old", folder / "old/deep"}, "once more, since it was blind"
-    assert events.blind == {}
+    assert events.unwatched == {}
     events.close()
 
 
 def test_without_any_watcher_everything_is_unwatched(folder, monkeypatch):
     monkeypatch.setattr(inotify, "INotify", refusing(errno.EMFILE))
     events = FolderEvents(folder, inside)
-    assert "max_user_instances" in events.blind[folder]
+    assert "max_user_instances" in events.unwatched[folder]
     assert events.read(everywhere=True).ended, "it is tried again"
     with pytest.raises(FileNotFoundError):
         FolderEvents(folder / "missing", inside)
@@ -131,7 +131,7 @@ def test_a_network_share_is_compared_since_others_change_it(folder, monkeypatch,
     mounts = [Mount(Path("/"), "ext4"), Mount(Path(os.path.normpath(folder / share)), "fuse.gvfsd-fuse")]
     monkeypatch.setattr(inotify, "mounts_of", lambda _: mounts)
     events = FolderEvents(folder, inside)
-    assert events.blind.keys() == {folder / "old" if share == "old" else folder}
+    assert events.unwatched.keys() == {folder / "old" if share == "old" else folder}
     mounts = mounts[:1]
     assert events.read(everywhere=True).ended, "a mounted or unmounted file system has other folders"
     events.close()

@@ -17,15 +17,15 @@ from hypothesis import strategies as st
 
 from dfs_core.client.destination import Place
 from dfs_core.client.local_writer import (
-    Partial,
-    PossibleNames,
-    Spot,
+    FinalName,
+    PartialFile,
+    SupportedNames,
     has_content,
     numbered,
-    other_name,
     partial_name,
-    put_new,
+    rename_no_replace,
     resolve_target,
+    substitute_name,
 )
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import Cancelled, FileThere, FileUnusable, IntegrityError
@@ -36,13 +36,13 @@ TEA = blake3(b"tea").hexdigest()
 
 
 def test_an_empty_partial_file_is_not_left_behind(tmp_path):
-    Partial.open(tmp_path / "out", TEA).close()
+    PartialFile.open(tmp_path / "out", TEA).close()
     assert list(tmp_path.iterdir()) == []
 
 
 def test_a_cancelled_caller_gets_no_file_from_a_slow_disk(tmp_path, monkeypatch):
     """Otherwise, repeating the cancelled download would create a second, numbered file."""
-    partial = Partial.open(tmp_path / "out", TEA)
+    partial = PartialFile.open(tmp_path / "out", TEA)
     partial.append(memoryview(b"tea"))
     closing = threading.Thread(target=partial.close)
 
@@ -56,21 +56,21 @@ def test_a_cancelled_caller_gets_no_file_from_a_slow_disk(tmp_path, monkeypatch)
     closing.join()
     monkeypatch.undo()
     assert not (tmp_path / "out").exists()
-    again = Partial.open(tmp_path / "out", TEA)
+    again = PartialFile.open(tmp_path / "out", TEA)
     assert again.size == 3, "what came is gone on with"
     again.discard()
 
 
 def test_a_name_of_maximum_length_has_a_partial_file(tmp_path):
     target = tmp_path / ("n" * 255)
-    partial = Partial.open(target, TEA)
+    partial = PartialFile.open(target, TEA)
     partial.append(memoryview(b"tea"))
     partial.finish(mode=0, mtime_ns=0)
     assert target.read_bytes() == b"tea"
 
 
 def test_appending_after_closing_writes_nothing(tmp_path):
-    partial = Partial.open(tmp_path / "out", TEA)
+    partial = PartialFile.open(tmp_path / "out", TEA)
     partial.append(memoryview(b"te"))
     partial.close()
     with (tmp_path / "other").open("wb") as other:  # takes over the descriptor's number
@@ -83,7 +83,7 @@ def test_a_link_in_place_of_a_partial_file_is_not_followed(tmp_path):
     (tmp_path / "precious").write_bytes(b"precious")
     (tmp_path / partial_name("out", TEA)).symlink_to("precious")
     with pytest.raises(FileUnusable):
-        Partial.open(tmp_path / "out", TEA)
+        PartialFile.open(tmp_path / "out", TEA)
     assert (tmp_path / "precious").read_bytes() == b"precious"
 
 
@@ -109,12 +109,12 @@ def test_a_link_counts_as_an_existing_file_if_nothing_may_be_replaced(tmp_path):
 
 def test_a_partial_file_renamed_by_the_user_is_not_written(tmp_path):
     """A crash between the target's link and the end of the hidden name leaves one file with two names."""
-    partial = Partial.open(tmp_path / "out", TEA)
+    partial = PartialFile.open(tmp_path / "out", TEA)
     partial.append(memoryview(b"tea"))
     hidden = partial.path
     partial.close()
     (tmp_path / "out").hardlink_to(hidden)
-    again = Partial.open(tmp_path / "out", TEA)
+    again = PartialFile.open(tmp_path / "out", TEA)
     assert again.size == 0
     again.append(memoryview(b"x"))
     again.discard()
@@ -135,7 +135,7 @@ def test_a_file_system_without_link_counts_causes_no_endless_loop(tmp_path, monk
         patched.setattr(os, "fstat", uncounted)
         patched.setattr(os.path, "samestat", lambda one, other: True)
         patched.setattr(Path, "unlink", unlinked)
-        partial = Partial.open(tmp_path / "out", TEA)
+        partial = PartialFile.open(tmp_path / "out", TEA)
     partial.discard()
 
 
@@ -154,11 +154,11 @@ def test_a_sparse_file_uses_little_space_and_has_its_content(tmp_path, content, 
         for place in range(12 * BLOCK + 5, len(data), 25 * BLOCK):
             data[place : place + 9] = b"an island"
     digest = blake3(data).hexdigest()
-    partial = Partial.open(tmp_path / "out", digest)
+    partial = PartialFile.open(tmp_path / "out", digest)
     for start in range(0, len(data), step):
         if start >= 50 * BLOCK and partial.size == start:  # interrupted, and gone on with
             partial.close()
-            partial = Partial.open(tmp_path / "out", digest)
+            partial = PartialFile.open(tmp_path / "out", digest)
             assert partial.size == start
         partial.append(memoryview(data)[start : start + step])
     partial.check(digest)
@@ -173,7 +173,7 @@ def test_a_sparse_file_uses_little_space_and_has_its_content(tmp_path, content, 
 def test_any_sequence_of_data_and_zeros_is_written_correctly(data, step):
     wanted = b"".join((b"x" if filled else b"\0") * length for filled, length in data)
     with tempfile.TemporaryDirectory() as folder:
-        partial = Partial.create(Path(folder, "out"))
+        partial = PartialFile.create(Path(folder, "out"))
         for start in range(0, len(wanted), step):
             partial.append(memoryview(wanted)[start : start + step])
         partial.finish(mode=0, mtime_ns=0)
@@ -181,7 +181,7 @@ def test_any_sequence_of_data_and_zeros_is_written_correctly(data, step):
 
 
 def test_a_full_disk_is_not_taken_for_a_missing_feature(tmp_path, monkeypatch):
-    partial = Partial.open(tmp_path / "out", TEA)
+    partial = PartialFile.open(tmp_path / "out", TEA)
     monkeypatch.setattr(os, "ftruncate", refusing(errno.ENOSPC))
     with pytest.raises(FileUnusable, match="No space left"):
         partial.append(memoryview(bytes(2 * BLOCK)))
@@ -190,7 +190,7 @@ def test_a_full_disk_is_not_taken_for_a_missing_feature(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("mtime_ns", [-(2**63) + 1, -(2**62), -1, 0, 1, 4_294_967_296_000_000_000, 2**63 - 1])
 def test_every_storable_mtime_can_be_set(tmp_path, mtime_ns):
-    partial = Partial.create(tmp_path / "out")
+    partial = PartialFile.create(tmp_path / "out")
     partial.finish(mode=0, mtime_ns=mtime_ns)
     found = (tmp_path / "out").stat().st_mtime_ns
     assert found == mtime_ns or mtime_ns < -(2**31) * 10**9, "ext4 begins in 1901"
@@ -198,7 +198,7 @@ def test_every_storable_mtime_can_be_set(tmp_path, mtime_ns):
 
 def test_without_locks_the_bytes_on_the_disk_are_checked(tmp_path, monkeypatch):
     monkeypatch.setattr(fcntl, "flock", refusing(errno.ENOLCK))
-    partial = Partial.open(tmp_path / "out", TEA)
+    partial = PartialFile.open(tmp_path / "out", TEA)
     partial.append(memoryview(b"tea"))
     partial.check(TEA)
     partial.path.write_bytes(b"tee")  # another process, which nothing could keep away
@@ -229,7 +229,7 @@ def test_renaming_never_replaces_an_existing_file(disk, there):
     }
     made[there]()
     before = target.lstat()
-    assert not put_new(disk / "source", target)
+    assert not rename_no_replace(disk / "source", target)
     assert os.path.samestat(before, target.lstat())
     assert target.lstat().st_size == before.st_size
     assert (disk / "source").read_bytes() == b"new"
@@ -240,7 +240,7 @@ def test_a_failed_rename_releases_the_claimed_name(disk, monkeypatch):
         if not isinstance(getattr(os, name), MagicMock):
             monkeypatch.setattr(os, name, refusing(errno.EIO))
     with pytest.raises(OSError, match="Input/output error"):
-        put_new(disk / "source", disk / "target")
+        rename_no_replace(disk / "source", disk / "target")
     assert [path.name for path in disk.iterdir()] == ["source"]
 
 
@@ -257,14 +257,14 @@ def test_a_claimed_name_that_another_program_wrote_to_is_kept(tmp_path, monkeypa
 
     monkeypatch.setattr(os, "link", refusing(errno.ENOTSUP))
     monkeypatch.setattr(os, "open", open_and_be_late)
-    assert not put_new(tmp_path / "source", target)
+    assert not rename_no_replace(tmp_path / "source", target)
     assert target.read_bytes() == b"mine"
 
 
 def test_a_link_call_with_a_lost_reply_counts_as_successful(tmp_path):
     (tmp_path / "source").write_bytes(b"new")
     os.link(tmp_path / "source", tmp_path / "target")
-    assert put_new(tmp_path / "source", tmp_path / "target")
+    assert rename_no_replace(tmp_path / "source", tmp_path / "target")
     assert [path.name for path in tmp_path.iterdir()] == ["target"]
 
 
@@ -286,7 +286,7 @@ def test_a_file_that_was_rewritten_with_its_old_mtime_is_not_replaced(tmp_path):
     target.write_bytes(b"this week")
     os.utime(target, ns=(before.st_mtime_ns, before.st_mtime_ns))
     with pytest.raises(FileThere):
-        Spot.choose(target, Place(target, replaces=before)).put(source)
+        FinalName.choose(target, Place(target, replaces=before)).put(source)
     assert target.read_bytes() == b"this week"
 
 
@@ -325,8 +325,8 @@ ODD = ["10:30.txt", "what?", "a*b", "tab\t", "dot.", "space ", "gr\udcf6\udcdfe"
 
 @pytest.mark.parametrize("name", [*ODD, "README", ".hidden", ".a:b", "a.tar.gz", f"a.{'x' * 90}"])
 def test_a_replacement_name_is_valid_and_unused(name):
-    other = other_name(name)
-    assert name != other == other_name(name) != other_name(f"{name}x")
+    other = substitute_name(name)
+    assert name != other == substitute_name(name) != substitute_name(f"{name}x")
     assert len(other.encode()) <= 143
     assert not set(other) & set('"*:<>?\\|\t')
     assert not other.endswith((".", " "))
@@ -336,7 +336,7 @@ def test_a_replacement_name_is_valid_and_unused(name):
 
 @pytest.mark.parametrize("name", ODD)
 def test_a_name_is_changed_only_if_necessary(tmp_path, monkeypatch, name):
-    names = PossibleNames()
+    names = SupportedNames()
     if len(os.fsencode(name)) < 256:
         assert names.of(tmp_path / name) == tmp_path / name
     assert os.listdir(tmp_path) == []  # noqa: PTH208
@@ -349,7 +349,7 @@ def test_a_name_is_changed_only_if_necessary(tmp_path, monkeypatch, name):
         return opened(path, flags, mode)
 
     monkeypatch.setattr(os, "open", refuse)
-    assert PossibleNames().of(tmp_path / name) == tmp_path / name, "a full disk does not make it invalid"
+    assert SupportedNames().of(tmp_path / name) == tmp_path / name, "a full disk does not make it invalid"
     code = errno.EINVAL
-    assert names.of(tmp_path / name) == tmp_path / other_name(name)
+    assert names.of(tmp_path / name) == tmp_path / substitute_name(name)
     assert os.listdir(tmp_path) == []  # noqa: PTH208

@@ -5,9 +5,9 @@ import os
 import pytest
 
 from dfs_core.client import KeyEntry
-from dfs_core.client.folders.change_detection import Same, compare
+from dfs_core.client.folders.change_detection import ContentMatch, compare
 from dfs_core.client.folders.command_policy import Direction, sync_policy
-from dfs_core.client.folders.plan import Act, decide
+from dfs_core.client.folders.plan import SyncAction, decide
 from dfs_core.client.folders.scan import Pair
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.tree import Found
@@ -32,23 +32,23 @@ def agreed(size: int = 5, *, version: int = 7, mode: int = 0o100644) -> SyncBase
 
 def decided(there, stored, direction, known=None, *, delete):
     """A file that must be read turns out to be the same."""
-    same = compare(there, stored, known) if there and stored else Same.NO
+    same = compare(there, stored, known) if there and stored else ContentMatch.NO
     return decide(Pair("k/a", there, stored), sync_policy(direction, delete=delete), known, same)
 
 
 @pytest.mark.parametrize(
     ("there", "stored", "up", "down"),
     [
-        (found(), entry(), Act.AGREE, Act.AGREE),
-        (found(6), entry(), Act.STORE, Act.RETRIEVE),
-        (found(mtime_ns=1_000_000_008), entry(), Act.STORE, Act.RETRIEVE),
-        (found(mode=0o100600), entry(), Act.STORE, Act.RETRIEVE),
-        (found(), None, Act.STORE, Act.DELETE),
-        (None, entry(), Act.REMOVE, Act.RETRIEVE),
+        (found(), entry(), SyncAction.AGREE, SyncAction.AGREE),
+        (found(6), entry(), SyncAction.STORE, SyncAction.RETRIEVE),
+        (found(mtime_ns=1_000_000_008), entry(), SyncAction.STORE, SyncAction.RETRIEVE),
+        (found(mode=0o100600), entry(), SyncAction.STORE, SyncAction.RETRIEVE),
+        (found(), None, SyncAction.STORE, SyncAction.DELETE),
+        (None, entry(), SyncAction.REMOVE, SyncAction.RETRIEVE),
     ],
 )
 def test_in_one_direction_the_source_side_decides(there, stored, up, down):
-    without = {Act.REMOVE: Act.KEEP, Act.DELETE: Act.KEEP}
+    without = {SyncAction.REMOVE: SyncAction.KEEP, SyncAction.DELETE: SyncAction.KEEP}
     for direction, act in ((UP, up), (DOWN, down)):
         assert decided(there, stored, direction, delete=True) == act
         assert decided(there, stored, direction, delete=False) == without.get(act, act)
@@ -60,37 +60,50 @@ def test_a_ctime_proves_nothing_if_it_was_fresh_when_the_file_was_read():
     ctime_s = now.ctime_ns / 10**9
     for read_s, proves in ((ctime_s + 61, True), (ctime_s + 59, False), (ctime_s - 59, False), (ctime_s - 61, True)):
         known = now.known_at(int(read_s * 10**9))
-        assert known.is_surely(now) == proves
-        assert compare(found(), entry(), known) is (Same.SURE if proves else Same.LIKELY)
+        assert known.certainly_unchanged(now) == proves
+        assert compare(found(), entry(), known) is (ContentMatch.SURE if proves else ContentMatch.LIKELY)
 
 
 @pytest.mark.parametrize(
     ("there", "stored", "before", "act"),
     [
-        (found(), entry(), agreed(), Act.NONE),
-        (found(), entry(), None, Act.AGREE),
-        (found(), entry(version=8), agreed(), Act.AGREE),
-        (found(6), entry(), agreed(), Act.STORE),
-        (found(mode=0o100600), entry(), agreed(), Act.STORE),
-        (found(), entry(6, version=8), agreed(), Act.RETRIEVE),
-        (found(mode=0o100600), entry(6, version=8), agreed(), Act.RETRIEVE),
-        (found(4), entry(6, version=8), agreed(), Act.CONFLICT),
-        (found(), entry(6), None, Act.CONFLICT),
-        (found(), None, agreed(), Act.DELETE),
-        (found(6), None, agreed(), Act.STORE),
-        (found(), None, None, Act.STORE),
-        (None, entry(), agreed(), Act.REMOVE),
-        (None, entry(version=8), agreed(), Act.RETRIEVE),
-        (None, entry(), None, Act.RETRIEVE),
-        (found(mode=0o100777), entry(mode=0o600), agreed(mode=0o100777), Act.NONE),  # a file system without permissions
-        (found(), None, agreed().lost_with(LOST), Act.STORE),
-        (None, entry(), agreed().lost_with(LOST), Act.RETRIEVE),
-        (found(), entry(6, version=5), agreed().lost_with(LOST), Act.STORE),  # the last one that the store has kept
-        (found(), entry(6, version=9), agreed().lost_with(LOST), Act.RETRIEVE),  # stored since then
-        (found(), entry(6, version=5), agreed().lost_with(GIVEN_UP), Act.RETRIEVE),
+        (found(), entry(), agreed(), SyncAction.NONE),
+        (found(), entry(), None, SyncAction.AGREE),
+        (found(), entry(version=8), agreed(), SyncAction.AGREE),
+        (found(6), entry(), agreed(), SyncAction.STORE),
+        (found(mode=0o100600), entry(), agreed(), SyncAction.STORE),
+        (found(), entry(6, version=8), agreed(), SyncAction.RETRIEVE),
+        (found(mode=0o100600), entry(6, version=8), agreed(), SyncAction.RETRIEVE),
+        (found(4), entry(6, version=8), agreed(), SyncAction.CONFLICT),
+        (found(), entry(6), None, SyncAction.CONFLICT),
+        (found(), None, agreed(), SyncAction.DELETE),
+        (found(6), None, agreed(), SyncAction.STORE),
+        (found(), None, None, SyncAction.STORE),
+        (None, entry(), agreed(), SyncAction.REMOVE),
+        (None, entry(version=8), agreed(), SyncAction.RETRIEVE),
+        (None, entry(), None, SyncAction.RETRIEVE),
+        (
+            found(mode=0o100777),
+            entry(mode=0o600),
+            agreed(mode=0o100777),
+            SyncAction.NONE,
+        ),  # a file system without permissions
+        (found(), None, agreed().after_rollback(LOST), SyncAction.STORE),
+        (None, entry(), agreed().after_rollback(LOST), SyncAction.RETRIEVE),
+        (
+            found(),
+            entry(6, version=5),
+            agreed().after_rollback(LOST),
+            SyncAction.STORE,
+        ),  # the last one that the store has kept
+        (found(), entry(6, version=9), agreed().after_rollback(LOST), SyncAction.RETRIEVE),  # stored since then
+        (found(), entry(6, version=5), agreed().after_rollback(GIVEN_UP), SyncAction.RETRIEVE),
     ],
 )
 def test_in_both_directions_the_side_that_changed_decides(there, stored, before, act):
     assert decided(there, stored, BOTH, before, delete=True) == act
-    kept = {Act.DELETE: Act.STORE, Act.REMOVE: Act.RETRIEVE}  # without --delete, what is gone comes back
+    kept = {
+        SyncAction.DELETE: SyncAction.STORE,
+        SyncAction.REMOVE: SyncAction.RETRIEVE,
+    }  # without --delete, what is gone comes back
     assert decided(there, stored, BOTH, before, delete=False) == kept.get(act, act)

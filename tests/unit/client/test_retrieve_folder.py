@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from dfs_core.client import FileThere, FileUnusable, IfExists, InvalidInput, KeyNotFound, local_writer, retrieve_folder
 from dfs_core.client import connection as lost_links
 from dfs_core.client.filenames import FOLDER_PART, folder_key
-from dfs_core.client.local_writer import Afterwards, Arrived, other_name, partial_name, write_together
+from dfs_core.client.local_writer import Afterwards, DownloadedFile, partial_name, substitute_name, write_batch
 from dfs_core.encoding.control_messages import FilesRetrieved, ListKeys, RetrieveFile, RetrieveFiles, SmallContent
 from dfs_core.errors import ChunkNotFound, IntegrityError, PeerUnreachable
 from dfs_core.limits import MIB
@@ -148,8 +148,8 @@ async def test_files_with_impossible_names_get_other_names(client, put, tmp_path
     long = "n" * 256
     wanted = {
         "a": "a",
-        f"{long}.txt": f"{other_name(long + '.txt')}",
-        f"{long}/below/{long}": f"{other_name(long)}/below/{other_name(long)}",
+        f"{long}.txt": f"{substitute_name(long + '.txt')}",
+        f"{long}/below/{long}": f"{substitute_name(long)}/below/{substitute_name(long)}",
         "z": "z",
     }
     for key in wanted:
@@ -163,8 +163,8 @@ async def test_files_with_impossible_names_get_other_names(client, put, tmp_path
         assert renamed == {f"t/{key}" for key in wanted if long in key}
         assert [found.skipped for found in watcher.came] == [there] * 5
     files = {name: key.encode() for key, name in wanted.items()}
-    assert tree(tmp_path / "out") == files | {other_name(f"{long}l"): b"a"}
-    assert mode_of(tmp_path / "out" / other_name(long)) == 0o700
+    assert tree(tmp_path / "out") == files | {substitute_name(f"{long}l"): b"a"}
+    assert mode_of(tmp_path / "out" / substitute_name(long)) == 0o700
 
 
 async def test_a_folder_is_found_in_another_unicode_normal_form(client, put, tmp_path):
@@ -254,7 +254,7 @@ async def test_a_file_with_the_name_of_a_folder_gets_another_name(client, put, t
         assert errors(watcher) == {}
         assert {found.entry.key for found in watcher.came if found.renamed} == {"t/a", "t/a/1"}
         wanted = {key: key.encode() for key in ("a b", "a-b", "a.txt", "a/1/2", "a/3", "ab", "b")}
-        assert tree(tmp_path / "out") == wanted | {other_name("a"): b"a", f"a/{other_name('1')}": b"a/1"}
+        assert tree(tmp_path / "out") == wanted | {substitute_name("a"): b"a", f"a/{substitute_name('1')}": b"a/1"}
 
 
 @pytest.mark.parametrize("file_last", [True, False])
@@ -376,7 +376,7 @@ async def test_missing_features_of_a_file_system_lose_no_file(client, put, tmp_p
 @pytest.mark.parametrize("if_exists", [IfExists.FAIL, IfExists.REPLACE])
 async def test_names_that_a_file_system_considers_equal_lose_no_file(client, put, tmp_path, monkeypatch, if_exists):
     data = {"README": b"one", "Readme": b"two", "Docs/a": b"three", "docs/a": b"four", "plain": b"five"}
-    others = {"Readme": other_name("Readme"), "docs/a": f"{other_name('docs')}/a"}
+    others = {"Readme": substitute_name("Readme"), "docs/a": f"{substitute_name('docs')}/a"}
     for name, content in data.items():
         await put(f"t/{name}", content)
 
@@ -425,7 +425,7 @@ async def test_a_download_continues_after_a_lost_connection(client, world, put, 
 
 
 async def test_a_node_that_does_not_return_ends_the_run(client, world, put, tmp_path, monkeypatch):
-    monkeypatch.setattr(lost_links, "DIAL_AGAIN_AFTER_S", (0.0, 0.0))
+    monkeypatch.setattr(lost_links, "RECONNECT_DELAYS_S", (0.0, 0.0))
     await put("t/a", bytes(MIB))
     world.answers[RetrieveFile] = lambda _: world.link.drop("the node is gone")
     with pytest.raises(PeerUnreachable, match=r"^the node: "):
@@ -462,7 +462,7 @@ async def test_small_files_are_retrieved_together_and_succeed_or_fail_separately
     await put_all(client, {f"t/{name}": data for name, data in files.items()}, mtime_ns=5, mode=0o600)
     out = tmp_path / "out"
     write(out / "0/f0", "there before")
-    put_new = local_writer.put_new
+    put_new = local_writer.rename_no_replace
 
     def taken_meanwhile(source: str, target: str) -> bool:
         path = Path(target)
@@ -470,7 +470,7 @@ async def test_small_files_are_retrieved_together_and_succeed_or_fail_separately
             path.write_bytes(b"there now")
         return put_new(source, target)
 
-    monkeypatch.setattr(local_writer, "put_new", taken_meanwhile)
+    monkeypatch.setattr(local_writer, "rename_no_replace", taken_meanwhile)
     watcher = await bring(client, out)
     assert errors(watcher) == {"t/0/f0": FileThere, "t/1/f1": FileThere}
     assert tree(out) == files | {"0/f0": b"there before", "1/f1": b"there now"}
@@ -490,8 +490,8 @@ async def test_an_interrupted_batch_of_small_files_leaves_no_partial_files(clien
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patched, pytest.raises(KeyboardInterrupt):
-        patched.setattr(local_writer, "sync_files", power_cut)
-        write_together([Arrived((await client.stat("t/f1")).entry, tmp_path / "out" / "f1", b"x")], Afterwards())
+        patched.setattr(local_writer, "fsync_files", power_cut)
+        write_batch([DownloadedFile((await client.stat("t/f1")).entry, tmp_path / "out" / "f1", b"x")], Afterwards())
     assert len(list((tmp_path / "out").iterdir())) == 1
     await bring(client, tmp_path / "out")
     assert sorted(tree(tmp_path / "out")) == sorted(f"f{number}" for number in range(40))

@@ -34,7 +34,7 @@ def remember(path, file, *, began_ns=None, version=7, key="k", cluster="c"):
 
 def version(path, file, key="k", cluster="c"):
     with closing(StatCache(cluster, path)) as seen:
-        found = seen.known(key, "/photos/k", file)
+        found = seen.lookup(key, "/photos/k", file)
         return found.version if found else 0
 
 

@@ -20,7 +20,7 @@ from hypothesis import strategies as st
 
 from dfs_core.client import Found, KeyEntry, Root, is_unchanged, retrieve_folder, store_roots, upload
 from dfs_core.client.folders import store as many
-from dfs_core.client.folders.common import GROUPS_IN_FLIGHT, each, in_flight
+from dfs_core.client.folders.common import BATCHES_IN_FLIGHT, as_async, run_concurrently
 from dfs_core.client.folders.restore import removed_below, restore_all
 from dfs_core.client.folders.store_list import store_named
 from dfs_core.encoding.control_messages import GetHistory, ListKeys, StoreFile, StoreFiles, VersionPage
@@ -50,7 +50,7 @@ def make_tree(folder: Path, count: int) -> dict[str, bytes]:
 
 async def test_a_folder_tree_is_stored_under_its_names_with_few_files_at_once(client, world, each_version, tmp_path):
     is_old = each_version == "0.1.0"
-    kind, most = (StoreFile, FILES_IN_FLIGHT) if is_old else (StoreFiles, GROUPS_IN_FLIGHT)
+    kind, most = (StoreFile, FILES_IN_FLIGHT) if is_old else (StoreFiles, BATCHES_IN_FLIGHT)
     files = make_tree(tmp_path / "tree", 100 if is_old else 300)  # or four groups
     (tmp_path / "tree" / "0" / "dangling").symlink_to("nowhere")
     may_end = world.hold(kind)
@@ -69,13 +69,13 @@ async def test_a_folder_tree_is_stored_under_its_names_with_few_files_at_once(cl
 
 async def test_files_that_have_grown_do_not_make_a_batch_too_large(client, world, tmp_path, monkeypatch):
     fill(tmp_path / "tree", "a", "b", "c")
-    open_now, sizes = many.open_now, {"a": 6 * MIB, "b": 4 * MIB, "c": 2 * MIB}
+    open_now, sizes = many.open_file_blocking, {"a": 6 * MIB, "b": 4 * MIB, "c": 2 * MIB}
 
     def open_grown(path):
         os.truncate(path, sizes[path.name])
         return open_now(path)
 
-    monkeypatch.setattr(many, "open_now", open_grown)
+    monkeypatch.setattr(many, "open_file_blocking", open_grown)
     await store_roots(client, [Root(str(tmp_path / "tree"), "t", True)], Watcher())
     assert [[file.key for file in request.files] for request in world.asked(StoreFiles)] == [["t/a", "t/c"]]
     assert [request.key for request in world.asked(StoreFile)] == ["t/b"]
@@ -84,14 +84,14 @@ async def test_files_that_have_grown_do_not_make_a_batch_too_large(client, world
 async def test_a_file_that_changes_while_its_batch_is_read_is_stored_alone(client, world, tmp_path, monkeypatch):
     for name in "ab":
         write(tmp_path / "tree" / name, b"1" * 3 * MIB)
-    open_now = many.open_now
+    open_now = many.open_file_blocking
 
     def then_it_changes(path):
         source = open_now(path)  # it has read the first block
         path.write_bytes(b"2" * 3 * MIB)
         return source
 
-    monkeypatch.setattr(many, "open_now", then_it_changes)
+    monkeypatch.setattr(many, "open_file_blocking", then_it_changes)
     await store_roots(client, [Root(str(tmp_path / "tree"), "t", True)], Watcher())
     assert world.asked(StoreFiles) == []
     assert [await client.retrieve(f"t/{name}") for name in "ab"] == [b"2" * 3 * MIB] * 2
@@ -125,7 +125,7 @@ async def test_folders_that_are_renamed_meanwhile_are_stored_whole(client, tmp_p
     tree, watcher = tmp_path / "tree", Watcher()
     fill(tree, "b/1", "b/2", "c/1", "d")
     (tree / "link").symlink_to("nowhere")
-    scan, open_now = os.scandir, upload.open_now
+    scan, open_now = os.scandir, upload.open_file_blocking
 
     def rename(path: Path | str | int, at: str) -> None:
         if str(path).endswith(at) and (tree / "b").exists():
@@ -133,7 +133,9 @@ async def test_folders_that_are_renamed_meanwhile_are_stored_whole(client, tmp_p
 
     monkeypatch.setattr(os, "scandir", lambda path: (walked and rename(path, "tree/b"), scan(path))[1])
     for module in (many, upload):
-        monkeypatch.setattr(module, "open_now", lambda path: (walked or rename(path, "b/1"), open_now(path))[1])
+        monkeypatch.setattr(
+            module, "open_file_blocking", lambda path: (walked or rename(path, "b/1"), open_now(path))[1]
+        )
     await store_roots(client, [Root(str(tree), "t", True)], watcher)
     assert sorted(watcher.done) == await names(client)
     assert {"t/a/1", "t/a/2", "t/c/1", "t/d"} <= set(watcher.done)
@@ -141,24 +143,24 @@ async def test_folders_that_are_renamed_meanwhile_are_stored_whole(client, tmp_p
 
 
 async def test_a_folder_that_is_moved_away_during_the_upload_is_an_error(client, tmp_path, monkeypatch):
-    tree, watcher, open_now = tmp_path / "tree", Watcher(), many.open_now
+    tree, watcher, open_now = tmp_path / "tree", Watcher(), many.open_file_blocking
     fill(tree, "a", "b")
     monkeypatch.setattr(
-        many, "open_now", lambda path: (tree.exists() and tree.rename(tmp_path / "x"), open_now(path))[1]
+        many, "open_file_blocking", lambda path: (tree.exists() and tree.rename(tmp_path / "x"), open_now(path))[1]
     )
     await store_roots(client, [Root(str(tree), "t", True)], watcher)
     assert [problem.name for problem in watcher.problems] == [str(tree)]
 
 
 async def test_an_error_that_concerns_all_files_ends_the_run(client, world, each_version, tmp_path, monkeypatch):
-    monkeypatch.setattr(many, "PEERS_BACK_S", 0.001)
+    monkeypatch.setattr(many, "PEER_WAIT_S", 0.001)
     make_tree(tmp_path / "tree", 300)
     for kind in (StoreFile, StoreFiles):
         world.refuse(kind, NoMajority(["ab" * 32]))
     watcher = Watcher()
     with pytest.raises(NoMajority):
         await store_roots(client, [Root(str(tmp_path / "tree"), "t", True)], watcher)
-    most = FILES_IN_FLIGHT if each_version == "0.1.0" else GROUPS_IN_FLIGHT
+    most = FILES_IN_FLIGHT if each_version == "0.1.0" else BATCHES_IN_FLIGHT
     assert len(world.asked(StoreFile)) + len(world.asked(StoreFiles)) <= 2 * most
     assert watcher.done == []
 
@@ -323,7 +325,7 @@ async def test_links_are_not_sent_to_an_older_node(client, tmp_path, monkeypatch
 
 async def test_an_upload_is_retried_if_an_older_node_lost_its_peers(client, world, each_version, tmp_path, monkeypatch):
     """It was stopped for a minute, say. A newer one has waited for them itself."""
-    monkeypatch.setattr(many, "PEERS_BACK_S", 0.001)
+    monkeypatch.setattr(many, "PEER_WAIT_S", 0.001)
     (tmp_path / "a").write_bytes(b"x" * 100_000)
 
     def short_at_first(_):
@@ -418,7 +420,7 @@ async def test_an_error_leaves_the_caller_able_to_wait():
         raise NoMajority([])
 
     with pytest.raises(NoMajority):
-        await in_flight(each([1]), fail)
+        await run_concurrently(as_async([1]), fail)
     assert not asyncio.current_task().cancelling()
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(0.01):
@@ -434,7 +436,7 @@ async def test_a_caller_that_is_cancelled_while_a_file_fails_ends():
 
     async def caller() -> None:
         with suppress(NoMajority):
-            await in_flight(each([1]), fail)
+            await run_concurrently(as_async([1]), fail)
         going_on.append(True)
 
     task = asyncio.create_task(caller())

@@ -11,8 +11,8 @@ import pytest
 
 from dfs_core.client.folders import common, watch
 from dfs_core.client.sync_service import worker
-from dfs_core.client.sync_service.add import add, examine, wanted_folder
-from dfs_core.client.sync_service.config import NodeTarget, find, listed
+from dfs_core.client.sync_service.add import add, examine, new_synced_folder
+from dfs_core.client.sync_service.config import NodeTarget, find, load_folders
 from dfs_core.client.sync_service.status_text import details, summary
 from dfs_core.encoding.control_messages import FileStored, GetStatus, StoreFileWith
 from dfs_core.errors import InvalidInput, NoMajority, NotFound, OutcomeUnknown
@@ -28,8 +28,8 @@ MACHINE = platform.node().partition(".")[0]
 
 @pytest.fixture(autouse=True)
 def impatient(monkeypatch):
-    monkeypatch.setattr(watch, "GATHER_S", 0.02)
-    monkeypatch.setattr(common, "LEADER_BACK_S", 0.0)
+    monkeypatch.setattr(watch, "DEBOUNCE_S", 0.02)
+    monkeypatch.setattr(common, "LEADER_WAIT_S", 0.0)
     with soon():
         yield
 
@@ -73,7 +73,7 @@ async def test_what_looks_like_a_missing_disk_waits_for_an_answer_while_all_else
                 (folder / name).unlink()
             state = await machine.until(lambda state: state.state == "waits")
             assert [(one.count, one.wish[:6]) for one in state.questions] == [(len(gone), "remove")]
-            said = " ".join(details(listed(machine.place)[0], state))
+            said = " ".join(details(load_folders(machine.place)[0], state))
             assert "--yes" not in said
             assert all(f"'dfs-core folder resume '{machine.world.key('k')}' --{answer}'" in said for answer in ANSWERS)
             await status_when(world.client, lambda status: MACHINE in {one.waits_on for one in status.folders})
@@ -110,7 +110,7 @@ async def test_only_deletions_made_while_a_folder_was_listed_are_propagated(mach
     await world.put("k/a", "k/b", "k/c", "k/theirs")
 
     async def add_again() -> None:
-        wanted = wanted_folder(folder, world.key("k"), direction=direction, reach=reach)
+        wanted = new_synced_folder(folder, world.key("k"), direction=direction, reach=reach)
         add((await examine(world.client, wanted, machine.place)).folder, machine.place)
 
     await add_again()
@@ -189,7 +189,7 @@ async def test_an_answer_that_waits_for_the_cluster_is_for_the_shown_files_only(
 
 async def test_a_folder_is_not_reported_in_sync_while_changes_are_debounced(machine, folder, monkeypatch):
     machine.add(folder, direction="up")  # the store tells nothing of what was stored
-    monkeypatch.setattr(watch, "GATHER_S", 3600.0)
+    monkeypatch.setattr(watch, "DEBOUNCE_S", 3600.0)
     async with machine.running(is_same):
         (folder / "a").write_text("a")
         state = await machine.until(lambda state: state.state == "working")
@@ -203,7 +203,7 @@ async def test_a_download_only_folder_waits_for_files_and_can_be_recreated(machi
         await machine.until(lambda state: state.files == 1)
     shutil.rmtree(folder)
     async with machine.running(lambda state: state.state == "waits") as state:
-        said = " ".join(details(listed(machine.place)[0], state))
+        said = " ".join(details(load_folders(machine.place)[0], state))
         assert "--bring-back" in said and "restore" not in said
         machine.wish("keep")
         await machine.until(is_same)
@@ -212,7 +212,7 @@ async def test_a_download_only_folder_waits_for_files_and_can_be_recreated(machi
 
 async def test_a_folder_resumes_soon_after_the_cluster_has_a_leader_again(machine, world, folder, monkeypatch):
     machine.add(folder)
-    monkeypatch.setattr(worker, "FAILED_S", (3600.0,))
+    monkeypatch.setattr(worker, "ERROR_RETRY_S", (3600.0,))
 
     def fail_once(_: object) -> None:
         del world.answers[GetStatus]
@@ -223,7 +223,7 @@ async def test_a_folder_resumes_soon_after_the_cluster_has_a_leader_again(machin
             (folder / "a").write_text("a")
             await machine.until(lambda state: state.state == "trouble")
         await machine.until(lambda state: is_same(state) and state.files == 1)
-        monkeypatch.setattr(worker, "FAILED_S", (0.05, 3600.0))
+        monkeypatch.setattr(worker, "ERROR_RETRY_S", (0.05, 3600.0))
         async with world.stopped():
             await machine.until(lambda state: state.state == "trouble")
             await asyncio.sleep(0.3)  # it tries again and again
@@ -237,7 +237,7 @@ async def test_an_upload_whose_response_was_lost_causes_no_conflict_later(machin
     machine.add(folder)
     is_refused = next_ == "is refused at first"
     # Only the next process tries it again.
-    monkeypatch.setattr(worker, "AWAY_S", (0.05, 3600.0) if is_refused else (3600.0,))
+    monkeypatch.setattr(worker, "UNAVAILABLE_RETRY_S", (0.05, 3600.0) if is_refused else (3600.0,))
     (folder / "a").write_text("first")
 
     def lose_answer(stored):
@@ -295,7 +295,7 @@ async def test_unwatchable_directories_are_reported_with_the_remedy(machine, tmp
     machine.add(tmp_path / "tree")
     async with machine.running():
         state = await machine.until(lambda state: is_same(state) and state.notes)
-    assert "sudo sysctl fs.inotify.max_user_watches" in " ".join(details(listed(machine.place)[0], state))
+    assert "sudo sysctl fs.inotify.max_user_watches" in " ".join(details(load_folders(machine.place)[0], state))
 
 
 async def test_a_conflict_is_listed_until_somebody_has_chosen(machine, world, folder):
@@ -318,7 +318,7 @@ async def test_after_some_days_all_folders_are_in_sync_and_nothing_is_lost(world
 
 def test_a_folder_is_found_by_its_path_its_key_or_enough_of_its_id(machine, tmp_path):
     machine.add(tmp_path / "beef01", "Documents")
-    folders = listed(machine.place)
+    folders = load_folders(machine.place)
     assert all(find(folders, name) == 0 for name in (str(tmp_path / "beef01"), folders[0].key, "beef"))
     for name in ("b", "", "Music"):
         with pytest.raises(NotFound):

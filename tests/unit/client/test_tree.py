@@ -20,13 +20,13 @@ from dfs_core.client import Found, IfExists, Problem, Root, path_below, retrieve
 from dfs_core.client.filenames import FOLDER_PART, file_name, is_folder_key, key_part, typed_key
 from dfs_core.client.folders.state_db import StatCache
 from dfs_core.client.local_writer import partial_name
-from dfs_core.client.tree import RECORD_NAME, Walked, mtime_of
+from dfs_core.client.tree import STAT_CACHE_NAME, Walked, mtime_of
 from dfs_core.encoding.operator_record import OPERATOR_NAME, OperatorRecord, encode_operator
 from dfs_core.encoding.peer_messages import MembersKnown
 from dfs_core.errors import FileUnusable, InvalidInput
 from dfs_core.local.state import ClusterRecord, save
 from dfs_core.model.ids import ClusterId, NodeId, check_key
-from dfs_core.store.data_dir import DataFolder, Marker
+from dfs_core.store.data_dir import DataDir, Marker
 
 from .conftest import Watcher
 
@@ -135,17 +135,17 @@ def test_data_directories_of_dfs_are_omitted(tmp_path, kind):
     ours = tmp_path / "ours"
     ours.mkdir()
     if kind == "node":
-        folder = DataFolder.create(ours)
+        folder = DataDir.create(ours)
         folder.commit(Marker(ClusterId(bytes(16)), NodeId(bytes(32)), "full", 1))
         folder.close()
     elif kind == "unfinished node":
-        DataFolder.create(ours).close()
+        DataDir.create(ours).close()
     elif kind == "operator":
         (ours / OPERATOR_NAME).write_bytes(encode_operator(OperatorRecord(b"", MembersKnown(0, [], []), [])))
     elif kind == "cluster":
         save(ours, ClusterRecord())
     elif kind == "record":
-        StatCache("cluster", ours / RECORD_NAME).close()
+        StatCache("cluster", ours / STAT_CACHE_NAME).close()
     else:
         ours.rmdir()
         ours = tmp_path / partial_name("letter", "ab" * 32)

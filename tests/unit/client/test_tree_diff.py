@@ -8,11 +8,11 @@ from unittest.mock import patch
 from dfs_core.client import KeyEntry, root_of
 from dfs_core.client.excludes import Excluded
 from dfs_core.client.folders import name_mapping
-from dfs_core.client.folders.change_detection import looks_same
+from dfs_core.client.folders.change_detection import attributes_match
 from dfs_core.client.folders.scan import Pair
-from dfs_core.client.folders.tree_diff import TreeDiff, rejoin
-from dfs_core.client.local_writer import other_name
-from dfs_core.client.tree import Found, Walked, look
+from dfs_core.client.folders.tree_diff import TreeDiff, merge_remapped
+from dfs_core.client.local_writer import substitute_name
+from dfs_core.client.tree import Found, Walked, stat_path
 
 from .conftest import write
 
@@ -97,20 +97,20 @@ async def test_a_link_is_followed_unless_it_is_stored_as_a_link(world, folder):
 
 
 def entry_of(path: Path, key: str = "k", **changed: object) -> tuple[Found, KeyEntry]:
-    found = look(str(path), key)
+    found = stat_path(str(path), key)
     facts = {"size": found.facts.st_size, "mtime_ns": found.facts.st_mtime_ns, "mode": found.facts.st_mode & 0o7777}
     return found, KeyEntry(key=key, version=1, stored_ms=0, chunks=0, **(facts | changed))
 
 
 def test_a_file_looks_the_same_by_size_time_and_permissions(folder):
     path = write(folder / "file", when_ns=WHEN_NS)
-    assert looks_same(*entry_of(path))
-    assert looks_same(*entry_of(path, mode=0)), "its permissions are unknown"
+    assert attributes_match(*entry_of(path))
+    assert attributes_match(*entry_of(path, mode=0)), "its permissions are unknown"
     for changed in ({"size": 8}, {"mtime_ns": WHEN_NS + 1}, {"mode": 0o600}, {"mode": 0o120777}):
-        assert not looks_same(*entry_of(path, **changed)), changed
+        assert not attributes_match(*entry_of(path, **changed)), changed
     path = write(path, when_ns=WHEN_NS // (2 * 10**9) * 2 * 10**9)  # as a file system with coarse times rounds it
-    assert looks_same(*entry_of(path, mtime_ns=WHEN_NS))
-    assert not looks_same(*entry_of(path, mtime_ns=WHEN_NS + 2 * 10**9))
+    assert attributes_match(*entry_of(path, mtime_ns=WHEN_NS))
+    assert not attributes_match(*entry_of(path, mtime_ns=WHEN_NS + 2 * 10**9))
 
 
 def alone(*names: str, stored: bool) -> list[Pair]:
@@ -120,9 +120,9 @@ def alone(*names: str, stored: bool) -> list[Pair]:
 
 async def test_many_names_that_a_disk_refused_are_found_in_one_pass(folder):
     names = [f"k/{number}:" for number in range(200)]
-    on_disk = [f"k/{other_name(name[2:])}" for name in names]
-    with patch.object(name_mapping, "other_name", wraps=other_name) as made:
+    on_disk = [f"k/{substitute_name(name[2:])}" for name in names]
+    with patch.object(name_mapping, "substitute_name", wraps=substitute_name) as made:
         both = [*alone(*names, stored=True), *alone(*on_disk, stored=False)]
-        pairs, _ = await rejoin(both, root_of(folder, key="k", recursive=True), ())
+        pairs, _ = await merge_remapped(both, root_of(folder, key="k", recursive=True), ())
     assert {pair.key: pair.found.key for pair in pairs if pair.found} == dict(zip(names, on_disk, strict=True))
     assert made.call_count == len(names)

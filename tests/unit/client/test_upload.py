@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from dfs_core.client import FileChanged, FileStored, FileUnusable, KeyDetail, NotEnoughCopies, SmallFile, upload
-from dfs_core.client.tree import Walked, look
-from dfs_core.client.upload import new_store_id, open_file, open_found
+from dfs_core.client.tree import Walked, stat_path
+from dfs_core.client.upload import new_upload_id, open_file, open_found
 from dfs_core.encoding.control_messages import FilesStored, SettleStore, StatKey, StoreFile, StoreFiles
 from dfs_core.errors import FileDamaged, NoMajority, OutcomeUnknown, PeerUnreachable, StoreFull
 from dfs_core.limits import CLIENT_BLOCK_BYTES, MIB
@@ -168,7 +168,7 @@ async def test_a_file_whose_size_is_not_its_length_is_read_to_its_end(path):
 
 async def test_a_stored_link_contains_its_target(tmp_path):
     (tmp_path / "link").symlink_to("some/where else")
-    source = await open_found(look(str(tmp_path / "link"), "key", Walked(keep_links=True)))
+    source = await open_found(stat_path(str(tmp_path / "link"), "key", Walked(keep_links=True)))
     assert [block async for block in source.blocks()] == [b"some/where else"]
     assert (source.size, source.mode) == (15, 0o120777)
 
@@ -230,6 +230,6 @@ def test_upload_ids_are_unique_and_sort_by_time(monkeypatch):
     found = []
     for now in (0.0, 1.5, 1e9, 2e9, 2e9):
         monkeypatch.setattr("time.time", lambda now=now: now)
-        found.append(new_store_id())
+        found.append(new_upload_id())
     assert found[:4] == sorted(found[:4])
     assert (len(set(found)), {len(store_id) for store_id in found}) == (5, {VersionId.size})

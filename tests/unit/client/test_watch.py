@@ -14,7 +14,7 @@ from dfs_core.client.folders import watch as watching_module
 from dfs_core.client.folders.command_policy import Direction
 from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
-from dfs_core.client.folders.watch import Changes, keep_synchronised
+from dfs_core.client.folders.watch import PendingChanges, sync_continuously
 from tests.simulation.loop import VirtualLoop
 from tests.world import until
 
@@ -23,20 +23,20 @@ from .test_folder_sync import sync_options
 
 
 async def test_changes_are_debounced_and_too_many_cause_a_full_comparison():
-    changes = Changes()
-    changes.gather_s = 0.01
+    changes = PendingChanges()
+    changes.debounce_s = 0.01
     assert await changes.next(0) == set(), "after the time without a change, everything is compared"
     changes.add("k/a")
     changes.add("k/b")
-    assert await changes.next(9) == changes.named == {"k/a", "k/b"}
+    assert await changes.next(9) == changes.changed_keys == {"k/a", "k/b"}
     for number in range(10_000):
         changes.add(f"k/{number}")
     assert await changes.next(9) == set()
-    assert len(changes.named) == 10_000, "on some disks, these files must be read"
+    assert len(changes.changed_keys) == 10_000, "on some disks, these files must be read"
     changes.add("k/a")
     changes.add_all()
     assert await changes.next(9) == set()
-    assert changes.named is None
+    assert changes.changed_keys is None
     changes.add_all(FileUnusable("/folder", "is gone"))
     with pytest.raises(FileUnusable):
         await changes.next(9)
@@ -48,7 +48,7 @@ async def test_a_long_transfer_delays_no_later_comparison(world, tmp_path, monke
     clock = [0.0]
     monkeypatch.setattr("dfs_core.client.folders.sync.monotonic", lambda: clock[-1])
     sync = Synchroniser(world.client, tmp_path, world.key("k"), sync_options(Direction.BOTH), Watcher())
-    sync.begins = lambda steps: clock.append(clock[-1] + 86400)
+    sync.on_plan = lambda steps: clock.append(clock[-1] + 86400)
     await sync.run()
     assert (len(clock), sync.took_s) == (2, 0.0)
 
@@ -74,8 +74,8 @@ async def watching(world, folder, direction, key="k", **options):
     """Changes are compared soon, and everything again soon after an error."""
     watcher = Waiting()
     sync = Synchroniser(world.client, folder, world.key(key), sync_options(direction, delete=True, **options), watcher)
-    with patch.multiple(watching_module, GATHER_S=0.02, RETRY_S=(0.05,)):
-        task = asyncio.create_task(keep_synchronised(sync, lambda: None))
+    with patch.multiple(watching_module, DEBOUNCE_S=0.02, RETRY_S=(0.05,)):
+        task = asyncio.create_task(sync_continuously(sync, lambda: None))
         try:
             yield watcher
         finally:
@@ -122,7 +122,7 @@ async def test_changes_are_stored_under_the_prefix_as_the_cluster_spells_it(worl
 
 def test_comparisons_that_take_long_leave_the_machine_half_of_its_time(monkeypatch):
     """One saved file may need a comparison of everything. Only the first one must read what no event has named."""
-    changes, runs = Changes(), []
+    changes, runs = PendingChanges(), []
 
     class SlowFolder:
         options = SyncOptions()
@@ -133,8 +133,8 @@ def test_comparisons_that_take_long_leave_the_machine_half_of_its_time(monkeypat
             await asyncio.sleep(20)
 
     async def save_each_second() -> None:
-        monkeypatch.setattr(watching_module, "watched", lambda _: contextlib.nullcontext(changes))
-        task = asyncio.create_task(keep_synchronised(SlowFolder(), lambda: None))
+        monkeypatch.setattr(watching_module, "watch_changes", lambda _: contextlib.nullcontext(changes))
+        task = asyncio.create_task(sync_continuously(SlowFolder(), lambda: None))
         for _ in range(1000):
             await asyncio.sleep(1)
             changes.add("k/a")
@@ -151,14 +151,14 @@ def test_comparisons_that_take_long_leave_the_machine_half_of_its_time(monkeypat
 async def test_an_error_of_the_first_comparison_ends_the_command(world, tmp_path):
     sync = Synchroniser(world.client, tmp_path / "new", world.key("k"), sync_options(Direction.DOWN), Watcher())
     with pytest.raises(KeyNotFound):
-        await keep_synchronised(sync, lambda: None)
+        await sync_continuously(sync, lambda: None)
 
 
 async def test_folders_that_cannot_be_watched_are_named_once_and_compared_often(world, folder, monkeypatch):
     from inotify_simple import INotify
 
     monkeypatch.setattr(INotify, "add_watch", refusing(errno.ENOSPC))
-    monkeypatch.setattr(watching_module, "COMPARE_BLIND_S", 0.05)
+    monkeypatch.setattr(watching_module, "POLL_UNWATCHED_S", 0.05)
     write(folder / "a")
     async with watching(world, folder, Direction.BOTH) as watcher:
         await watcher.until("store k/a")

@@ -8,7 +8,7 @@ from blake3 import blake3
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from dfs_core.cli.commands.recovery import picture_of
+from dfs_core.cli.commands.recovery import qr_image
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.recovery import (
     POINTER_BYTES_MAX,
@@ -61,8 +61,8 @@ PRINTED = f"{SHEET.text()}\n\nPrint this sheet or write it down\nand keep it\n" 
         "=\n".join(SHEET.code()[at : at + 70] for at in range(0, 400, 70)).encode(),
         json.dumps({"recovery_sheet": SHEET.text(), "data_dir": "x"}).encode(),
         f"{RecoverySheet(CLUSTER, ClusterSecrets({1: SECRETS.epochs[1]}, 1)).text()}\n{PRINTED}".encode(),
-        picture_of(SHEET.picture_text(), "svg"),
-        picture_of(SHEET.picture_text(), "png"),
+        qr_image(SHEET.qr_text(), "svg"),
+        qr_image(SHEET.qr_text(), "png"),
     ],
     ids=["text", "BOM and CRLF", "UTF-16", "UTF-16 BE", "mail", "wrapped", "soft breaks", "JSON", "two", "SVG", "PNG"],
 )
@@ -138,8 +138,8 @@ def test_each_epoch_has_its_own_authority_derived_from_its_secret():
 
 
 def test_the_qr_code_contains_the_sheet():
-    assert RecoverySheet.parse(SHEET.picture_text()) == SHEET
-    assert set(SHEET.picture_text()) <= set("0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ-"), "the densest letters of a QR code"
+    assert RecoverySheet.parse(SHEET.qr_text()) == SHEET
+    assert set(SHEET.qr_text()) <= set("0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ-"), "the densest letters of a QR code"
 
 
 SIGNER = Identity.from_seed(b"s" * 32)

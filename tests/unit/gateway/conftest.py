@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 from multidict import CIMultiDict
 
-from dfs_core.gateway.server import Endpoint
+from dfs_core.gateway.server import S3Gateway
 from tests.support.kept_versions import KeptVersions
 from tests.support.rights_model import signed
 from tests.unit.server.conftest import client, node
@@ -49,7 +49,7 @@ def answer(store):
 
     `by` is the access key id, or "" for an anonymous request. `remote` is the client's IP address.
     """
-    endpoint = Endpoint(store, ["s3.example"])
+    endpoint = S3Gateway(store, ["s3.example"])
 
     async def asked(method, target, body=b"", *, by="owner", host="localhost", **more):
         usual = {"remote": "127.0.0.1", "secure": False, "content": Content(body)}

@@ -10,12 +10,12 @@ from urllib.parse import quote, unquote
 import pytest
 from aiohttp import web
 
-from dfs_core.client.filenames import one_spelling
-from dfs_core.gateway.dispatch import Service
+from dfs_core.client.filenames import to_nfc
+from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.operations import ACTIONS, BUCKET, OBJECT
-from dfs_core.gateway.request import Granted, S3Request
-from dfs_core.gateway.server import Endpoint
+from dfs_core.gateway.request import GrantedAccess, S3Request
+from dfs_core.gateway.server import S3Gateway
 from tests.support.rights_model import FOLDERS, Ask, Requests, Rights, Who, may_itself, policy_of, request_of
 
 REQUESTS = 200
@@ -103,7 +103,7 @@ class World:
 async def test_a_denied_request_changes_nothing_and_reveals_nothing(node, client, seed):
     random = Random(seed)
     world = World(node, await users_of(client), random)
-    async with listening(Endpoint(client, ["s3.example"])) as send:
+    async with listening(S3Gateway(client, ["s3.example"])) as send:
         for ask in world.made:
             answer = await send(request_of(world.users[1], ask, "localhost", f"/{'/'.join(map(quote, ask.target))}"))
             assert answer.split()[1] in (b"200", b"204"), (ask, answer)
@@ -112,7 +112,7 @@ async def test_a_denied_request_changes_nothing_and_reveals_nothing(node, client
 
     world.names += [("box", folder + random.randbytes(6).hex()) for folder in FOLDERS[:3]]  # these do not exist
     requests = Requests(random, world.names)
-    async with listening(Endpoint(client, ["s3.example"])) as send:  # a new one, which remembers nothing
+    async with listening(S3Gateway(client, ["s3.example"])) as send:  # a new one, which remembers nothing
         before = world.state()
         for _ in range(REQUESTS):
             who, ask = random.choice(world.users), requests.one()
@@ -126,7 +126,7 @@ async def test_a_denied_request_changes_nothing_and_reveals_nothing(node, client
 
             changes = ask.changes if allowed else []
             changes = [*changes, *((need.bucket, need.key or "") for need in ask.each if world.rights.allow(who, need))]
-            changed = {one_spelling(key) for key, _ in before[0] ^ after[0] if not (allowed and key.startswith("‛"))}
+            changed = {to_nfc(key) for key, _ in before[0] ^ after[0] if not (allowed and key.startswith("‛"))}
             assert changed <= {"/".join(each) for each in changes}, about
             assert before[1] == after[1], about
             shown = [each for each in world.names if each in changes or (allowed and ask.shows(each))]
@@ -147,13 +147,13 @@ async def test_a_denied_request_changes_nothing_and_reveals_nothing(node, client
 async def test_an_operation_needs_a_permission_and_stays_within_the_request_scope(store, ask):
     await ask("PUT", "/box")
     await ask("PUT", "/box/other", b"x")
-    service, before = Service(store), list(store.versions)
+    service, before = S3Dispatcher(store), list(store.versions)
     assert service.operations.keys() == ACTIONS.keys()
     strays = {("GET", "k"): "GET", ("GET", "other"): "DELETE", ("PUT", "k"): "DELETE", ("POST", ""): "DELETE"}
     operations = dict(service.operations)
 
     def request(method: str, key: str) -> S3Request:
-        return S3Request(method, "box", key, {}, {}, Granted(), None)
+        return S3Request(method, "box", key, {}, {}, GrantedAccess(), None)
 
     for (method, key), stray in strays.items():
 
@@ -163,5 +163,5 @@ async def test_an_operation_needs_a_permission_and_stays_within_the_request_scop
         what = {"POST": "delete"}.get(method, "")
         service.operations[OBJECT if key else BUCKET, method, what] = operation
         with pytest.raises(S3Error, match="Access Denied"):
-            await service.carry_out(dataclasses.replace(request(method, key), query={what: ""} if what else {}))
+            await service.execute(dataclasses.replace(request(method, key), query={what: ""} if what else {}))
     assert store.versions == before

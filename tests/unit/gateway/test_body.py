@@ -123,7 +123,7 @@ async def test_a_sender_that_is_too_slow_is_disconnected(monkeypatch):
             await asyncio.sleep(0.01)
             return b"x"
 
-    monkeypatch.setattr(bodies, "SILENCE_MAX_S", 0.1)
+    monkeypatch.setattr(bodies, "STALL_TIMEOUT_S", 0.1)
     with pytest.raises(S3Error) as refused:
         await read(Body(Slow(), {"content-length": "1000000"}))
     assert refused.value.code == "RequestTimeout"

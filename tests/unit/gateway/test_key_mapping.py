@@ -6,14 +6,14 @@ import pytest
 
 from dfs_core.client.filenames import FOLDER_PART
 from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.key_mapping import can_be_bucket, check_new_bucket, new_key, object_key, store_key, store_prefix
+from dfs_core.gateway.key_mapping import can_be_bucket, check_new_bucket, dfs_key, dfs_prefix, new_key, object_key
 from dfs_core.model.ids import check_key
 
 
 def test_ordinary_keys_are_unchanged_and_one_that_ends_with_a_slash_is_a_folder():
-    assert store_key("photos", "2024/a b.jpg") == "photos/2024/a b.jpg"
+    assert dfs_key("photos", "2024/a b.jpg") == "photos/2024/a b.jpg"
     assert object_key("photos/2024/a b.jpg") == "2024/a b.jpg"
-    assert store_key("photos", "2024/") == f"photos/2024/{FOLDER_PART}"
+    assert dfs_key("photos", "2024/") == f"photos/2024/{FOLDER_PART}"
 
 
 def test_every_s3_key_maps_to_one_key_and_back():
@@ -21,11 +21,11 @@ def test_every_s3_key_maps_to_one_key_and_back():
     for length in range(1, 6):
         for parts in product(("a", "/", ".", "‛", "‛folder"), repeat=length):
             key = "".join(parts)
-            stored = check_key(store_key("b", key))
+            stored = check_key(dfs_key("b", key))
             assert object_key(stored) == key
             assert seen.setdefault(stored, key) == key
             for end in range(len(key) + 1):
-                assert stored.startswith("b/" + store_prefix(key[:end])) or key[:end].endswith("‛folder")
+                assert stored.startswith("b/" + dfs_prefix(key[:end])) or key[:end].endswith("‛folder")
 
 
 def test_a_new_key_that_is_too_long_is_refused():

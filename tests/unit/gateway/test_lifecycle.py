@@ -45,7 +45,7 @@ def test_a_rule_is_for_the_tags_and_sizes_that_it_names():
 
     def fits(inner: str, size: int, tags: str) -> bool:
         (rule,) = read_lifecycle(read(document(f"<Filter>{inner}</Filter>"), NAME))
-        return rule.fits(KeyEntry("box/k", 1, size, 0, 0, 0, 0, removed=False, attributes={"x-amz-tagging": tags}))
+        return rule.matches(KeyEntry("box/k", 1, size, 0, 0, 0, 0, removed=False, attributes={"x-amz-tagging": tags}))
 
     assert fits("", 0, "") and fits(tag, 0, "a=b&keep=no")
     assert not fits(tag, 0, "") and not fits(tag, 0, "keep=yes")
@@ -65,7 +65,7 @@ async def left_after(store, ask, rule, *days):
     assert await ask("PUT", "/box?lifecycle", document(rule, "")) == 200
     buckets, found = Buckets(store), []
     for day in days:
-        await Lifecycle(store, buckets, Listings(store, buckets)).carry_out(["box"], day * DAY_MS)
+        await Lifecycle(store, buckets, Listings(store, buckets)).apply_rules(["box"], day * DAY_MS)
         found.append([entry.removed for entry in store.versions if entry.key == "box/k"])
     return found
 

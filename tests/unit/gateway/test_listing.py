@@ -3,7 +3,7 @@
 import itertools
 
 from dfs_core.gateway.buckets import Buckets
-from dfs_core.gateway.key_mapping import store_key
+from dfs_core.gateway.key_mapping import dfs_key
 from dfs_core.gateway.listing import Listings
 
 KEYS = ("a/", "a/.", "a/b", "a//b", "a/../c", "f/", "f/o", "of", "v", "x-1", "x-2", "‛folder")
@@ -19,14 +19,14 @@ def as_s3(prefix: str, delimiter: str) -> list[str]:
 async def test_a_listing_matches_s3_for_any_delimiter(world):
     bucket = world.folder.replace(" ", "-")
     for key in KEYS:
-        await world.client.store(store_key(bucket, key), b"")
+        await world.client.store(dfs_key(bucket, key), b"")
     await world.client.store(f"{bucket}/‛folder", b"")  # the entry of the bucket itself
     listings = Listings(world.client, Buckets(world.client))
     delimiters = ("", "/", "o", ".", "//", "-", "‛", "/.")
     for delimiter, prefix, limit in itertools.product(delimiters, ("", "a", "a/", "f", "x"), (1, 2, 1000)):
         found, after, more = [], "", True
         while more:
-            level = await listings.level(bucket, prefix, delimiter, after, limit)
+            level = await listings.list_page(bucket, prefix, delimiter, after, limit)
             found += level.items
             after, more = level.last, level.more
         assert found == as_s3(prefix, delimiter), (delimiter, prefix, limit)

@@ -104,7 +104,7 @@ def test_text_that_is_invalid_in_a_header_is_left_out():
     shown = {name: text for name, text in headers.items() if "meta" in name}
     assert shown == {"x-amz-meta-note": "one  two\ta", "x-amz-missing-meta": "2"}
     wanted = {"response-content-type": "a\nb", "response-content-length": "1"}
-    assert metadata.overridden(wanted) == {"content-type": "a b"}
+    assert metadata.response_overrides(wanted) == {"content-type": "a b"}
 
 
 def test_the_modification_time_is_that_given_by_rclone():
@@ -139,11 +139,11 @@ def test_listings_and_headers_give_the_same_date():
 
 
 def test_unsupported_headers_are_refused():
-    metadata.check_offered({"x-amz-acl": "private", "x-amz-storage-class": "STANDARD"})
-    metadata.check_offered({"x-amz-website-redirect-location": "/new"})
+    metadata.check_supported({"x-amz-acl": "private", "x-amz-storage-class": "STANDARD"})
+    metadata.check_supported({"x-amz-website-redirect-location": "/new"})
     for name, value in (("x-amz-acl", "authenticated-read"), ("x-amz-server-side-encryption", "aws:kms")):
         with pytest.raises(S3Error) as refused:
-            metadata.check_offered({name: value})
+            metadata.check_supported({name: value})
         assert refused.value.code == "NotImplemented"
 
 
@@ -186,4 +186,4 @@ def test_encoded_metadata_is_decoded_before_it_is_stored(sent, kept):
 )
 def test_a_file_name_is_written_as_browsers_read_it(sent, header):
     assert answered(content_disposition=sent)["content-disposition"] == header
-    assert metadata.overridden({"response-content-disposition": sent})["content-disposition"] == header
+    assert metadata.response_overrides({"response-content-disposition": sent})["content-disposition"] == header

@@ -6,7 +6,7 @@ import pytest
 
 from dfs_core.client import PeerUnreachable, VersionNotFound
 from dfs_core.client.connection import THE_NODE
-from dfs_core.gateway.server import Endpoint
+from dfs_core.gateway.server import S3Gateway
 
 
 async def test_a_bucket_has_only_its_own_uploads(store, ask, answer):
@@ -22,7 +22,7 @@ async def test_a_bucket_has_only_its_own_uploads(store, ask, answer):
     )
     rule = f"<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter/>{rule}</Rule></LifecycleConfiguration>"
     assert await ask("PUT", "/box?lifecycle", rule.encode()) == 200
-    done = await Endpoint(store).lifecycle.carry_out(["box"], 9 * 86_400_000)
+    done = await S3Gateway(store).lifecycle.apply_rules(["box"], 9 * 86_400_000)
     assert done.uploads == 1
     assert b"box~old-k" in (await answer("GET", "/box~old?uploads")).body
 

@@ -24,7 +24,7 @@ async def hashes() -> RunningHashes:
 async def send(hashes: RunningHashes, number: int, version: int, content: bytes, pause_s: float = 0.0) -> None:
     with hashes.arriving(FOLDER) as part:
         for at in range(0, len(content), 1000):
-            part.take(content[at : at + 1000])
+            part.add_block(content[at : at + 1000])
             await asyncio.sleep(pause_s)
         await part.stored(number, version)
 
@@ -36,7 +36,7 @@ async def test_concurrent_parts_are_hashed_in_part_number_order(hashes, seed):
     order = random.sample(range(9), 9)
     await asyncio.gather(*(send(hashes, at + 1, 100 + at, parts[at], random.random() / 1000) for at in order))
     assert hashes.hash_of(FOLDER, range(100, 109)) == blake3(b"".join(parts)).hexdigest()
-    assert hashes.held == 0
+    assert hashes.buffered == 0
 
 
 async def test_other_parts_than_those_that_were_hashed_have_no_hash(hashes):
@@ -47,40 +47,40 @@ async def test_other_parts_than_those_that_were_hashed_have_no_hash(hashes):
     assert hashes.hash_of(FOLDER, [11]) == ""
     await send(hashes, 2, 20, b"y")
     assert hashes.hash_of(FOLDER, [11, 12]) == hashes.hash_of(FOLDER, [11, 20]) == ""
-    assert hashes.held == 0
+    assert hashes.buffered == 0
 
 
 async def test_of_a_part_the_newest_version_that_was_stored_counts(hashes):
     with hashes.arriving(FOLDER) as part:
-        part.take(b"lost")
-        assert hashes.held == 4
-    assert hashes.held == 0
+        part.add_block(b"lost")
+        assert hashes.buffered == 4
+    assert hashes.buffered == 0
     await send(hashes, 2, 12, b"new")
     await send(hashes, 2, 11, b"old")
     await send(hashes, 1, 13, b"first")
     assert hashes.hash_of(FOLDER, [13, 12]) == blake3(b"firstnew").hexdigest()
-    assert hashes.held == 0
+    assert hashes.buffered == 0
 
 
 async def test_memory_is_bounded(hashes, monkeypatch):
-    monkeypatch.setattr(multipart_hashes, "HELD_BYTES_MAX", 10_000)
+    monkeypatch.setattr(multipart_hashes, "BUFFERED_BYTES_MAX", 10_000)
     hashes.begin("other")
     await send(hashes, 2, 12, b"x" * 8000)
     await send(hashes, 3, 13, b"x" * 8000)  # too much
-    assert hashes.held == 0
+    assert hashes.buffered == 0
     await send(hashes, 1, 11, b"x" * 8000)
     assert hashes.hash_of(FOLDER, [11, 12, 13]) == ""
     with hashes.arriving("other") as part:
-        part.take(b"fits")
+        part.add_block(b"fits")
         await part.stored(1, 1)
     assert hashes.hash_of("other", [1]) == blake3(b"fits").hexdigest()
 
 
 async def test_an_idle_upload_is_no_longer_tracked(hashes, monkeypatch):
-    monkeypatch.setattr(multipart_hashes, "QUIET_S", 0.01)
+    monkeypatch.setattr(multipart_hashes, "IDLE_TIMEOUT_S", 0.01)
     await send(hashes, 2, 12, b"waits for the first part")
-    assert hashes.held > 0
-    await until(lambda: not hashes.held)
+    assert hashes.buffered > 0
+    await until(lambda: not hashes.buffered)
 
 
 async def test_a_client_that_leaves_while_its_part_is_hashed_spoils_no_hash(hashes):
@@ -88,14 +88,14 @@ async def test_a_client_that_leaves_while_its_part_is_hashed_spoils_no_hash(hash
 
     async def send_whole() -> None:
         with hashes.arriving(FOLDER) as part:
-            part.take(content)
+            part.add_block(content)
             await part.stored(1, 10)
 
     task = asyncio.create_task(send_whole())
-    await until(lambda: bool(hashes.held))
+    await until(lambda: bool(hashes.buffered))
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)
     assert task.cancelled()
     await send(hashes, 1, 11, content)
     assert hashes.hash_of(FOLDER, [11]) in ("", blake3(content).hexdigest())
-    assert hashes.held == 0
+    assert hashes.buffered == 0

@@ -10,7 +10,7 @@ from aiohttp.test_utils import RawTestServer
 
 from dfs_core.client import KeyChanged, Refused
 from dfs_core.gateway import notifications
-from dfs_core.gateway.notifications import Events
+from dfs_core.gateway.notifications import EventNotifier
 from tests.support.kept_versions import KeptVersions
 from tests.world import until
 
@@ -52,7 +52,7 @@ async def told(store: Watched, count: int, *patterns: str) -> list[tuple[str, st
 
     async with RawTestServer(take) as webhook:
         client: Any = store
-        telling = asyncio.create_task(Events(client, str(webhook.make_url("/")), patterns).run())
+        telling = asyncio.create_task(EventNotifier(client, str(webhook.make_url("/")), patterns).run())
         try:
             async with asyncio.timeout(20):
                 found = [await received.get() for _ in range(count)]
@@ -80,7 +80,7 @@ async def test_an_older_content_that_is_current_again_is_reported_as_a_new_objec
 
 
 async def test_all_changes_are_delivered_in_order_despite_outages(world, monkeypatch, caplog):
-    monkeypatch.setattr(notifications, "AGAIN_AFTER_S", (0.01, 0.01))
+    monkeypatch.setattr(notifications, "RETRY_DELAYS_S", (0.01, 0.01))
     client, received = world.client, list[dict[str, Any]]()
 
     async def take(request: web.BaseRequest) -> web.Response:
@@ -98,7 +98,7 @@ async def test_all_changes_are_delivered_in_order_despite_outages(world, monkeyp
     async with RawTestServer(take) as webhook:
 
         async def tell(until_):
-            telling = asyncio.create_task(Events(client, str(webhook.make_url("/"))).run())
+            telling = asyncio.create_task(EventNotifier(client, str(webhook.make_url("/"))).run())
             await until(until_)
             telling.cancel()
             await asyncio.gather(telling, return_exceptions=True)

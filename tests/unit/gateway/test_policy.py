@@ -11,7 +11,7 @@ from aiohttp.test_utils import RawTestServer
 from dfs_core.encoding.admin_messages import AccessEntry
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.policy import read_policy
-from dfs_core.gateway.server import Endpoint
+from dfs_core.gateway.server import S3Gateway
 
 from .conftest import policy
 
@@ -21,8 +21,8 @@ TAGGED = b"<Tagging><TagSet><Tag><Key>for</Key><Value>%b</Value></Tag></TagSet><
 @pytest.fixture
 async def box(store, ask, monkeypatch):
     """Sets the policy of the bucket `box`, in which is `k`, and returns the status."""
-    monkeypatch.setattr("dfs_core.gateway.buckets.KNOWN_FOR_S", 0)
-    monkeypatch.setattr("dfs_core.gateway.public_access.KNOWN_FOR_S", 0)
+    monkeypatch.setattr("dfs_core.gateway.buckets.CACHE_TTL_S", 0)
+    monkeypatch.setattr("dfs_core.gateway.public_access.CACHE_TTL_S", 0)
     store.access["guest"] = AccessEntry("guest", "guest", False, "guests", 0)
     await ask("PUT", "/box")
     await ask("PUT", "/guests")
@@ -191,7 +191,7 @@ async def test_a_copy_with_tags_may_replace_an_object_whose_tags_a_policy_tests(
 async def test_conditions_see_the_referer_and_user_agent_of_a_form(store, box):
     known = {"StringLike": {"aws:Referer": "https://app.example/*", "aws:UserAgent": "Browser*"}}
     assert await box({"Principal": "*", "Action": "s3:PutObject", "Condition": known}) == 204
-    async with RawTestServer(Endpoint(store).handle) as listening, aiohttp.ClientSession() as page:
+    async with RawTestServer(S3Gateway(store).handle) as listening, aiohttp.ClientSession() as page:
         for site, status in (("app", 204), ("other", 403)):
             form = aiohttp.FormData({"key": site})
             form.add_field("file", b"x", filename="x")
@@ -276,7 +276,7 @@ async def test_a_bucket_for_everyone_is_written_without_a_key(store, ask, box):
 )
 def test_conditions_hold_as_in_s3(operator, key, wanted, fact, holds):
     read = read_policy(policy({"Condition": {operator: {key: wanted}}}), "box")
-    assert read.judge("guest", "getobject", "k", lambda _: fact, public=False) is (True if holds else None)
+    assert read.evaluate("guest", "getobject", "k", lambda _: fact, public=False) is (True if holds else None)
 
 
 def test_a_statement_applies_only_to_its_principals():
@@ -284,7 +284,7 @@ def test_a_statement_applies_only_to_its_principals():
     read = read_policy(policy({"Effect": "Deny", "Resource": "arn:aws:s3:::box/open/no"}, {}, everyone), "box")
     keys = ("k", "open/k", "open/no")
     for name, verdicts in (("guest", [True, True, False]), ("other", [None, True, True]), ("", [None, True, True])):
-        assert [read.judge(name, "getobject", key, lambda _: None, public=True) for key in keys] == verdicts, name
+        assert [read.evaluate(name, "getobject", key, lambda _: None, public=True) for key in keys] == verdicts, name
 
 
 def test_all_conditions_of_a_statement_must_hold():
@@ -292,7 +292,7 @@ def test_all_conditions_of_a_statement_must_hold():
     read = read_policy(policy({"Condition": both}), "box")
     for referer, agent, verdict in (("a", "b", True), ("a", "x", None), ("x", "b", None)):
         facts = {"aws:referer": referer, "aws:useragent": agent}
-        assert read.judge("guest", "getobject", "k", facts.get, public=False) is verdict
+        assert read.evaluate("guest", "getobject", "k", facts.get, public=False) is verdict
 
 
 @pytest.mark.parametrize(

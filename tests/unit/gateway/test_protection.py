@@ -17,7 +17,7 @@ from botocore.credentials import Credentials
 from dfs_core.client import PeerUnreachable
 from dfs_core.client.connection import THE_NODE
 from dfs_core.encoding.admin_messages import AccessEntry
-from dfs_core.gateway.server import Endpoint
+from dfs_core.gateway.server import S3Gateway
 
 from .conftest import policy
 
@@ -110,8 +110,8 @@ async def test_a_lock_is_set_although_the_node_is_lost(store, ask, monkeypatch, 
 @pytest.fixture
 def public(store, ask, monkeypatch):
     """Whether anyone may list the bucket, and read the object `k` of it."""
-    monkeypatch.setattr("dfs_core.gateway.buckets.KNOWN_FOR_S", 0)
-    monkeypatch.setattr("dfs_core.gateway.public_access.KNOWN_FOR_S", 0)
+    monkeypatch.setattr("dfs_core.gateway.buckets.CACHE_TTL_S", 0)
+    monkeypatch.setattr("dfs_core.gateway.public_access.CACHE_TTL_S", 0)
 
     async def found() -> tuple[bool, bool]:
         return await ask("GET", "/box", by="") == 200, await ask("HEAD", "/box/k", by="") == 200
@@ -208,7 +208,7 @@ async def test_a_form_stores_an_object_or_nothing(store, ask, public):
     signed = b64encode(json.dumps({"expiration": "2099-01-01T00:00:00Z", "conditions": conditions}).encode()).decode()
     signature = b64encode(hmac.digest(b"secret", signed.encode(), "sha1")).decode()
     fields = {"key": "${filename}", "acl": "public-read", "policy": signed, "signature": signature}
-    async with RawTestServer(Endpoint(store).handle) as listening, aiohttp.ClientSession() as page:
+    async with RawTestServer(S3Gateway(store).handle) as listening, aiohttp.ClientSession() as page:
         for name, status in (("", 400), ("new", 204)):
             form = aiohttp.FormData({"AWSAccessKeyId": "owner", **fields}, default_to_multipart=True)
             form.add_field("file", "<CreateBucketConfiguration/>", filename=name or None)

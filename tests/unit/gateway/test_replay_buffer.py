@@ -30,7 +30,7 @@ async def test_the_whole_body_is_replayed_to_another_node(monkeypatch):
     assert await memory.send(blocks(), store) == 4
     assert arrived == [b"012", b"0123"]
     arrived.clear()
-    monkeypatch.setattr(replay_buffer, "KEPT_BYTES_MAX", 2)
+    monkeypatch.setattr(replay_buffer, "BUFFERED_BYTES_MAX", 2)
     with pytest.raises(PeerUnreachable):
         await memory.send(blocks(), store)
     assert arrived == [b"012"]

@@ -15,8 +15,8 @@ def allowed(method: str, key: str, what: str, query: dict[str, str], *, can: str
     asked = {**({what: ""} if what else {}), **query}
     request = S3Request(method, "backups", key, asked, {}, access, None)
     try:
-        request.may_use("backups", write=method not in ("GET", "HEAD"))
-        request.may_do(what)
+        request.check_bucket("backups", write=method not in ("GET", "HEAD"))
+        request.check_operation(what)
     except S3Error as error:
         assert error.code == "AccessDenied"
         return False

@@ -12,7 +12,7 @@ from tests.support.certificates import self_signed
 
 
 async def test_a_renewed_certificate_is_used_without_a_restart(tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr(run, "RENEWED_S", 0.01)
+    monkeypatch.setattr(run, "CERTIFICATE_POLL_S", 0.01)
     file = self_signed(tmp_path)
     first = file.read_text()
     context = run.tls_context(file, None)
@@ -26,7 +26,7 @@ async def test_a_renewed_certificate_is_used_without_a_restart(tmp_path, monkeyp
         writer.close()
         return ssl.DER_cert_to_PEM_cert(writer.get_extra_info("ssl_object").getpeercert(binary_form=True))
 
-    keeping = asyncio.create_task(run.keep_certificate(context, file, None))
+    keeping = asyncio.create_task(run.watch_certificate(context, file, None))
     try:
         async with asyncio.timeout(30):
             while "stays in use" not in caplog.text:

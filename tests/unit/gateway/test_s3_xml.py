@@ -3,11 +3,11 @@
 import pytest
 
 from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.s3_xml import read, written
+from dfs_core.gateway.s3_xml import read, to_xml
 
 
 def test_xml_documents_round_trip():
-    data = written("Delete", {"Quiet": True, "Object": [{"Key": 'a&b <"c">\n ä'}, {"Key": " "}], "Empty": ""})
+    data = to_xml("Delete", {"Quiet": True, "Object": [{"Key": 'a&b <"c">\n ä'}, {"Key": " "}], "Empty": ""})
     root = read(data, "Delete")
     assert root.get("Quiet") == "true"
     assert [each.get("Key") for each in root.all("Object")] == ['a&b <"c">\n ä', " "]

@@ -9,7 +9,7 @@ from aiohttp.test_utils import RawTestServer
 
 from dfs_core.client import NoMajority
 from dfs_core.gateway import server
-from dfs_core.gateway.dispatch import Service
+from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.request import S3Response
 
@@ -47,7 +47,7 @@ async def test_a_web_page_can_read_every_response(store, ask, monkeypatch):
     rule = "<CORSRule><AllowedOrigin>*</AllowedOrigin><AllowedMethod>POST</AllowedMethod></CORSRule>"
     await ask("PUT", "/box")
     assert await ask("PUT", "/box?cors", f"<CORSConfiguration>{rule}</CORSConfiguration>".encode()) == 200
-    endpoint = server.Endpoint(store)
+    endpoint = server.S3Gateway(store)
     outcomes = [S3Response(), S3Error("InvalidPart", "There is no part 2"), NoMajority(["a"])]
 
     async def outcome(at: int, after_s: float) -> S3Response:
@@ -63,8 +63,8 @@ async def test_a_web_page_can_read_every_response(store, ask, monkeypatch):
             return await outcome(at, 0)
         return S3Response(later=outcome(at, 0 if when == "soon" else 0.02))
 
-    monkeypatch.setattr(Service, "carry_out", operation)
-    monkeypatch.setattr(server, "ANSWER_AFTER_S", 0.01)
+    monkeypatch.setattr(S3Dispatcher, "execute", operation)
+    monkeypatch.setattr(server, "KEEPALIVE_INTERVAL_S", 0.01)
     async with RawTestServer(endpoint.handle) as listening, aiohttp.ClientSession() as page:
         for when in ("now", "soon", "late"):
             for at, status in enumerate((200, 400, 503)):

@@ -5,9 +5,9 @@ import asyncio
 import pytest
 from aiohttp import web
 
-from dfs_core.gateway.dispatch import Service
+from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.request import S3Response
-from dfs_core.gateway.server import Endpoint
+from dfs_core.gateway.server import S3Gateway
 from tests.simulation.loop import VirtualLoop
 
 KIB = 1024
@@ -77,7 +77,7 @@ def download(rate: int, most: int, *, encrypted: bool) -> tuple[int, bool]:
     """How many bytes the client got in 1000 s, and whether it was cut off."""
 
     async def run() -> tuple[int, bool]:
-        endpoint = Endpoint(None)
+        endpoint = S3Gateway(None)
         protocol = endpoint.connection(web.Server(endpoint.handle))
         line = Line(protocol, rate, most, encrypted=encrypted)
         protocol.connection_made(line)
@@ -98,7 +98,7 @@ def test_a_slow_client_gets_everything_and_a_stalled_one_is_disconnected(encrypt
     async def answer(*_):
         return S3Response(stream=blocks(), size=SIZE)
 
-    monkeypatch.setattr(Service, "carry_out", answer)
+    monkeypatch.setattr(S3Dispatcher, "execute", answer)
     taken, _ = download(8 * KIB, 2 * SIZE, encrypted=encrypted)
     assert taken > SIZE  # with the headers
     taken, ended = download(8 * KIB, 600 * KIB, encrypted=encrypted)

@@ -38,13 +38,13 @@ class StandIns(NodeProcesses):
         (plan.data_dir / "marker").write_bytes(b"")
         return msgspec.json.encode({"recovery_sheet": "the sheet"})
 
-    async def start(self, record, tell):
+    async def start(self, record, report):
         self.started.append(record.name)
-        mark = process.mark_of(os.getpid()) or ""
+        mark = process.start_mark(os.getpid()) or ""
         here = {"node_id": self.node_id, "control": self.control, "ready": True}
         self.save(msgspec.structs.replace(record, pid=os.getpid(), mark=mark, **here))
 
-    async def stop(self, record, tell):
+    async def stop(self, record, report):
         self.save(msgspec.structs.replace(record, pid=0, mark="", ready=False))
 
 
@@ -88,7 +88,7 @@ async def test_an_interrupted_init_continues_with_its_recovery_sheet(tmp_path, s
 
 async def test_down_stops_the_nodes_although_another_process_holds_the_lock(tmp_path, stand_ins, monkeypatch):
     monkeypatch.setattr(cluster_module, "LOCAL_DOWN_TIMEOUT_S", 0.05)
-    monkeypatch.setattr(cluster_module, "LOCAL_AGAIN_TIMEOUT_S", 0.05)
+    monkeypatch.setattr(cluster_module, "LOCAL_RETRY_TIMEOUT_S", 0.05)
     told: list[str] = []
     await LocalCluster(tmp_path / "root").up(3)
     async with state.locked(tmp_path / "root", timeout_s=1):

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from dfs_core.disk.mounts import Mount, mount_of
-from dfs_core.local.disk_checks import sync_seconds, trouble_of
+from dfs_core.local.disk_checks import measure_fsync, mount_problem
 
 SOUND = frozenset({"rw", "relatime"})
 
@@ -23,11 +23,11 @@ SOUND = frozenset({"rw", "relatime"})
     ],
 )
 def test_an_unsuitable_file_system_is_named_with_what_to_do(kind, options, said):
-    trouble, advice = trouble_of(Mount(Path("/data"), kind, options=options))
+    trouble, advice = mount_problem(Mount(Path("/data"), kind, options=options))
     assert said in trouble and bool(trouble) == bool(advice) == bool(said)
 
 
 def test_this_machine_is_measured_and_nothing_is_left_behind(tmp_path):
     assert mount_of(tmp_path) is not None
-    assert sync_seconds(tmp_path) > 0
+    assert measure_fsync(tmp_path) > 0
     assert list(tmp_path.iterdir()) == []

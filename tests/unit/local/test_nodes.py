@@ -56,16 +56,16 @@ def record(root, name="n1"):
 
 async def test_a_node_is_started_watched_stopped_and_reaped(processes, tmp_path):
     told = MagicMock()
-    assert processes.look(record(tmp_path)).state == "stopped"
+    assert processes.inspect(record(tmp_path)).state == "stopped"
     await processes.start(record(tmp_path), told)
-    here = processes.look(record(tmp_path))
+    here = processes.inspect(record(tmp_path))
     assert (here.state, here.node_id, here.control) == ("running", "ab", "/c")
     assert os.getsid(here.pid) == here.pid, "Ctrl-C in our terminal does not reach the process"
     await processes.start(record(tmp_path), told)  # it runs already
     other = NodeProcesses(tmp_path, {})  # of another program
-    assert (record(tmp_path).pid, other.look(record(tmp_path)).state) == (here.pid, "running")
+    assert (record(tmp_path).pid, other.inspect(record(tmp_path)).state) == (here.pid, "running")
     await other.stop(record(tmp_path), told)
-    assert (processes.look(record(tmp_path)).state, processes.look(record(tmp_path)).pid) == ("stopped", None)
+    assert (processes.inspect(record(tmp_path)).state, processes.inspect(record(tmp_path)).pid) == ("stopped", None)
     with pytest.raises(ChildProcessError):
         os.waitpid(here.pid, os.WNOHANG)  # noqa: ASYNC222 - it does not wait: nothing is left of the process
     assert [call.args for call in told.call_args_list] == [("n1", "starting"), ("n1", "ready"), ("n1", "stopping")]
@@ -75,7 +75,7 @@ async def test_two_threads_may_notice_the_end_of_a_node(processes, tmp_path, mon
     """The dashboard looks at all nodes in a thread while it stops one."""
     await processes.start(record(tmp_path), MagicMock())
     process.send_signal(record(tmp_path).pid, record(tmp_path).mark, signal.SIGKILL)
-    poll, other = subprocess.Popen.poll, threading.Thread(target=lambda: processes.look(record(tmp_path)))
+    poll, other = subprocess.Popen.poll, threading.Thread(target=lambda: processes.inspect(record(tmp_path)))
 
     def overtaken(child: subprocess.Popen[bytes]) -> int | None:
         if other.ident is None:
@@ -85,7 +85,7 @@ async def test_two_threads_may_notice_the_end_of_a_node(processes, tmp_path, mon
         return poll(child)
 
     monkeypatch.setattr(subprocess.Popen, "poll", overtaken)
-    assert processes.look(record(tmp_path)).state == "crashed"
+    assert processes.inspect(record(tmp_path)).state == "crashed"
 
 
 async def test_a_node_whose_start_was_cancelled_is_recorded_and_can_be_stopped(processes, tmp_path, monkeypatch):
@@ -108,9 +108,9 @@ async def test_a_node_whose_start_was_cancelled_is_recorded_and_can_be_stopped(p
     with pytest.raises(asyncio.CancelledError):
         await starting
     pid = record(tmp_path).pid
-    assert process.mark_of(pid) is not None
+    assert process.start_mark(pid) is not None
     await processes.stop(record(tmp_path), MagicMock())
-    assert process.mark_of(pid) is None
+    assert process.start_mark(pid) is None
 
 
 async def test_nodes_dial_those_made_before_them_and_after_a_restart_all(processes, tmp_path):
@@ -143,7 +143,7 @@ async def test_a_failed_start_reports_the_reason(processes, stand_in, tmp_path):
     stand_in("import sys; sys.exit('dfs-core: the disk is on fire')")
     with pytest.raises(NodeFailed, match=r"^n1: exited during startup: the disk is on fire$"):
         await processes.start(record(tmp_path), MagicMock())
-    assert processes.look(record(tmp_path)).state == "crashed"
+    assert processes.inspect(record(tmp_path)).state == "crashed"
 
 
 async def test_a_node_without_its_disk_is_named_with_its_directory(processes, tmp_path):
@@ -157,7 +157,7 @@ async def test_a_node_that_does_not_get_ready_is_named_with_its_log(processes, s
     monkeypatch.setattr(nodes, "NODE_START_TIMEOUT_S", 0.2)
     with pytest.raises(NodeFailed, match=r"node\.log"):
         await processes.start(record(tmp_path), MagicMock())
-    assert processes.look(record(tmp_path)).state == "starting"
+    assert processes.inspect(record(tmp_path)).state == "starting"
 
 
 async def test_a_node_that_ignores_sigterm_is_killed(processes, stand_in, tmp_path, monkeypatch):
@@ -168,7 +168,7 @@ async def test_a_node_that_ignores_sigterm_is_killed(processes, stand_in, tmp_pa
     await processes.stop(running, told)
     assert [call.args[1] for call in told.call_args_list] == ["stopping", "did not stop; killing it"]
     assert not process.is_running(running.pid, running.mark)
-    assert processes.look(record(tmp_path)).state == "stopped"
+    assert processes.inspect(record(tmp_path)).state == "stopped"
 
 
 async def test_a_cancelled_stop_is_not_shown_as_a_crash(processes, stand_in, tmp_path):
@@ -193,20 +193,20 @@ async def test_a_cancelled_stop_is_not_shown_as_a_crash(processes, stand_in, tmp
     may_end.touch()
     async with asyncio.timeout(10):
         await process.wait_until(lambda: not process.is_running(running.pid, running.mark))
-    assert processes.look(record(tmp_path)).state == "stopped"
+    assert processes.inspect(record(tmp_path)).state == "stopped"
     await processes.start(record(tmp_path), MagicMock())
     await processes.kill(record(tmp_path))
-    assert processes.look(record(tmp_path)).state == "crashed", "the order to stop was for the previous process"
+    assert processes.inspect(record(tmp_path)).state == "crashed", "the order to stop was for the previous process"
 
 
 async def test_a_reused_process_id_is_not_signalled(processes, tmp_path):
     await processes.start(record(tmp_path), MagicMock())
     running = record(tmp_path)
     recycled = NodeRecord("n2", 21_002, "ab", "/c", running.pid, "the recorded identity", True)
-    assert processes.look(recycled).state == "crashed"
+    assert processes.inspect(recycled).state == "crashed"
     await processes.stop(recycled, MagicMock())
     await processes.kill(recycled)
-    assert processes.look(running).state == "running"
+    assert processes.inspect(running).state == "running"
 
 
 async def test_a_port_occupied_after_the_check_is_skipped(processes, stand_in, tmp_path, monkeypatch):
@@ -220,6 +220,6 @@ async def test_a_port_occupied_after_the_check_is_skipped(processes, stand_in, t
         monkeypatch.setattr(state, "is_free", lambda port: next(looks, False) or port != taken)
         told = MagicMock()
         await processes.start(record(tmp_path), told)
-    assert processes.look(record(tmp_path)).state == "running"
-    assert processes.look(record(tmp_path)).listen != f"127.0.0.1:{taken}"
+    assert processes.inspect(record(tmp_path)).state == "running"
+    assert processes.inspect(record(tmp_path)).listen != f"127.0.0.1:{taken}"
     assert told.call_args_list[1].args[1].startswith(f"port {taken} is in use, using ")

@@ -20,15 +20,15 @@ from tests.world import until
 
 
 def test_an_ended_process_is_gone_before_it_is_reaped(child):
-    mark = process.mark_of(child.pid)
+    mark = process.start_mark(child.pid)
     assert mark is not None
     child.kill()
     os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
-    assert process.mark_of(child.pid) is None
+    assert process.start_mark(child.pid) is None
     assert not process.is_running(child.pid, mark)
     assert process.send_signal(child.pid, mark, signal.SIGTERM) is False
     child.wait()
-    assert process.mark_of(child.pid) is None
+    assert process.start_mark(child.pid) is None
 
 
 ONLY_A_THREAD_IS_LEFT = """
@@ -43,9 +43,9 @@ def test_a_process_runs_until_its_last_thread_has_ended():
         stat = Path(f"/proc/{child.pid}/stat")
         while ") Z " not in stat.read_text():
             time.sleep(0.01)
-        assert process.mark_of(child.pid) is not None
+        assert process.start_mark(child.pid) is not None
         child.kill()
-    assert process.mark_of(child.pid) is None
+    assert process.start_mark(child.pid) is None
 
 
 @pytest.mark.parametrize("refusal", [None, errno.ENOSYS, errno.EPERM, "missing"])
@@ -63,12 +63,12 @@ def test_only_the_identified_process_is_signalled(child, monkeypatch, refusal):
 
 def test_ps_is_used_where_proc_is_missing(child, tmp_path, monkeypatch):
     monkeypatch.setattr(process, "PROC", tmp_path)
-    mark = process.mark_of(child.pid)
+    mark = process.start_mark(child.pid)
     assert mark
-    assert process.mark_of(child.pid) == mark
+    assert process.start_mark(child.pid) == mark
     child.kill()
     os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
-    assert process.mark_of(child.pid) is None
+    assert process.start_mark(child.pid) is None
 
 
 LONG_S = 600.0
@@ -80,7 +80,7 @@ def frozen(child: subprocess.Popen[bytes]) -> bool:
 
 
 def mark(child: subprocess.Popen[bytes]) -> str:
-    return process.mark_of(child.pid) or ""
+    return process.start_mark(child.pid) or ""
 
 
 async def test_a_frozen_process_resumes_after_the_given_time(child, tmp_path, monkeypatch):
@@ -230,7 +230,7 @@ async def test_a_command_ends_with_its_caller(tmp_path, monkeypatch, at_its_star
     running.cancel()
     with pytest.raises(asyncio.CancelledError):
         await running
-    assert process.mark_of(int(begun.read_text())) is None
+    assert process.start_mark(int(begun.read_text())) is None
 
 
 def test_an_oversized_log_is_truncated(tmp_path, monkeypatch):

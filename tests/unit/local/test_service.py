@@ -137,13 +137,13 @@ def test_folders_are_synced_even_if_no_service_can_be_installed(machine, monkeyp
     monkeypatch.setenv("DFS_HOME", str(machine / "dfs"))
     monkeypatch.setenv("XDG_CONFIG_HOME", str(machine / "config"))
     started: list[str] = []
-    monkeypatch.setattr(folder_service, "runner_pid", lambda: len(started))
+    monkeypatch.setattr(folder_service, "daemon_pid", lambda: len(started))
     processes = SimpleNamespace(Popen=lambda _, cwd, **options: started.append(cwd), DEVNULL=subprocess.DEVNULL)
     monkeypatch.setattr(folder_service, "subprocess", processes)
     (machine / "systemctl").write_text("#!/bin/sh\necho 'Failed to connect to bus' >&2\nexit 1\n")
-    said = folder_service.keep_running()
+    said = folder_service.ensure_running()
     assert "after each reboot" in said and "log in directly" in said
     assert "--system" not in said, "only the service of a node has this option"
     assert started == ["/"], "in the user's folder, Python would import files such as click.py"
     assert not [*(machine / "config").rglob("*.service")]
-    assert folder_service.keep_running() == "", "it runs already"
+    assert folder_service.ensure_running() == "", "it runs already"

@@ -14,7 +14,7 @@ from dfs_core.crypto.invitation import Invitation
 from dfs_core.errors import ConfigError, StoreError
 from dfs_core.limits import MIB
 from dfs_core.local import state
-from dfs_core.local.process import mark_of
+from dfs_core.local.process import start_mark
 from dfs_core.local.state import ClusterRecord, NodeRecord, NodeWish, choose_port, problems, record_of, with_defaults
 from dfs_core.model.ids import NodeId
 
@@ -51,7 +51,7 @@ def test_a_damaged_state_file_is_rebuilt_from_the_nodes_directories(tmp_path, te
         listener.bind(str(runs))
         listener.listen()
         found = state.load(tmp_path / "local")
-    mark = mark_of(child.pid) or ""
+    mark = start_mark(child.pid) or ""
     assert (found.made, [node.name for node in found.nodes]) == (10, ["n2", "far", "n10"])
     assert found.nodes[0] == NodeRecord("n2", 8, "b", str(ended))
     assert found.nodes[1] == NodeRecord("far", 9, "c", str(runs), child.pid, mark, True, str(outside))
@@ -60,10 +60,10 @@ def test_a_damaged_state_file_is_rebuilt_from_the_nodes_directories(tmp_path, te
 
 def test_a_damaged_state_file_is_replaced_and_kept_under_another_name(tmp_path):
     node_folder(tmp_path / "n1")
-    assert state.mend(tmp_path) == ""
+    assert state.repair(tmp_path) == ""
     (tmp_path / state.STATE_NAME).write_bytes(b"{")
-    assert "rebuilt from the nodes' directories (n1)" in state.mend(tmp_path)
-    assert state.mend(tmp_path) == ""
+    assert "rebuilt from the nodes' directories (n1)" in state.repair(tmp_path)
+    assert state.repair(tmp_path) == ""
     assert [node.name for node in state.load(tmp_path).nodes] == ["n1"]
     assert (tmp_path / "cluster.json.damaged").read_bytes() == b"{"
 
@@ -71,7 +71,7 @@ def test_a_damaged_state_file_is_replaced_and_kept_under_another_name(tmp_path):
 @pytest.mark.parametrize("nodes", ["[]", '{"another": "form"}'])
 def test_a_newer_format_is_refused(tmp_path, nodes):
     (tmp_path / state.STATE_NAME).write_text(f'{{"format": 99, "made": 0, "nodes": {nodes}}}')
-    for look in (state.load, state.mend):
+    for look in (state.load, state.repair):
         with pytest.raises(ConfigError, match="newer"):
             look(tmp_path)
 

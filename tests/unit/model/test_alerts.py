@@ -2,7 +2,7 @@
 
 import pytest
 
-from dfs_core.model.alerts import CALM_S, AlertJudge, Problem
+from dfs_core.model.alerts import RESOLVE_AFTER_S, AlertEvaluator, Problem
 
 AWAY = Problem("nas is away", 600.0, "nas is back")
 RISK = Problem("AT RISK: one copy", 120.0, "HEALTHY again", level=2)
@@ -12,7 +12,7 @@ class Watch:
     """Evaluates the problems every ten seconds, as a node does, and records what was reported."""
 
     def __init__(self) -> None:
-        self.judge, self.now = AlertJudge(), 0.0
+        self.judge, self.now = AlertEvaluator(), 0.0
         self.told = {}
         self.sent: list[tuple[str, ...]] = []
 
@@ -21,8 +21,8 @@ class Watch:
         before = len(self.sent)
         for _ in range(int(for_s / 10)):
             self.now += 10
-            if news := self.judge.judge(self.now, problems, self.told):
-                self.told = dict(news.told)
+            if news := self.judge.evaluate(self.now, problems, self.told):
+                self.told = dict(news.reported)
                 self.sent.append(news.lines)
         return self.sent[before:]
 
@@ -35,7 +35,7 @@ def watch() -> Watch:
 def test_an_alert_fires_once_after_its_delay_and_resolves_once(watch):
     assert watch.see(600, nas=AWAY) == []
     assert watch.see(86_400, nas=AWAY) == [("nas is away",)]
-    assert watch.see(CALM_S) == []
+    assert watch.see(RESOLVE_AFTER_S) == []
     assert watch.see(86_400) == [("nas is back",)]
 
 
@@ -48,7 +48,7 @@ def test_interruptions_send_nothing_however_many_there_are(watch):
 def test_a_flapping_problem_is_reported_once(watch):
     watch.see(1000, nas=AWAY)
     for _ in range(50):
-        watch.see(CALM_S - 10)
+        watch.see(RESOLVE_AFTER_S - 10)
         watch.see(600, nas=AWAY)
     assert watch.sent == [("nas is away",)]
 

@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from dfs_core.limits import GIB, MIB
-from dfs_core.model.capacity import Space, capacities, fit, offered_bytes
+from dfs_core.model.capacity import NodeSpace, capacities, estimate_capacity, offered_bytes
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
@@ -16,7 +16,7 @@ def member(number: int, capacity: int = 10 * GIB, *, zone: str = "", role: str =
     return Member(NodeId(number.to_bytes(1, "big") * 32), b"cert", role, zone, capacity, "joined", (), number)
 
 
-def stored(layout: Layout, spaces: dict[NodeId, Space], copies: int, size: int, random: Random) -> int:
+def stored(layout: Layout, spaces: dict[NodeId, NodeSpace], copies: int, size: int, random: Random) -> int:
     """Store chunks as nodes do, until too few nodes have free space for the next chunk."""
     own = {node: space.own_bytes for node, space in spaces.items()}
     disks = {space.disk or str(node): space.disk_bytes for node, space in spaces.items()}
@@ -25,7 +25,7 @@ def stored(layout: Layout, spaces: dict[NodeId, Space], copies: int, size: int, 
     while True:
         holders: list[NodeId] = []
         for node in ranked(random.randbytes(32), layout):
-            if own[node] >= size and disks[disk_of[node]] >= size and len(holders) < layout.wanted_copies():
+            if own[node] >= size and disks[disk_of[node]] >= size and len(holders) < layout.target_copies():
                 holders.append(node)
                 own[node] -= size
                 disks[disk_of[node]] -= size
@@ -49,13 +49,13 @@ def test_the_estimated_free_space_can_be_filled(seed):
         for number in range(count)
     )
     layout = Layout(7, members, copies, vault_copies=random.randint(0, 2))
-    spaces = {each.node: Space(max(10 * GIB, int(each.capacity * random.random()))) for each in members}
+    spaces = {each.node: NodeSpace(max(10 * GIB, int(each.capacity * random.random()))) for each in members}
     if count > 3:
         shared = [each.node for each in members[:3]]
         disk_free = random.randint(10 * GIB, sum(spaces[node].own_bytes for node in shared))
         spaces |= {node: spaces[node]._replace(disk="shared", disk_bytes=disk_free) for node in shared}
     needed = random.randint(1, min(copies, count))
-    free = fit(layout, spaces, needed).stored_bytes
+    free = estimate_capacity(layout, spaces, needed).stored_bytes
     size = max(4 * MIB, free // 1_500)
     assert stored(layout, spaces, needed, size, random) == pytest.approx(free, rel=0.05)
 
@@ -63,7 +63,7 @@ def test_the_estimated_free_space_can_be_filled(seed):
 @pytest.mark.parametrize(("copies", "fits", "left"), [(1, 7, 0), (2, 3, 1), (3, 1, 4)])
 def test_disks_of_1_2_and_4_tb_together(copies, fits, left):
     layout = Layout(7, tuple(member(number, 10**12 << number) for number in range(3)), copies)
-    found = fit(layout, capacities(layout))
+    found = estimate_capacity(layout, capacities(layout))
     assert found.stored_bytes == pytest.approx(fits * 10**12, rel=0.01)
     assert found.left_bytes == pytest.approx(left * 10**12, rel=0.01)
     limits = {each.node for each in layout.members if each.capacity < (4 if copies == 2 else 2) * 10**12}
@@ -73,6 +73,6 @@ def test_disks_of_1_2_and_4_tb_together(copies, fits, left):
 def test_nodes_on_one_disk_offer_it_once():
     """Three nodes of a local cluster, each of which could take all of it."""
     layout = Layout(7, tuple(member(number, 90 * GIB) for number in range(3)))
-    spaces = {each.node: Space(90 * GIB, "disk", 99 * GIB) for each in layout.members}
+    spaces = {each.node: NodeSpace(90 * GIB, "disk", 99 * GIB) for each in layout.members}
     assert offered_bytes(spaces.values()) == 99 * GIB
-    assert fit(layout, spaces).stored_bytes == pytest.approx(33 * GIB, rel=0.01)
+    assert estimate_capacity(layout, spaces).stored_bytes == pytest.approx(33 * GIB, rel=0.01)

@@ -10,19 +10,28 @@ from dfs_core.model.health import (
     DEGRADED,
     HEALTHY,
     LOST,
-    NOTHING_WANTED,
+    NO_EXPECTED_COPIES,
     Finding,
+    LatestSnapshot,
     RepairAdvice,
-    SealedCatalog,
     Totals,
-    as_seen,
-    audit_bucket,
+    audit_partition,
+    cluster_health,
+    displayed_health,
     expected_copies,
-    judge_cluster,
     reachable_only_on,
     restorable,
 )
-from dfs_core.model.ids import BUCKET_COUNT, EMPTY, Address, NodeId, before_bucket, bucket_bounds, bucket_of, sum_of
+from dfs_core.model.ids import (
+    EMPTY_SUM,
+    PARTITION_COUNT,
+    Address,
+    NodeId,
+    before_partition,
+    partition_bounds,
+    partition_of,
+    sum_of,
+)
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
 from dfs_core.model.placement import holders
@@ -41,17 +50,17 @@ def layout_of(**states):
 
 
 LAYOUT = layout_of()
-WELL = Totals(chunks=10, found={3: 10})
+WELL = Totals(chunks=10, by_copies={3: 10})
 
 
 def counted(found: dict[int, int], copies: int = 3, **more: int) -> Totals:
     """Chunks that need so many copies each."""
     few = {(there, copies): chunks for there, chunks in found.items() if there < copies}
-    return Totals(found=found, few=few, under=sum(few.values()), **more)
+    return Totals(by_copies=found, by_shortfall=few, under_chunks=sum(few.values()), **more)
 
 
 def judged(totals=WELL, layout=LAYOUT, reachable=NODES, counting=None):
-    state, reasons = judge_cluster(totals, layout, reachable, reachable if counting is None else counting)
+    state, reasons = cluster_health(totals, layout, reachable, reachable if counting is None else counting)
     return state, "; ".join(reasons)
 
 
@@ -68,13 +77,17 @@ def test_a_cluster_with_all_nodes_and_copies_is_healthy_without_reasons():
         (counted({1: 2, 2: 1}), AT_RISK, "2 chunks have 1 of 3 copies"),
         (counted({0: 2, 3: 1}, absent=2), AT_RISK, "2 chunks have no reachable copy"),
         (counted({0: 2, 3: 1}, lost=2), LOST, "2 chunks have no copy anywhere"),
-        (Totals(found={3: 9, 4: 1}, surplus=1), HEALTHY, ""),
+        (Totals(by_copies={3: 9, 4: 1}, surplus=1), HEALTHY, ""),
         (counted({3: 9, 2: 1}, copies=2), HEALTHY, ""),
         (counted({3: 9, 1: 1}, copies=2), AT_RISK, "1 chunk has 1 of 2 copies"),
         (counted({4: 9, 3: 1}, copies=4), DEGRADED, "1 chunk has 3 of 4 copies"),
-        (Totals(found={1: 9}, single=["Films", "Podcasts"]), HEALTHY, "a disk failure loses files: Films, Podcasts"),
-        (Totals(found={3: 9}, left=4), HEALTHY, ""),  # moved, not missing
-        (Totals(uncounted_buckets=96), DEGRADED, "4,000 of 4,096 partitions"),
+        (
+            Totals(by_copies={1: 9}, single_copy_folders=["Films", "Podcasts"]),
+            HEALTHY,
+            "a disk failure loses files: Films, Podcasts",
+        ),
+        (Totals(by_copies={3: 9}, left=4), HEALTHY, ""),  # moved, not missing
+        (Totals(uncounted_partitions=96), DEGRADED, "4,000 of 4,096 partitions"),
     ],
 )
 def test_each_count_decides_the_state_and_is_given_as_a_reason(totals, state, words):
@@ -110,14 +123,14 @@ def test_a_cluster_that_replaced_the_copies_of_an_out_node_is_healthy_and_names_
 def test_operators_and_removed_members_do_not_count_as_absent():
     operator, removed = replace(member(2), role="operator"), member(3, "removed")
     layout = replace(LAYOUT, members=(*LAYOUT.members[:2], operator, removed), copies=2)
-    assert judged(Totals(found={2: 1}), layout=layout, reachable=NODES[:2]) == (HEALTHY, "")
+    assert judged(Totals(by_copies={2: 1}), layout=layout, reachable=NODES[:2]) == (HEALTHY, "")
 
 
 def test_a_node_without_an_inventory_or_behind_the_log_is_named():
     state, reasons = judged(counting=NODES[:3])
     assert state == DEGRADED
     assert f"have not reported their chunks yet: {NAMES[3]}" in reasons
-    state, (reason,) = judge_cluster(WELL, LAYOUT, NODES, NODES, behind=NODES[3:])
+    state, (reason,) = cluster_health(WELL, LAYOUT, NODES, NODES, behind=NODES[3:])
     assert state == DEGRADED
     assert f"not catching up with the cluster's log: {NAMES[3]}" in reason
 
@@ -127,7 +140,7 @@ def test_fewer_copies_are_never_advised_while_another_node_may_have_some(state, 
     """A user who followed that advice would have the copies deleted when the node returns."""
     layout = replace(LAYOUT, members=(member(0), member(1, state)), copies=2)
     reachable = NODES[: 1 + is_there]
-    _, reasons = judged(Totals(found={1: 5}, under=5, stored=True), layout, reachable, reachable)
+    _, reasons = judged(Totals(by_copies={1: 5}, under_chunks=5, stored=True), layout, reachable, reachable)
     assert "settings copies" not in reasons and "made up for" not in reasons
     assert ("start it" in reasons) is not is_there
 
@@ -137,7 +150,7 @@ def test_fewer_copies_are_never_advised_while_another_node_may_have_some(state, 
 )
 def test_a_cluster_with_files_and_fewer_nodes_than_copies_is_not_healthy(nodes, state, takers):
     few = Layout(7, tuple(member(number, "joined" if number < nodes else "removed") for number in range(4)), 3)
-    chunks = Totals(chunks=5, found={nodes: 5}, under=5 if nodes < 3 else 0, stored=True)
+    chunks = Totals(chunks=5, by_copies={nodes: 5}, under_chunks=5 if nodes < 3 else 0, stored=True)
     for totals in (chunks, Totals(stored=True)):  # files of some KiB have no chunks
         found, reasons = judged(totals, few, NODES[:nodes])
         assert found == state
@@ -154,25 +167,29 @@ def test_long_lists_of_names_are_shortened():
 
 
 def test_without_a_leader_the_cluster_is_at_risk_and_keeps_its_last_counts():
-    assert as_seen(HEALTHY, [], 2.0, leaderless="no majority") == (AT_RISK, ["no majority"])
-    state, reasons = as_seen(LOST, ["2 chunks"], 7.4, leaderless="no majority")
+    assert displayed_health(HEALTHY, [], 2.0, leaderless="no majority") == (AT_RISK, ["no majority"])
+    state, reasons = displayed_health(LOST, ["2 chunks"], 7.4, leaderless="no majority")
     assert state == LOST
     assert reasons == ["no majority", "as last counted, 7 s ago: 2 chunks"]
-    assert as_seen("", [], 0.0, leaderless="no majority")[0] == AT_RISK
+    assert displayed_health("", [], 0.0, leaderless="no majority")[0] == AT_RISK
 
 
 def test_before_the_first_report_the_health_is_unknown():
-    state, reasons = as_seen("", [], 0.0, leaderless="")
+    state, reasons = displayed_health("", [], 0.0, leaderless="")
     assert state == DEGRADED
     assert "not reported yet" in reasons[0]
 
 
 def test_findings_add_up():
     totals = Totals()
-    totals.add(Finding(chunks=3, chunk_bytes=30, found={3: 2, 1: 1}, under=1, under_bytes=10, surplus=1))
-    totals.add(Finding(chunks=2, chunk_bytes=20, found={3: 1, 0: 1}, under=1, under_bytes=5, lost=1, unknown_chunks=4))
-    assert (totals.chunks, totals.chunk_bytes, totals.under, totals.under_bytes) == (5, 50, 2, 15)
-    assert (totals.surplus, totals.lost, totals.unknown_chunks) == (1, 1, 4)
+    totals.add(Finding(chunks=3, chunk_bytes=30, by_copies={3: 2, 1: 1}, under_chunks=1, under_bytes=10, surplus=1))
+    totals.add(
+        Finding(
+            chunks=2, chunk_bytes=20, by_copies={3: 1, 0: 1}, under_chunks=1, under_bytes=5, lost=1, orphan_chunks=4
+        )
+    )
+    assert (totals.chunks, totals.chunk_bytes, totals.under_chunks, totals.under_bytes) == (5, 50, 2, 15)
+    assert (totals.surplus, totals.lost, totals.orphan_chunks) == (1, 1, 4)
     assert totals.histogram() == [1, 1, 0, 3]
     assert Totals().histogram() == []
 
@@ -197,7 +214,7 @@ class World:
             for node, chunks in self.held.items()
             if node in self.counting and sum_of(chunks) != self.wanted.sum_of(node)
         }
-        return audit_bucket(self.wanted, self.layout, self.counting, differing, all_count=len(self.counting) == 4)
+        return audit_partition(self.wanted, self.layout, self.counting, differing, all_count=len(self.counting) == 4)
 
     def placed(self, number: int) -> tuple[bytes, int, tuple[NodeId, ...]]:
         address, size = CHUNKS[number]
@@ -210,12 +227,18 @@ def world() -> World:
 
 
 def test_a_partition_without_findings_counts_all_copies_and_sends_no_tasks(world):
-    assert all(world.wanted.sum_of(node) == sum_of(world.held[node]) != EMPTY for node in NODES)
-    assert NOTHING_WANTED.sum_of(NODES[0]) == EMPTY
+    assert all(world.wanted.sum_of(node) == sum_of(world.held[node]) != EMPTY_SUM for node in NODES)
+    assert NO_EXPECTED_COPIES.sum_of(NODES[0]) == EMPTY_SUM
     finding, advice = world.judge()
     assert (finding.chunks, finding.chunk_bytes) == (40, sum(size for _, size in CHUNKS))
-    assert finding.found == {3: 40}
-    assert (finding.under, finding.surplus, finding.lacks, finding.unknown, finding.lost) == (0, 0, {}, {}, 0)
+    assert finding.by_copies == {3: 40}
+    assert (finding.under_chunks, finding.surplus, finding.missing_on, finding.orphans, finding.lost) == (
+        0,
+        0,
+        {},
+        {},
+        0,
+    )
     assert advice == RepairAdvice()
 
 
@@ -223,11 +246,11 @@ def test_a_missing_copy_becomes_a_task_of_the_node_that_lacks_it(world):
     address, size, (first, *_) = world.placed(0)
     del world.held[first][address]
     finding, advice = world.judge()
-    assert finding.found == {3: 39, 2: 1}
-    assert (finding.under, finding.under_bytes, finding.short) == (1, size, {address: 2})
-    assert (finding.lacks[first].copies, finding.lacks[first].chunk_bytes) == (1, size)
-    assert advice.owed == {first: [(address, 2)]}
-    assert advice.released == {}
+    assert finding.by_copies == {3: 39, 2: 1}
+    assert (finding.under_chunks, finding.under_bytes, finding.under_replicated) == (1, size, {address: 2})
+    assert (finding.missing_on[first].copies, finding.missing_on[first].chunk_bytes) == (1, size)
+    assert advice.to_fetch == {first: [(address, 2)]}
+    assert advice.to_release == {}
 
 
 def test_a_surplus_copy_is_released_only_when_every_holder_has_its_copy(world):
@@ -235,12 +258,12 @@ def test_a_surplus_copy_is_released_only_when_every_holder_has_its_copy(world):
     (elsewhere,) = set(NODES) - set(placed)
     world.held[elsewhere][address] = size
     finding, advice = world.judge()
-    assert (finding.surplus, finding.found, finding.under) == (1, {3: 39, 4: 1}, 0)
-    assert advice.released == {elsewhere: [(address, 0)]}
+    assert (finding.surplus, finding.by_copies, finding.under_chunks) == (1, {3: 39, 4: 1}, 0)
+    assert advice.to_release == {elsewhere: [(address, 0)]}
     del world.held[placed[0]][address]
     finding, advice = world.judge()
-    assert (finding.surplus, finding.found, finding.under) == (1, {3: 40}, 0)
-    assert (advice.released, list(advice.owed)) == ({}, [placed[0]])
+    assert (finding.surplus, finding.by_copies, finding.under_chunks) == (1, {3: 40}, 0)
+    assert (advice.to_release, list(advice.to_fetch)) == ({}, [placed[0]])
 
 
 def test_a_folders_own_number_of_copies_decides_what_is_fetched_and_released():
@@ -249,10 +272,10 @@ def test_a_folders_own_number_of_copies_decides_what_is_fetched_and_released():
     world.wanted = expected_copies(CHUNKS, world.layout, {fewer: 2, more: 4})
     finding, advice = world.judge()
     (lacks,) = set(NODES) - set(few)
-    assert advice.owed == {lacks: [(more, 2)]}, "as urgent as if one of three was missing"
-    assert (finding.under, finding.few, finding.lacks[lacks].chunk_bytes) == (1, {(3, 4): 1}, size)
+    assert advice.to_fetch == {lacks: [(more, 2)]}, "as urgent as if one of three was missing"
+    assert (finding.under_chunks, finding.by_shortfall, finding.missing_on[lacks].chunk_bytes) == (1, {(3, 4): 1}, size)
     (surplus,) = set(held) - set(holders(fewer, world.layout, 2))
-    assert advice.released == {surplus: [(fewer, 2)]}
+    assert advice.to_release == {surplus: [(fewer, 2)]}
 
 
 def test_a_draining_node_does_not_wait_for_a_laptop_that_is_offline():
@@ -260,8 +283,8 @@ def test_a_draining_node_does_not_wait_for_a_laptop_that_is_offline():
     layout = Layout(7, (member(0), member(1), member(2, "draining"), laptop), 2)
     wanted = expected_copies(CHUNKS, layout)
     assert any(laptop.node in placed for placed in wanted.placed)
-    _, advice = audit_bucket(wanted, layout, NODES[:3], {NODES[2]: dict(CHUNKS)}, all_count=False)
-    assert advice.released == {NODES[2]: [(address, 0) for address, _ in CHUNKS]}
+    _, advice = audit_partition(wanted, layout, NODES[:3], {NODES[2]: dict(CHUNKS)}, all_count=False)
+    assert advice.to_release == {NODES[2]: [(address, 0) for address, _ in CHUNKS]}
 
 
 def test_a_draining_node_keeps_its_copies_while_there_are_too_few_others():
@@ -272,7 +295,7 @@ def test_a_draining_node_keeps_its_copies_while_there_are_too_few_others():
         for node in NODES[:2]:
             world.held[node][address] = size
     finding, advice = world.judge()
-    assert advice.released == {}
+    assert advice.to_release == {}
     assert finding.surplus == len(before.held[NODES[2]])
 
 
@@ -281,8 +304,8 @@ def test_a_chunk_without_a_copy_is_lost_only_when_no_node_is_absent(world):
     for chunks in world.held.values():
         chunks.pop(address, None)
     finding, advice = world.judge()
-    assert (finding.lost, finding.absent, finding.short) == (1, 0, {address: 0})
-    assert advice.owed == {}, "there is no node to fetch it from"
+    assert (finding.lost, finding.absent, finding.under_replicated) == (1, 0, {address: 0})
+    assert advice.to_fetch == {}, "there is no node to fetch it from"
     away = next(node for node in NODES)
     world.counting.remove(away)
     finding, _ = world.judge()
@@ -294,10 +317,10 @@ def test_an_unreferenced_chunk_is_an_orphan_and_not_surplus(world):
     world.held[NODES[0]][stray] = 9
     world.held[NODES[1]][stray] = 9
     finding, advice = world.judge()
-    assert (finding.unknown, finding.unknown_chunks, finding.unknown_bytes) == ({stray: 9}, 1, 9)
-    assert finding.unknown_on == {NODES[0]: 1, NODES[1]: 1}
+    assert (finding.orphans, finding.orphan_chunks, finding.orphan_bytes) == ({stray: 9}, 1, 9)
+    assert finding.orphans_on == {NODES[0]: 1, NODES[1]: 1}
     assert (finding.surplus, advice) == (0, RepairAdvice())
-    assert not finding.is_trivial
+    assert not finding.is_empty
 
 
 def test_chunks_held_only_by_the_given_nodes_are_listed(world):
@@ -334,8 +357,8 @@ def test_another_vault_takes_the_copies_that_a_full_one_refuses():
     differing = {NODES[0]: world.held[NODES[0]]}
 
     def owed(full: list[NodeId]) -> set[NodeId]:
-        _, advice = audit_bucket(world.wanted, layout, NODES, differing, all_count=True, without_space=full)
-        return {node for node, chunks in advice.owed.items() if address in {each for each, _ in chunks}}
+        _, advice = audit_partition(world.wanted, layout, NODES, differing, all_count=True, without_space=full)
+        return {node for node, chunks in advice.to_fetch.items() if address in {each for each, _ in chunks}}
 
     assert NODES[1] not in placed
     assert owed([]) == {NODES[0]}
@@ -343,21 +366,21 @@ def test_another_vault_takes_the_copies_that_a_full_one_refuses():
     assert owed(NODES[:2]) == {NODES[0]}, "no vault has free space"
 
 
-SEALED = SealedCatalog(1_700_000_000_000, 0, 1_204)
+SEALED = LatestSnapshot(1_700_000_000_000, 0, 1_204)
 
 
 @pytest.mark.parametrize(
     ("vaults", "full", "missing", "sealed", "answer", "words"),
     [
         (1, 3, 0, SEALED, True, "yes, everything as of 2023-11-14 22:13 UTC"),
-        (2, 3, 0, SealedCatalog(1_700_000_000_000, 3, 9), True, "3 later changes are not included yet"),
+        (2, 3, 0, LatestSnapshot(1_700_000_000_000, 3, 9), True, "3 later changes are not included yet"),
         (1, 3, 1, SEALED, False, "no: 1 chunk is not on any reachable vault"),
-        (1, 3, 2, SealedCatalog(1, 0, 9, "level 1 waits for n2"), False, "reachable vault; level 1 waits for n2"),
+        (1, 3, 2, LatestSnapshot(1, 0, 9, "level 1 waits for n2"), False, "reachable vault; level 1 waits for n2"),
         (1, 3, -1, SEALED, False, "counted"),
-        (1, 3, 0, SealedCatalog(), False, "no vault knows of a catalog snapshot"),
+        (1, 3, 0, LatestSnapshot(), False, "no vault knows of a catalog snapshot"),
         (0, 3, 0, SEALED, False, "all 3 full nodes are lost, so are all 1,204 files → 'dfs-core invite --role vault'"),
-        (0, 3, 0, SealedCatalog(), False, "there is no vault → 'dfs-core invite"),
-        (0, 1, 0, SealedCatalog(0, 0, 1), False, "if the only full node is lost, so is the only file"),
+        (0, 3, 0, LatestSnapshot(), False, "there is no vault → 'dfs-core invite"),
+        (0, 1, 0, LatestSnapshot(0, 0, 1), False, "if the only full node is lost, so is the only file"),
     ],
 )
 def test_whether_a_cluster_can_be_restored_is_answered_with_a_reason(vaults, full, missing, sealed, answer, words):
@@ -370,21 +393,21 @@ ADDRESSES = [Random(number).randbytes(32) for number in range(20)]
 
 
 def test_the_inventory_sum_does_not_depend_on_the_order_of_changes():
-    found = EMPTY
+    found = EMPTY_SUM
     for address in ADDRESSES:
         found = found.plus(address)
     for address in ADDRESSES[5:]:
         found = found.minus(address)
     assert found == sum_of(reversed(ADDRESSES[:5])) != sum_of(ADDRESSES[1:6])
-    assert sum_of([]) == EMPTY == sum_of(ADDRESSES[:1]).minus(ADDRESSES[0])
+    assert sum_of([]) == EMPTY_SUM == sum_of(ADDRESSES[:1]).minus(ADDRESSES[0])
 
 
-@pytest.mark.parametrize("bucket", [0, 1, 2048, BUCKET_COUNT - 1])
+@pytest.mark.parametrize("bucket", [0, 1, 2048, PARTITION_COUNT - 1])
 def test_the_bounds_of_a_partition_enclose_exactly_its_addresses(bucket):
-    first, last = bucket_bounds(bucket)
-    assert bucket_of(first) == bucket_of(last) == Address(first).bucket == Address(last).bucket == bucket
-    before = before_bucket(bucket)
+    first, last = partition_bounds(bucket)
+    assert partition_of(first) == partition_of(last) == Address(first).partition == Address(last).partition == bucket
+    before = before_partition(bucket)
     assert (before is None) == (bucket == 0)
     if before is not None:
-        assert before.bucket == bucket - 1
+        assert before.partition == bucket - 1
         assert int.from_bytes(before.digest, "big") + 1 == int.from_bytes(first, "big")

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import KEY_BYTES_MAX
-from dfs_core.model.ids import BUCKET_COUNT, Address, ClusterId, NodeId, VersionId, check_key, several
+from dfs_core.model.ids import PARTITION_COUNT, Address, ClusterId, NodeId, VersionId, as_list, check_key
 
 IDS = [(Address, 32), (NodeId, 32), (ClusterId, 16), (VersionId, 16)]
 
@@ -63,8 +63,8 @@ def test_a_repr_is_short():
 def test_a_partition_is_the_first_three_hex_digits():
     for text in ("000", "abc", "fff"):
         address = Address.parse(text + "7" * 61)
-        assert f"{address.bucket:03x}" == text
-        assert 0 <= address.bucket < BUCKET_COUNT
+        assert f"{address.partition:03x}" == text
+        assert 0 <= address.partition < PARTITION_COUNT
 
 
 @pytest.mark.parametrize(
@@ -119,10 +119,10 @@ class Pair(NamedTuple):
     ],
 )
 def test_one_value_or_a_list_is_accepted(given, kind, found):
-    assert several(given, kind) == found
+    assert as_list(given, kind) == found
 
 
 @pytest.mark.parametrize(("given", "kind"), [(b"ab", str), (7, str), (None, str), ([b"ab"], str), ("ab", Pair)])
 def test_a_value_of_another_type_is_a_type_error(given, kind):
     with pytest.raises(TypeError, match=kind.__name__):
-        several(given, kind)
+        as_list(given, kind)

@@ -7,7 +7,7 @@ import pytest
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import COPIES_MAX
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import KEEPS_ON_VAULTS, Layout, members_below, needed_level
+from dfs_core.model.layout import LEVEL_VAULT_COPIES, Layout, members_below, needed_level
 from dfs_core.model.member import Member
 
 
@@ -31,7 +31,7 @@ def test_chunks_are_placed_on_joined_nodes_with_capacity():
 )
 def test_a_majority_of_the_target_copies_must_be_durable(nodes, copies, wanted, durable):
     made = layout(*(member(n) for n in range(nodes)), copies=copies)
-    assert (made.wanted_copies(), made.durable_copies()) == (wanted, durable)
+    assert (made.target_copies(), made.durable_copies()) == (wanted, durable)
 
 
 def test_intermittent_nodes_do_not_raise_the_write_quorum():
@@ -41,8 +41,8 @@ def test_intermittent_nodes_do_not_raise_the_write_quorum():
 
 
 def test_losing_nodes_does_not_lower_the_target_copies_and_removing_them_does():
-    assert layout(member(1), member(2, state="out"), member(3, state="draining")).wanted_copies() == 3
-    assert layout(member(1), member(2, state="removed"), member(3, role="operator")).wanted_copies() == 1
+    assert layout(member(1), member(2, state="out"), member(3, state="draining")).target_copies() == 3
+    assert layout(member(1), member(2, state="removed"), member(3, role="operator")).target_copies() == 1
 
 
 def test_members_are_found_by_id_including_removed_ones():
@@ -80,6 +80,6 @@ def test_a_feature_level_needs_support_by_every_node_including_those_that_are_ou
     assert members_below(made, 1, {full: 1, vault: 1, out: 1}) == ()
 
 
-@pytest.mark.parametrize(("state", "level"), [("joined", KEEPS_ON_VAULTS), ("removed", 0)])
+@pytest.mark.parametrize(("state", "level"), [("joined", LEVEL_VAULT_COPIES), ("removed", 0)])
 def test_only_a_cluster_with_a_vault_needs_chunks_placed_on_vaults(state, level):
     assert needed_level(layout(FULL, VAULT.with_state(state))) == level

@@ -27,9 +27,9 @@ def believed(at: float, *events: tuple[str, float]) -> PeerState:
     liveness = Liveness(0.0)
     for event, now in events:
         if event == "heard":
-            liveness.heard(now)
+            liveness.record_message(now)
         else:
-            liveness.lost()
+            liveness.record_link_lost()
     return liveness.at(at)
 
 
@@ -60,7 +60,7 @@ def test_a_peer_is_up_suspect_or_down_by_the_length_of_its_silence(at, events, s
 
 def test_silence_counts_from_the_last_message():
     liveness = Liveness(0.0)
-    liveness.heard(4.0)
+    liveness.record_message(4.0)
     assert liveness.silent_s(6.5) == 2.5
     assert liveness.silent_s(3.0) == 0.0
 
@@ -103,10 +103,10 @@ def judge(listed, views, *, level=None, held=(), rested_s=0.0, out_s=OUT_S):
     found = decide_out(
         listed,
         views,
-        level=frozenset(views) if level is None else level,
+        caught_up=frozenset(views) if level is None else level,
         held=[node(number) for number in held],
         out_s=out_s,
-        rested_s=rested_s,
+        since_last_out_s=rested_s,
     )
     return tuple([each.digest[0] for each in group] for group in (found.out, found.back, found.held))
 
@@ -183,7 +183,7 @@ def test_at_most_a_third_of_the_nodes_lost_together_and_one_more_go_out(count, l
     listed = [member(number, states[number - 1]) for number in range(1, count + 1)]
     up = [number for number in range(1, count + 1) if lengths.get(number, 0.0) < DOWN_AFTER_S]
     views = agreed(lengths, *up)
-    found = decide_out(listed, views, level=frozenset(), held=(), out_s=OUT_S, rested_s=rested_s)
+    found = decide_out(listed, views, caught_up=frozenset(), held=(), out_s=OUT_S, since_last_out_s=rested_s)
     assert not found.back and not set(found.out) & set(found.held)
     ordered = sorted(found.out, key=lambda each: lengths[each.digest[0]])
     for first in ordered:

@@ -7,7 +7,7 @@ import pytest
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import ADDRESSES_MAX, CAPACITY_BYTES_MAX, CERTIFICATE_BYTES_MAX, ZONE_BYTES_MAX
 from dfs_core.model.ids import NodeId
-from dfs_core.model.member import ROLES, STATES, Member, only_here, split_host_port
+from dfs_core.model.member import ROLES, STATES, Member, is_local_only, split_host_port
 
 FULL = Member(NodeId(bytes(32)), b"certificate", "full", "attic", 10**12, "joined", ("192.168.1.4:3000",), 7)
 
@@ -94,4 +94,4 @@ def test_an_invalid_address_is_refused(text):
     ],
 )
 def test_addresses_valid_on_this_machine_only_are_recognised(address, only):
-    assert only_here(address) is only
+    assert is_local_only(address) is only

@@ -5,7 +5,15 @@ import pytest
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import NODE_NAME_BYTES_MAX
 from dfs_core.model.ids import NodeId
-from dfs_core.model.node_names import check_name, clean_name, labels_of, meant, own_name, why_nobody, with_labels
+from dfs_core.model.node_names import (
+    check_name,
+    clean_name,
+    labels_of,
+    no_match_error,
+    own_name,
+    resolve_node,
+    with_labels,
+)
 
 ONE, TWO, THREE = (NodeId(bytes.fromhex(start) + bytes(29)) for start in ("1a2b3c", "1a2bff", "9f0000"))
 
@@ -74,14 +82,14 @@ def test_equal_names_are_distinguished_by_an_id_suffix():
 )
 def test_a_node_is_found_by_its_label_its_name_or_an_id_prefix(typed, labels, found):
     members = zip(map(str, (ONE, TWO, THREE)), labels, strict=False)
-    assert meant(typed, members) == [str(node) for node in found]
+    assert resolve_node(typed, members) == [str(node) for node in found]
 
 
 def test_a_name_of_several_machines_matches_none_and_the_error_lists_them():
     members = [(str(ONE), "nas-1a2b"), (str(THREE), "NAS-9f00"), (str(TWO), "nas-old")]
-    assert why_nobody("Nas", members) == "several machines are called 'Nas': nas-1a2b, NAS-9f00"
-    assert why_nobody("attic", members) == "no node is called 'attic', and no id starts with that"
-    assert why_nobody("1A", members) == "no node is called '1A', and an id needs at least 4 digits"
+    assert no_match_error("Nas", members) == "several machines are called 'Nas': nas-1a2b, NAS-9f00"
+    assert no_match_error("attic", members) == "no node is called 'attic', and no id starts with that"
+    assert no_match_error("1A", members) == "no node is called '1A', and an id needs at least 4 digits"
 
 
 def test_labels_replace_the_ids_of_members_in_a_text_and_nothing_else():

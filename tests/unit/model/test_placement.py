@@ -15,7 +15,7 @@ from dfs_core.errors import InvalidInput, PeerUnreachable
 from dfs_core.limits import GIB, MIB
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
-from dfs_core.model.layout_preview import MemberEdit, changed, preview
+from dfs_core.model.layout_preview import MemberEdit, edited_layout, preview
 from dfs_core.model.member import Member
 from dfs_core.model.placement import achievable_shares, draw_weights, holders, ranked
 from dfs_core.model.write_quorum import WriteQuorum
@@ -52,7 +52,7 @@ def naive_weights(layout: Layout) -> dict[NodeId, float]:
     by_zone: dict[object, list[Member]] = {}
     for each in sorted(layout.storing(), key=lambda member: member.node):
         by_zone.setdefault(each.zone or each.node, []).append(each)
-    copies, weights = layout.wanted_copies(), dict[NodeId, float]()
+    copies, weights = layout.target_copies(), dict[NodeId, float]()
     sizes = {zone: sum(max(1, each.capacity // MIB) for each in members) for zone, members in by_zone.items()}
     for zone, weight in zip(by_zone, drawn([*sizes.values()], copies), strict=True):
         for each in by_zone[zone]:
@@ -241,7 +241,7 @@ def test_the_holders_of_fewer_copies_are_among_those_of_more(members, copies, on
     placed = [set(holders(address, made, number)) for number in range(1, 8)]
     assert all(fewer <= more for fewer, more in pairwise(placed))
     assert placed[copies - 1] == set(holders(address, made))
-    there = made.without_guests
+    there = made.without_intermittent
     for number in range(1, 8):
         found = holders(address, there, number)
         assert found == ranked(address, there, number)[: len(found)]
@@ -331,7 +331,7 @@ def test_a_plan_without_a_change_moves_and_risks_nothing():
 
 
 def test_a_plan_counts_the_copies_that_new_holders_lack():
-    after = changed(FOUR, {named("node 0"): MemberEdit(state="draining")})
+    after = edited_layout(FOUR, {named("node 0"): MemberEdit(state="draining")})
     moved = sum(len(set(holders(address, after)) - set(holders(address, FOUR))) for address, _ in SAMPLE)
     found = judged(FOUR, after)
     assert (found.moved_chunks, found.moved_bytes) == (moved, moved * SIZE)
@@ -343,9 +343,9 @@ def test_a_plan_counts_the_copies_that_new_holders_lack():
 
 
 def test_removing_a_node_puts_copies_at_risk_and_draining_does_not():
-    drained = judged(FOUR, changed(FOUR, {named("node 0"): MemberEdit(state="draining")}))
+    drained = judged(FOUR, edited_layout(FOUR, {named("node 0"): MemberEdit(state="draining")}))
     assert (drained.at_risk_chunks, drained.lost_chunks) == (0, 0)
-    gone = changed(FOUR, {named("node 0"): MemberEdit(state="removed")})
+    gone = edited_layout(FOUR, {named("node 0"): MemberEdit(state="removed")})
     assert judged(FOUR, gone).at_risk_chunks == 0, "two of three copies are left, which is the write quorum"
     alone = judged(FOUR, gone, up={0, 1})
     assert alone.lost_chunks > 0 and alone.at_risk_chunks > 0
@@ -353,12 +353,12 @@ def test_removing_a_node_puts_copies_at_risk_and_draining_does_not():
 
 def test_removing_the_only_holder_loses_everything():
     two = layout([100, 100], copies=1)
-    found = judged(two, changed(two, {named("node 0"): MemberEdit(state="removed")}))
+    found = judged(two, edited_layout(two, {named("node 0"): MemberEdit(state="removed")}))
     assert found.lost_chunks == sum(holders(address, two) == (named("node 0"),) for address, _ in SAMPLE) > 0
 
 
 def test_a_planned_change_leaves_other_members_unchanged():
-    after = changed(FOUR, {named("node 1"): MemberEdit(zone="attic", capacity=5)}, copies=2)
+    after = edited_layout(FOUR, {named("node 1"): MemberEdit(zone="attic", capacity=5)}, copies=2)
     one = after.member(named("node 1"))
     assert one is not None and (one.zone, one.capacity, one.state) == ("attic", 5, "joined")
     assert after.member(named("node 2")) == FOUR.member(named("node 2"))
@@ -367,12 +367,12 @@ def test_a_planned_change_leaves_other_members_unchanged():
 
 def test_a_planned_change_to_an_invalid_member_is_refused():
     with pytest.raises(InvalidInput, match="not a member"):
-        changed(FOUR, {named("node 9"): MemberEdit(zone="attic")})
+        edited_layout(FOUR, {named("node 9"): MemberEdit(zone="attic")})
     with pytest.raises(InvalidInput):
-        changed(FOUR, {named("node 1"): MemberEdit(zone="a\nb")})
+        edited_layout(FOUR, {named("node 1"): MemberEdit(zone="a\nb")})
     gone = Layout(1, (member(0), member(1).with_state("removed")), 3)
     with pytest.raises(InvalidInput, match="cannot be used again"):
-        changed(gone, {named("node 1"): MemberEdit(state="joined")})
+        edited_layout(gone, {named("node 1"): MemberEdit(state="joined")})
 
 
 NODES = [NodeId(bytes([n]) * 32) for n in range(6)]
@@ -399,7 +399,7 @@ def test_the_holders_are_asked_first_and_the_next_nodes_replace_those_that_fail(
             tally.succeed(node)
         else:
             tally.fail(node, GONE)
-    assert (tally.take(), tally.holding, tally.is_enough) == (asked, holding, len(holding) == 2)
+    assert (tally.take(), tally.holding, tally.is_reached) == (asked, holding, len(holding) == 2)
     assert not set(tally.failures) & set(holding)
 
 
@@ -407,7 +407,7 @@ def test_a_node_that_has_the_chunk_is_not_asked():
     tally = WriteQuorum(NODES, copies=3, needed=2)
     tally.succeed(A)
     tally.succeed(E)
-    assert tally.is_enough
+    assert tally.is_reached
     assert tally.take() == (B,)
 
 
@@ -445,10 +445,10 @@ def play(nodes: list[NodeId], answers: tuple[bool, ...], order: tuple[int, ...],
             tally.succeed(nodes[n])
         else:
             tally.fail(nodes[n], GONE)
-        assert tally.is_enough is (succeeded + answers[n] >= needed)
+        assert tally.is_reached is (succeeded + answers[n] >= needed)
         asked.update(tally.take())
         assert len(tally.holding) + len(asked) <= max(copies, len(tally.holding))
-    return tally.is_enough
+    return tally.is_reached
 
 
 def test_a_failed_node_can_be_asked_again_after_all_others():
@@ -459,10 +459,10 @@ def test_a_failed_node_can_be_asked_again_after_all_others():
     tally.take()
     tally.fail(C, GONE)
     assert tally.take() == ()
-    tally.again([A, B, D])
+    tally.retry([A, B, D])
     assert tally.take() == (B,)
     tally.succeed(B)
-    assert tally.is_enough
+    assert tally.is_reached
 
 
 @given(member_lists, st.integers(1, 4), st.integers(0, 3), addresses)

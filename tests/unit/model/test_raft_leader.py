@@ -44,7 +44,7 @@ class Bench:
         ]
 
     def accept(self, index: int, node: bytes = B, now: float = 0.0, *, round_: int = 0) -> None:
-        self.leading.answered(node, AppendAnswer(1, True, index, round=round_), now)
+        self.leading.record_response(node, AppendAnswer(1, True, index, round=round_), now)
 
 
 @pytest.fixture
@@ -91,9 +91,9 @@ def test_the_leader_counts_itself_in_a_majority_of_the_voters(bench):
     bench.log.begin_write()
     bench.log.written()
     assert bench.leading.durable_at_majority() == 3
-    assert not bench.leading.heard_majority_since(5.0)
+    assert not bench.leading.majority_responded_since(5.0)
     bench.accept(2, C, now=5.0)
-    assert bench.leading.heard_majority_since(5.0)
+    assert bench.leading.majority_responded_since(5.0)
 
 
 def test_a_leader_outside_the_configuration_does_not_count_itself(bench):
@@ -122,7 +122,7 @@ def test_a_change_of_members_keeps_the_progress_of_the_others(bench):
 def test_old_entries_are_read_from_disk_once_and_then_sent():
     bench = Bench(LogStart(last_index=4, terms=((1, 1),)))
     bench.sent()
-    bench.leading.answered(B, AppendAnswer(1, False, 4, hint_index=0), 0.0)
+    bench.leading.record_response(B, AppendAnswer(1, False, 4, hint_index=0), 0.0)
     _, fetches = bench.leading.collect(0)
     assert [(fetch.node, fetch.low, fetch.high) for fetch in fetches] == [(B, 1, 4)]
     bench.leading.beat()
@@ -136,7 +136,7 @@ def test_old_entries_are_read_from_disk_once_and_then_sent():
 def test_entries_read_for_a_follower_that_no_longer_needs_them_are_dropped():
     bench = Bench(LogStart(last_index=4, terms=((1, 1),)))
     bench.sent()
-    bench.leading.answered(B, AppendAnswer(1, False, 4, hint_index=0), 0.0)
+    bench.leading.record_response(B, AppendAnswer(1, False, 4, hint_index=0), 0.0)
     _, (fetch,) = bench.leading.collect(0)
     bench.accept(4, B)
     bench.leading.entries_read(fetch, [LogEntry(1, 1, COMMAND)])
@@ -196,10 +196,10 @@ def test_a_follower_gets_one_message_until_it_accepts(probing):
 
 def test_reads_share_a_round_and_wait_for_one_that_began_after_them():
     rounds = ReadRounds()
-    rounds.ask(7)
-    rounds.ask(8)
+    rounds.add(7)
+    rounds.add(8)
     assert rounds.begin(commit_index=5)
-    rounds.ask(9)
+    rounds.add(9)
     assert rounds.begin(commit_index=6)
     assert rounds.confirm(1) == [ReadIndex(7, 5), ReadIndex(8, 5)]
     assert rounds.confirm(1) == []
@@ -209,7 +209,7 @@ def test_reads_share_a_round_and_wait_for_one_that_began_after_them():
 def test_reads_gather_while_two_rounds_are_under_way():
     rounds = ReadRounds()
     for context in range(1, 5):
-        rounds.ask(context)
+        rounds.add(context)
         rounds.begin(context)
     assert [read.context for read in rounds.confirm(9)] == [1, 2]
     assert rounds.begin(5)
@@ -231,8 +231,8 @@ def test_the_commit_index_alone_needs_no_answer(bench):
 
 def test_losing_the_term_fails_waiting_and_started_reads():
     rounds = ReadRounds()
-    rounds.ask(7)
+    rounds.add(7)
     rounds.begin(5)
-    rounds.ask(8)
+    rounds.add(8)
     assert rounds.abandon() == [7, 8]
     assert rounds.confirm(9) == []

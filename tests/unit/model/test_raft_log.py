@@ -46,7 +46,7 @@ def test_entries_with_a_gap_or_a_lower_term_are_refused(wrong):
 
 def test_truncating_removes_terms_entries_and_their_durability():
     log = log_of(1, 1, 2, 2, 3)
-    log.cut_from(3)
+    log.truncate_from(3)
     assert (log.last_index, log.last_term, log.durable_index) == (2, 1, 2)
     assert log.term(3) is None
     log.append(entries(3, 4))
@@ -90,7 +90,7 @@ def test_the_search_for_a_common_entry_never_skips_one(ours, theirs, at):
     at = min(at, other.last_index)
     term = other.term(at) or 0
     log = log_of(*ours)
-    fit = log.newest_fit(at, term)
+    fit = log.last_possible_match(at, term)
     assert 0 <= fit <= min(at, log.last_index)
     assert (log.term(fit) or 0) <= term
     assert all((log.term(index) or 0) > term for index in range(fit + 1, min(at, log.last_index) + 1))
@@ -149,9 +149,9 @@ def test_a_configuration_applies_once_appended_and_is_undone_by_truncation(membe
     wider = Configuration.of([A, B, C, D])
     membership.append([LogEntry(4, 1, COMMAND, b""), entry(5, wider)])
     assert (membership.current, membership.current_index) == (wider, 5)
-    membership.cut_from(6)
+    membership.truncate_from(6)
     assert membership.current == wider
-    membership.cut_from(5)
+    membership.truncate_from(5)
     assert (membership.current, membership.current_index) == (Configuration.of([A, B, C]), 0)
 
 
@@ -191,10 +191,10 @@ def test_compacting_keeps_the_configuration_that_applies_there(membership):
     one, two = Configuration.of([A, B, C, D]), Configuration.of([A, B, C, D], [E])
     membership.append([entry(5, one), entry(9, two)])
     membership.compact(7)
-    membership.cut_from(9)
+    membership.truncate_from(9)
     assert membership.current == one
     with pytest.raises(AssertionError, match="applied"):
-        membership.cut_from(5)
+        membership.truncate_from(5)
 
 
 def test_a_log_can_be_compacted_before_its_oldest_known_configuration():
@@ -202,7 +202,7 @@ def test_a_log_can_be_compacted_before_its_oldest_known_configuration():
     membership = Membership([(8, Configuration.of([A, B]))])
     membership.append([entry(12, Configuration.of([A, B, C]))])
     membership.compact(4)
-    membership.cut_from(12)
+    membership.truncate_from(12)
     assert (membership.current, membership.current_index) == (Configuration.of([A, B]), 8)
 
 
@@ -212,7 +212,7 @@ def test_a_snapshot_sets_the_configuration_unless_later_entries_change_it(member
     membership.append([entry(3, Configuration.of([A])), entry(9, two)])
     membership.install(7, (6, one), keep=keep)
     assert membership.current == (two if keep else one)
-    membership.cut_from(8)
+    membership.truncate_from(8)
     assert (membership.current, membership.current_index) == (one, 6)
 
 

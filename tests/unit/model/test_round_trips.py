@@ -2,13 +2,13 @@
 
 import pytest
 
-from dfs_core.model.round_trips import HALF_LIFE, PATIENCE_MAX, RoundTrips, patience
+from dfs_core.model.round_trips import HALF_LIFE, TIMEOUT_FACTOR_MAX, RoundTrips, timeout_factor
 
 
 def measured(*seconds: float) -> RoundTrips:
     trips = RoundTrips()
     for each in seconds:
-        trips.took(each)
+        trips.record(each)
     return trips
 
 
@@ -22,15 +22,15 @@ def test_one_late_response_counts_immediately_and_decays_by_half_lives():
     assert late.slow_s >= 1.02
     assert late.shortest_s == 0.02, "the distance stays"
     for _ in range(HALF_LIFE):
-        late.took(0.02)
+        late.record(0.02)
     assert late.spread_s == pytest.approx(0.5, abs=0.01)
     for _ in range(9 * HALF_LIFE):
-        late.took(0.02)
+        late.record(0.02)
     assert late.slow_s < 0.03
 
 
 @pytest.mark.parametrize(
-    ("slow_s", "expected"), [(0.0, 1.0), (0.001, 1.0), (1.0, 1.0), (2.0, 2.0), (60.0, PATIENCE_MAX)]
+    ("slow_s", "expected"), [(0.0, 1.0), (0.001, 1.0), (1.0, 1.0), (2.0, 2.0), (60.0, TIMEOUT_FACTOR_MAX)]
 )
 def test_timeouts_grow_only_on_a_slow_link(slow_s, expected):
-    assert patience(slow_s) == expected
+    assert timeout_factor(slow_s) == expected

@@ -7,18 +7,18 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dfs_core.catalog.settings import SETTINGS
-from dfs_core.model.version_retention import THINNED_ABOVE, Aged, Policy, deletable, expired
+from dfs_core.model.version_retention import THINNED_ABOVE, Policy, VersionAge, deletable, expired
 
 DAY = 86_400_000
 POLICY = Policy(versions=10, age_ms=30 * DAY, removed_ms=30 * DAY)
 
 
-def contents(*ages_days: float, first: int = 1) -> list[Aged]:
+def contents(*ages_days: float, first: int = 1) -> list[VersionAge]:
     """Contents of these ages at day 1,000, oldest first."""
-    return [Aged(first + place, int((1_000 - age) * DAY), False) for place, age in enumerate(ages_days)]
+    return [VersionAge(first + place, int((1_000 - age) * DAY), False) for place, age in enumerate(ages_days)]
 
 
-def gone(rows: list[Aged]) -> list[int]:
+def gone(rows: list[VersionAge]) -> list[int]:
     return expired(rows, POLICY, 1_000 * DAY)
 
 
@@ -26,8 +26,8 @@ def test_the_defaults_are_ten_versions_thirty_days_and_thirty_days_after_a_remov
     assert Policy.of({name: setting.default for name, setting in SETTINGS.items()}) == POLICY
 
 
-def removal(number: int, age_days: float) -> Aged:
-    return Aged(number, int((1_000 - age_days) * DAY), True)
+def removal(number: int, age_days: float) -> VersionAge:
+    return VersionAge(number, int((1_000 - age_days) * DAY), True)
 
 
 @pytest.mark.parametrize(
@@ -52,14 +52,14 @@ def test_versions_expire_by_their_number_and_age_and_by_the_age_of_a_removal(row
 
 def test_above_a_hundred_young_versions_the_most_crowded_one_expires():
     minute = DAY // 1440
-    rows = [Aged(number, 999 * DAY + number * minute, False) for number in range(1, 101)]
+    rows = [VersionAge(number, 999 * DAY + number * minute, False) for number in range(1, 101)]
     assert gone(rows) == []
-    crowded = [*rows[:50], Aged(1_000, 999 * DAY + 50 * minute + 1, False), *rows[50:]]
+    crowded = [*rows[:50], VersionAge(1_000, 999 * DAY + 50 * minute + 1, False), *rows[50:]]
     assert gone(crowded) == [1_000]
 
 
 def test_thinning_keeps_versions_spread_over_time():
-    rows = [Aged(number, 990 * DAY + number * 60_000, False) for number in range(1, 10_001)]
+    rows = [VersionAge(number, 990 * DAY + number * 60_000, False) for number in range(1, 10_001)]
     lost = set(gone(rows))
     kept = [row for row in rows if row.number not in lost]
     assert len(kept) == THINNED_ABOVE
@@ -69,7 +69,7 @@ def test_thinning_keeps_versions_spread_over_time():
 
 
 def test_thinning_keeps_the_newest_tombstone():
-    rows = [Aged(number, 999 * DAY + number, number % 2 == 0) for number in range(1, 301)]
+    rows = [VersionAge(number, 999 * DAY + number, number % 2 == 0) for number in range(1, 301)]
     lost = set(gone(rows))
     assert 300 not in lost
     assert len(rows) - len(lost) == THINNED_ABOVE
@@ -77,7 +77,7 @@ def test_thinning_keeps_the_newest_tombstone():
 
 some_rows = st.lists(st.tuples(st.integers(0, 40 * DAY), st.booleans()), max_size=150).map(
     lambda items: [
-        Aged(number, log_ms, removed)
+        VersionAge(number, log_ms, removed)
         for number, (log_ms, removed) in enumerate(sorted(items, key=lambda item: item[0]), 1)
     ]
 )
@@ -107,7 +107,7 @@ def test_a_version_that_was_replaced_lately_stays_although_it_is_old():
     assert deletable(rows, POLICY, 1_000 * DAY) == [1], "until five days ago, the second one was current"
 
 
-def current(rows: list[Aged], at_ms: int) -> Aged | None:
+def current(rows: list[VersionAge], at_ms: int) -> VersionAge | None:
     """Return the version that a key had at a point in time."""
     there = [row for row in rows if row.log_ms <= at_ms]
     return there[-1] if there and not there[-1].removed else None

@@ -8,13 +8,13 @@ from dfs_core.encoding.message import Done, Message
 from dfs_core.encoding.peer_messages import AskBucket, AskInventory, OweChunks, ReleaseChunks
 from dfs_core.errors import PeerUnreachable, StaleLayout
 from dfs_core.limits import GIB
-from dfs_core.model.ids import BUCKET_COUNT, Address, NodeId
+from dfs_core.model.ids import PARTITION_COUNT, Address, NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member, State
 from dfs_core.model.placement import holders
-from dfs_core.replication.chunks.inventory import InventoriedStore, Inventory, Reports
+from dfs_core.replication.chunks.inventory import InventoriedStore, Inventory, InventoryReports
 from dfs_core.replication.log.members import MemberList, known_members
-from dfs_core.replication.workers.audit import Audit, Notices
+from dfs_core.replication.workers.audit import Audit, RepairNotices
 from dfs_core.store.memory import MemoryChunkStore
 from tests.support.clock import ManualClock
 from tests.support.context import context
@@ -79,8 +79,10 @@ class AuditWorld:
         self.told: list[tuple[NodeId, Message]] = []  # the notices that somebody took
         self.audits, self.starts = list[Audit](), 1
         self.members = MemberList(known_members(1, 3, self._members({})))
-        self.reports = Reports(node=ME, inventory=self.shelves[ME].inventory, store=self.shelves[ME].store, peers=self)
-        self.notices = Notices(
+        self.reports = InventoryReports(
+            node=ME, inventory=self.shelves[ME].inventory, store=self.shelves[ME].store, peers=self
+        )
+        self.notices = RepairNotices(
             context(node=ME, peers=self, clock=self.clock),
             own=lambda notice: self._tell(ME, notice),
             condemned_at=lambda: 0,
@@ -122,9 +124,9 @@ class AuditWorld:
         if node in self.down or (node in self.mute and isinstance(request, AskBucket)):
             raise PeerUnreachable(str(node), "down")
         if isinstance(request, AskInventory):
-            return shelf.inventory.known(request.nonce, request.since)
+            return shelf.inventory.changes_since(request.nonce, request.since)
         if isinstance(request, AskBucket):
-            return await shelf.inventory.list_bucket(shelf.store, request)
+            return await shelf.inventory.list_partition(shelf.store, request)
         await self._tell(node, request)
         return Done()
 
@@ -140,7 +142,7 @@ class AuditWorld:
         for number in numbers:
             address = self.address(number)
             self.catalog.references[address.digest] = 10
-            self.catalog.touched.add(address.bucket)
+            self.catalog.touched.add(address.partition)
             for node in holders(address.digest, self.layout):
                 if node not in lacking:
                     await self.put(node, address)
@@ -160,6 +162,6 @@ class AuditWorld:
         """So much time passes, and the audit works off what is due in each second of it."""
         for _ in range(round(seconds)):
             self.clock.advance(1.0)
-            for _ in range(10 * BUCKET_COUNT):
+            for _ in range(10 * PARTITION_COUNT):
                 if not await self.audit.step():
                     break

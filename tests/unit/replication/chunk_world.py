@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 from itertools import accumulate
 from typing import Any
 
-from dfs_core.catalog.query import Verdict
+from dfs_core.catalog.query import DeletionRecord
 from dfs_core.clock import SystemClock
 from dfs_core.encoding.message import Done, Message
 from dfs_core.encoding.peer_messages import (
@@ -27,7 +27,7 @@ from dfs_core.limits import ASK_CHUNKS_MAX, GIB
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
-from dfs_core.replication.chunks.gc_fence import Fence
+from dfs_core.replication.chunks.gc_fence import GcFence
 from dfs_core.replication.chunks.manager import ChunkManager
 from dfs_core.server.peer_api import addresses_in
 from dfs_core.store.memory import MemoryChunkStore
@@ -75,11 +75,11 @@ class ToldVerdicts:
         self.verdicts[index] = tuple(address.digest for address in addresses)
         self.newest = self.read_to = index
 
-    async def verdict(self, after: int) -> Verdict:
+    async def next_record(self, after: int) -> DeletionRecord:
         if self.failure is not None:
             raise self.failure
         following = [index for index in sorted(self.verdicts) if index > after]
-        return Verdict(following[0], self.verdicts[following[0]]) if following else Verdict(after, ())
+        return DeletionRecord(following[0], self.verdicts[following[0]]) if following else DeletionRecord(after, ())
 
     async def condemned(self, addresses: Sequence[Address]) -> dict[bytes, int]:
         found = {digest: index for index, named in sorted(self.verdicts.items()) for digest in named}
@@ -93,15 +93,15 @@ class KeptInMemory(dict[str, bytes]):
         self[name] = value
 
 
-def make_fence(store, kept=None, *, slowest=lambda: 0) -> tuple[Fence, ToldVerdicts]:
+def make_fence(store, kept=None, *, slowest=lambda: 0) -> tuple[GcFence, ToldVerdicts]:
     source = ToldVerdicts()
-    fence = Fence(
+    fence = GcFence(
         store=store,
-        kept=KeptInMemory() if kept is None else kept,
+        state=KeptInMemory() if kept is None else kept,
         clock=SystemClock(),
         source=source,
         slowest=slowest,
-        carried_out=lambda index, chunks: None,
+        on_advanced=lambda index, chunks: None,
     )
     return fence, source
 
@@ -220,6 +220,6 @@ class World(Peers):
             peers=self,
             layout=lambda: self.layout,
             fence=self.fence,
-            damaged=lambda node, address, text: self.damaged.append((node, address)),
-            missed=lambda address, node: self.missed.append((address, node)),
+            on_damaged=lambda node, address, text: self.damaged.append((node, address)),
+            on_missing=lambda address, node: self.missed.append((address, node)),
         )

@@ -18,7 +18,7 @@ from dfs_core.clock import Clock, SystemClock
 from dfs_core.encoding.commands import Found, encode_batch, encode_command
 from dfs_core.encoding.message import Message
 from dfs_core.encoding.peer_messages import (
-    TELLS_TERM,
+    PROTOCOL_ASK_TERM,
     AskTerm,
     FetchSnapshot,
     MemberRecord,
@@ -64,7 +64,7 @@ class DirectPeers:
         return "" if self._reaches(node) else "cut off by the test"
 
     def protocol(self, node: NodeId) -> int:
-        return TELLS_TERM if self._reaches(node) else 0
+        return PROTOCOL_ASK_TERM if self._reaches(node) else 0
 
     def slow_s(self, node: NodeId) -> float:
         return 0.0
@@ -82,7 +82,7 @@ class DirectPeers:
         if isinstance(request, Propose):
             return seat.accept(request, self.me)
         if isinstance(request, AskTerm):
-            return TermTold(seat.told_term)
+            return TermTold(seat.reported_term)
         assert isinstance(request, ReadIndex)
         async with asyncio.timeout(timeout_s):
             return await seat.answer_read_index(self.me, request.term)
@@ -166,7 +166,7 @@ async def open_seats(folder: Path, count: int, stack: AsyncExitStack, clock: Clo
         stack.callback(catalog.close)
         peers = DirectPeers(node_id(number), seats)
         fetcher = SnapshotFetcher(
-            folder=home, log=log, applier=applier, peers=peers, clock=clock, installed=lambda: None
+            data_dir=home, log=log, applier=applier, peers=peers, clock=clock, installed=lambda: None
         )
         consensus = Consensus(
             node=node_id(number),
@@ -183,7 +183,7 @@ async def open_seats(folder: Path, count: int, stack: AsyncExitStack, clock: Clo
         stack.push_async_callback(source.close)
         seats[node_id(number)] = Seat(consensus, catalog, peers, log, applier, source, fetcher)
     tasks = [asyncio.create_task(seat.consensus.run()) for seat in seats.values()]
-    tasks += [asyncio.create_task(seat.fetcher.run(seat.consensus.take_snapshot)) for seat in seats.values()]
+    tasks += [asyncio.create_task(seat.fetcher.run(seat.consensus.offer_snapshot)) for seat in seats.values()]
 
     async def stop() -> None:
         for task in tasks:

@@ -18,7 +18,7 @@ from dfs_core.model.ids import Address, ClusterId, NodeId, VersionId
 from dfs_core.model.raft_types import COMMAND, Configuration, LogEntry
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.version_operations import FileCopier, KeyRemover
-from dfs_core.replication.files.writer import ByteSource, BytesSource, FileWriter, StoreRequest
+from dfs_core.replication.files.writer import ByteSource, BytesSource, FileWriter, UploadRequest
 from tests.support.context import context
 
 from .chunk_world import World
@@ -94,7 +94,7 @@ class Files:
 
     async def upload(self, source: ByteSource, size: int = -1, *, key: str = "key", **more: Any) -> FileStored:
         """Store the content of `source`. `size` is the size that the client announces, or -1 if unknown."""
-        request = StoreRequest(key, VersionId(os.urandom(16)), size, 1, 0o644, **more)
+        request = UploadRequest(key, VersionId(os.urandom(16)), size, 1, 0o644, **more)
         return await self.writer.store(request, source, lambda *moved: self.told.append(moved))
 
     async def settle(self) -> None:

@@ -12,12 +12,12 @@ from dfs_core.encoding.commands import Commit
 from dfs_core.encoding.control_messages import FileStored
 from dfs_core.encoding.peer_messages import FetchChunk, FetchChunks, StoreChunk, StoreChunks
 from dfs_core.errors import DfsError, NoMajority, NotEnoughCopies, StoreFull, VersionChanged
-from dfs_core.limits import CHUNK_BYTES_MIN, GROUP_BYTES_MAX, INLINE_BYTES_MAX, TAIL_BYTES_MIN
+from dfs_core.limits import BATCH_BYTES_MAX, CHUNK_BYTES_MIN, INLINE_BYTES_MAX, TAIL_BYTES_MIN
 from dfs_core.model.ids import NodeId, VersionId
-from dfs_core.replication.chunks.manager import CHUNKS_TOGETHER
-from dfs_core.replication.files.batch_reader import retrieved_together
-from dfs_core.replication.files.batch_writer import NewFile, UploadBatcher, store_together
-from dfs_core.replication.files.writer import BytesSource, StoreRequest
+from dfs_core.replication.chunks.manager import PROTOCOL_CHUNK_BATCHES
+from dfs_core.replication.files.batch_reader import read_batch
+from dfs_core.replication.files.batch_writer import NewFile, UploadBatcher, write_batch
+from dfs_core.replication.files.writer import BytesSource, UploadRequest
 from tests.world import until
 
 from .chunk_world import World, cancel, node_id
@@ -38,13 +38,13 @@ async def store(files, wanted, *, expects=-1, progress=lambda *_: None):
     buffer = memoryview(bytearray(b"".join(wanted.values())))
     new = [
         NewFile(
-            StoreRequest(key, VersionId(os.urandom(16)), len(data), 5, 0o600, expects=expects),
+            UploadRequest(key, VersionId(os.urandom(16)), len(data), 5, 0o600, expects=expects),
             buffer[end - len(data) :],
             progress,
         )
         for (key, data), end in zip(wanted.items(), ends, strict=True)
     ]
-    return await store_together(files.writer, new)
+    return await write_batch(files.writer, new)
 
 
 def stored(results):
@@ -52,10 +52,10 @@ def stored(results):
     return [result for result in results if isinstance(result, FileStored)]
 
 
-async def retrieve(files, size_max=GROUP_BYTES_MAX):
+async def retrieve(files, size_max=BATCH_BYTES_MAX):
     versions = files.catalog.list()
     named = [(version.key, version.number) for version in versions]
-    async with retrieved_together(files.reader, named, size_max) as found:
+    async with read_batch(files.reader, named, size_max) as found:
         return {
             version.key: b"".join(one.content) if one is not None else None
             for version, one in zip(versions, found, strict=True)
@@ -129,7 +129,7 @@ def leave_room_for_small_chunks(files):
     """Limit the capacity of the two other nodes so that only small chunks fit."""
     for node in OTHERS:
         files.world.stores[node].set_capacity(60_000)
-    files.world.protocols = dict.fromkeys(OTHERS, CHUNKS_TOGETHER - 1)
+    files.world.protocols = dict.fromkeys(OTHERS, PROTOCOL_CHUNK_BATCHES - 1)
 
 
 async def test_a_file_that_does_not_fit_anywhere_does_not_keep_the_others_from_being_stored(files):
@@ -181,7 +181,10 @@ async def stored_elsewhere(files):
 
 @pytest.mark.parametrize(
     ("release", "kinds", "count"),
-    [(CHUNKS_TOGETHER, {StoreChunks, FetchChunks}, 4), (CHUNKS_TOGETHER - 1, {StoreChunk, FetchChunk}, 27)],
+    [
+        (PROTOCOL_CHUNK_BATCHES, {StoreChunks, FetchChunks}, 4),
+        (PROTOCOL_CHUNK_BATCHES - 1, {StoreChunk, FetchChunk}, 27),
+    ],
 )
 async def test_chunks_are_transferred_in_batches_except_with_older_nodes(files, release, kinds, count):
     files.world.protocols = dict.fromkeys(OTHERS, release)
@@ -218,7 +221,7 @@ def collector(files):
 
 
 async def collect(collector, key, data, **changed):
-    request = StoreRequest(key, VersionId(os.urandom(16)), len(data), 5, 0o600, **changed)
+    request = UploadRequest(key, VersionId(os.urandom(16)), len(data), 5, 0o600, **changed)
     return await collector.store(request, BytesSource(data), lambda *_: None)
 
 
@@ -281,12 +284,12 @@ async def test_cancelled_uploads_are_not_committed_later_and_do_not_disturb_the_
 async def test_an_upload_that_is_retried_after_a_lost_connection_succeeds(files, collector):
     data = os.urandom(5000)
     files.world.slow = OTHERS
-    request = StoreRequest("key", VersionId(os.urandom(16)), len(data), 5, 0o600)
+    request = UploadRequest("key", VersionId(os.urandom(16)), len(data), 5, 0o600)
     file = NewFile(request, memoryview(data), lambda *_: None)
-    first = asyncio.create_task(collector.store_whole(file))
+    first = asyncio.create_task(collector.store_from_memory(file))
     await asyncio.sleep(0.01)
     await cancel(first)
     files.world.going_on.set()
-    assert (await collector.store_whole(file)).version
+    assert (await collector.store_from_memory(file)).version
     await files.settle()
     assert await files.retrieve("key") == data

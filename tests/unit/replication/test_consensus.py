@@ -21,14 +21,14 @@ from dfs_core.errors import (
     StaleLayout,
     StoreFull,
 )
-from dfs_core.limits import ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, FAR_ENTRY_BYTES
+from dfs_core.limits import ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, WAN_ENTRY_BYTES
 from dfs_core.model.ids import NodeId
 from dfs_core.model.raft_types import Configuration
 from dfs_core.replication.log import consensus
 from dfs_core.replication.log import proposals as proposals_module
-from dfs_core.replication.log.consensus import without_removed
+from dfs_core.replication.log.consensus import demotion_for_removal
 from dfs_core.replication.log.forwarding import QUEUED_BYTES
-from dfs_core.replication.log.proposals import COMMAND_OVERHEAD_BYTES, FURTHER_SUBMITTERS, RESUBMIT_S, Proposals
+from dfs_core.replication.log.proposals import COMMAND_OVERHEAD_BYTES, EXTRA_SUBMITTERS, RESUBMIT_S, Proposals
 from tests.simulation.loop import VirtualLoop
 from tests.support.clock import ManualClock
 from tests.world import until
@@ -208,7 +208,7 @@ class World:
         self.leads = False
         self.leader: NodeId | None = LEADER
         self.majority = True
-        self.is_far, self.commit_index = False, 0
+        self.has_distant_voters, self.commit_index = False, 0
         self.in_log = False  # whether what was handed over will be applied later
         self.answer: DfsError | None = None
         self.handed: list[list[bytes]] = []  # each time, which commands
@@ -218,7 +218,7 @@ class World:
     def majority_alive(self):
         return self.majority
 
-    def is_under_way(self, place):
+    def is_in_flight(self, place):
         return self.in_log and place is not None
 
     def no_majority(self, detail=""):
@@ -281,7 +281,7 @@ async def test_waiting_commands_are_sent_together_and_each_caller_gets_its_outco
 async def test_a_group_of_commands_is_never_split_between_entries(world):
     """Some of them alone would do harm: a setting that holds for one entry only."""
     waiting = [world.propose(number) for number in range(ENTRY_COMMANDS_MAX - 1)]
-    group = world.proposals.propose([command(7001)], timeout_s=10.0, before=[command(7000)], behind=[command(7002)])
+    group = world.proposals.propose([command(7001)], timeout_s=10.0, before=[command(7000)], after=[command(7002)])
     waiting.append(asyncio.create_task(group))
     await world.handed_over(2)
     assert world.handed[1] == [command(number).id for number in (7000, 7001, 7002)]
@@ -363,7 +363,7 @@ async def test_a_cancelled_command_is_not_sent(world):
     await asyncio.sleep(0)
     await cancel(gone)
     world.leader = LEADER
-    world.proposals.leadership_moved()
+    world.proposals.leader_changed()
     await world.handed_over(1)
     assert world.handed == [[command(2).id]]
     world.apply(2)
@@ -410,7 +410,7 @@ def removal(node, state="removed"):
 )
 def test_a_voter_becomes_a_learner_before_it_is_removed(voters, learners, commands, then):
     now = Configuration.of(voters, learners)
-    assert without_removed(commands, now) == (Configuration.of(*then) if then else None)
+    assert demotion_for_removal(commands, now) == (Configuration.of(*then) if then else None)
 
 
 NEXT = NodeId(b"n" * 32)
@@ -422,7 +422,7 @@ class Line(World):
 
     def __init__(self):
         super().__init__(SystemClock())
-        self.is_far = True
+        self.has_distant_voters = True
         self.hangs: NodeId | None = None  # this node answers nothing
         self.arrived: list[bytes] = []  # the ids of commands
         self.queued_most = 0
@@ -461,7 +461,7 @@ def in_virtual_time(work):
 
     async def run():
         line = Line()
-        submitters = [asyncio.create_task(line.proposals.run(further=bool(n))) for n in range(1 + FURTHER_SUBMITTERS)]
+        submitters = [asyncio.create_task(line.proposals.run(extra=bool(n))) for n in range(1 + EXTRA_SUBMITTERS)]
         await work(line)
         await asyncio.sleep(60.0)  # whatever is still in the line arrives
         await cancel(*submitters)
@@ -475,7 +475,7 @@ def test_a_slow_link_carries_each_command_once_and_stays_free_for_heartbeats():
     many = [command(number, size=1000) for number in range(2000)]
     line = in_virtual_time(lambda line: line.proposals.propose(many, timeout_s=8.0))
     assert sorted(line.arrived) == [each.id for each in many]
-    assert line.queued_most <= QUEUED_BYTES + FAR_ENTRY_BYTES
+    assert line.queued_most <= QUEUED_BYTES + WAN_ENTRY_BYTES
 
 
 def test_commands_sent_to_a_hanging_leader_reach_the_next_one_in_time():
@@ -484,7 +484,7 @@ def test_commands_sent_to_a_hanging_leader_reach_the_next_one_in_time():
         waiting = line.propose(1, timeout_s=5.0)
         await asyncio.sleep(3.0)
         line.leader = NEXT
-        line.proposals.leadership_moved()
+        line.proposals.leader_changed()
         assert (await waiting).version == 1
 
     assert in_virtual_time(propose).arrived == [command(1).id]

@@ -82,7 +82,7 @@ async def test_a_follower_that_proposed_gets_the_commit_index_immediately_until_
     assert sent.at_once(committed(FAR, 5, has=4)) == [committed(FAR, 5, has=4)]
     assert sent.at_once(committed(NEAR, 5), committed(FAR, 5)) == [committed(FAR, 5)]
     assert sent.at_once(committed(NEAR, 6), committed(FAR, 6)) == []
-    sent.outgoing.forget()
+    sent.outgoing.clear()
 
 
 async def test_a_follower_that_reads_gets_the_commit_index_immediately():
@@ -91,7 +91,7 @@ async def test_a_follower_that_reads_gets_the_commit_index_immediately():
     sent.outgoing.release(FAR)
     assert sent.at_once() == [committed(FAR, 5)]
     assert sent.at_once(question(NEAR, 1), question(FAR, 1)) == [question(NEAR, 1), question(FAR, 1)]
-    sent.outgoing.forget()
+    sent.outgoing.clear()
 
 
 async def test_commit_messages_to_other_followers_are_delayed_and_dropped_if_superseded(monkeypatch):

@@ -13,7 +13,7 @@ from dfs_core.encoding.peer_messages import MembersKnown, VerdictTold
 from dfs_core.errors import FenceBehind, NoMajority, StoreError
 from dfs_core.model.ids import Address
 from dfs_core.replication.chunks import gc_fence as fence_module
-from dfs_core.replication.chunks.gc_fence import FENCE_NAME, OwnVerdicts, Verdict, VoterVerdicts
+from dfs_core.replication.chunks.gc_fence import FENCE_NAME, CatalogRecordSource, DeletionRecord, VoterRecordSource
 from dfs_core.replication.chunks.inventory import InventoriedStore, Inventory
 from dfs_core.replication.log.members import MemberList
 from dfs_core.store.local_backend import FileChunkStore
@@ -38,7 +38,7 @@ def holder():
 
 @pytest.fixture(autouse=True)
 def impatient(monkeypatch):
-    monkeypatch.setattr(fence_module, "REACH_S", 0.05)
+    monkeypatch.setattr(fence_module, "FENCE_WAIT_S", 0.05)
     monkeypatch.setattr(fence_module, "RETRY_S", 0.01)
 
 
@@ -60,9 +60,9 @@ async def test_a_request_with_a_later_index_waits_briefly_until_the_fence_is_dur
     await holder.store.put(OF_TEA, TEA)
     async with beside(holder.fence.run()):
         with pytest.raises(FenceBehind, match="up to log index 0, but not yet up to 5"):
-            await holder.fence.reach(5)
+            await holder.fence.wait_for(5)
         holder.source.condemn(5, OF_TEA)
-        await holder.fence.reach(5)
+        await holder.fence.wait_for(5)
     assert not await holder.store.has(OF_TEA)
     assert holder.kept[FENCE_NAME] == (5).to_bytes(8, "big")
 
@@ -93,7 +93,7 @@ async def test_the_fence_does_not_advance_while_deleting_fails(holder, monkeypat
     monkeypatch.setattr(holder.store, "delete", sometimes)
     async with beside(holder.fence.run()):
         with pytest.raises(FenceBehind):
-            await holder.fence.reach(5)
+            await holder.fence.wait_for(5)
         broken[0] = False
         await until(lambda: holder.fence.up_to >= 5)
     assert not holder.store.chunks
@@ -153,8 +153,8 @@ async def test_deletion_records_from_another_source_continue_at_the_fence(holder
 
 async def test_an_error_that_stops_the_fence_is_logged_once(holder, monkeypatch, caplog):
     """A vault without a majority of the voters asks again every second, for days perhaps."""
-    ask = AsyncMock(side_effect=holder.source.verdict)
-    monkeypatch.setattr(holder.source, "verdict", ask)
+    ask = AsyncMock(side_effect=holder.source.next_record)
+    monkeypatch.setattr(holder.source, "next_record", ask)
     holder.source.poll_s = 0.0
 
     async def tried(*, fails):
@@ -206,25 +206,25 @@ NOTHING, TEA_GOES, MILK_GOES = (2, b""), (5, TEA_ADDRESS), (5, MILK_ADDRESS)
 )
 async def test_two_of_three_voters_condemn_chunks(says, verdict):
     voters = Voters(*says)
-    source = VoterVerdicts(cast(Mesh, voters), voters.members)
+    source = VoterRecordSource(cast(Mesh, voters), voters.members)
     with nullcontext() if verdict else pytest.raises(NoMajority):
-        assert await source.verdict(2) == Verdict(*verdict)
+        assert await source.next_record(2) == DeletionRecord(*verdict)
 
 
 async def test_a_vault_that_knows_no_voters_waits():
-    source = VoterVerdicts(cast(Mesh, Voters()), MemberList(MembersKnown(1, 3, [])))
-    assert await source.verdict(2) == Verdict(2, ())
+    source = VoterRecordSource(cast(Mesh, Voters()), MemberList(MembersKnown(1, 3, [])))
+    assert await source.next_record(2) == DeletionRecord(2, ())
     assert await source.condemned([Address(TEA_ADDRESS)]) == {}
 
 
 async def test_a_full_node_reads_deletion_records_from_its_catalog(files):
     index = files.condemn(Address(TEA_ADDRESS))
     has_caught_up = AsyncMock(return_value=False)
-    source = OwnVerdicts(files.applier, files.catalog, has_caught_up)
+    source = CatalogRecordSource(files.applier, files.catalog, has_caught_up)
     assert (source.read_to, source.newest, source.horizon) == (index, index, 0)
-    assert await source.verdict(index) == Verdict(index, ())
+    assert await source.next_record(index) == DeletionRecord(index, ())
     with pytest.raises(StoreError, match="stored again"):  # the fence is lost, and the catalog may be an old one
-        await source.verdict(0)
+        await source.next_record(0)
     has_caught_up.return_value = True
-    assert await source.verdict(0) == Verdict(index, (TEA_ADDRESS,))
+    assert await source.next_record(0) == DeletionRecord(index, (TEA_ADDRESS,))
     assert await source.condemned([Address(TEA_ADDRESS), Address(MILK_ADDRESS)]) == {TEA_ADDRESS: index}

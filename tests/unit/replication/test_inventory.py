@@ -6,14 +6,14 @@ from unittest.mock import AsyncMock
 import pytest
 
 from dfs_core.clock import SystemClock
-from dfs_core.encoding.peer_messages import BUCKET_SUM, CHUNK_HELD, BucketListed, InventoryKnown
+from dfs_core.encoding.peer_messages import CHUNK_HELD, PARTITION_SUM, BucketListed, InventoryKnown
 from dfs_core.errors import ChunkNotFound, PeerUnreachable, StoreError
 from dfs_core.limits import PACKED_BYTES_MAX, SEALED_BYTES_MAX
-from dfs_core.model.ids import BUCKET_COUNT, DIGEST_BYTES, EMPTY, Address, BucketSum, sum_of
+from dfs_core.model.ids import DIGEST_BYTES, EMPTY_SUM, PARTITION_COUNT, Address, PartitionSum, sum_of
 from dfs_core.replication.chunks import inventory
-from dfs_core.replication.chunks.inventory import InventoriedStore, Inventory, Report
-from dfs_core.store.deletion_hold import HoldingStore
-from dfs_core.store.deletion_hold_index import HELD_NAME, HeldIndex
+from dfs_core.replication.chunks.inventory import InventoriedStore, Inventory, InventoryReport
+from dfs_core.store.deletion_hold import DeletionHoldStore
+from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.store.open import open_store
 from dfs_core.testing.store_contract import ChunkStoreContract
@@ -66,20 +66,22 @@ class Shelf:
         """Return whether every checksum matches the content of the chunk store."""
         digests: dict[int, list[bytes]] = {}
         for held in self.bare.chunks:
-            digests.setdefault(held.bucket, []).append(held.digest)
-        return all(self.inventory.sum_of(bucket) == sum_of(digests.get(bucket, ())) for bucket in range(BUCKET_COUNT))
+            digests.setdefault(held.partition, []).append(held.digest)
+        return all(
+            self.inventory.sum_of(bucket) == sum_of(digests.get(bucket, ())) for bucket in range(PARTITION_COUNT)
+        )
 
 
 @pytest.fixture
 def shelf(monkeypatch):
     monkeypatch.setattr(inventory, "PAGE", 7)
-    monkeypatch.setattr(inventory, "DOUBT_S", 0.0)
+    monkeypatch.setattr(inventory, "RECOUNT_INTERVAL_S", 0.0)
     return Shelf()
 
 
 def unpacked(packed):
-    rows = BUCKET_SUM.iter_unpack(packed)
-    return {bucket: BucketSum(int.from_bytes(digest, "big"), chunks) for bucket, digest, chunks in rows}
+    rows = PARTITION_SUM.iter_unpack(packed)
+    return {bucket: PartitionSum(int.from_bytes(digest, "big"), chunks) for bucket, digest, chunks in rows}
 
 
 class TestInventoriedStore(ChunkStoreContract):
@@ -117,7 +119,7 @@ async def test_every_change_updates_the_inventory(shelf):
 
 
 async def test_a_copy_that_was_never_flushed_is_not_counted_when_a_vault_deletes_it(tmp_path, monkeypatch):
-    vault = HoldingStore(await open_store(tmp_path), HeldIndex(tmp_path / HELD_NAME), SystemClock())
+    vault = DeletionHoldStore(await open_store(tmp_path), DeletionHoldIndex(tmp_path / HELD_NAME), SystemClock())
     known = Inventory(NONCE)
     store = InventoriedStore(vault, known)
     data = bytes(PACKED_BYTES_MAX + 1)
@@ -128,7 +130,7 @@ async def test_a_copy_that_was_never_flushed_is_not_counted_when_a_vault_deletes
         assert await store.delete(address)
         monkeypatch.setattr(vault, "list_bucket", listed := AsyncMock(return_value=[]))
         await settle()
-    assert known.sum_of(address.bucket) == EMPTY and not listed.called, "nothing is to be counted again"
+    assert known.sum_of(address.partition) == EMPTY_SUM and not listed.called, "nothing is to be counted again"
     await store.close()
 
 
@@ -153,7 +155,7 @@ async def test_a_partition_can_be_reported_before_all_are_counted(shelf):
     shelf.bare.broken = True
     async with shelf.running():
         await shelf.bare.listing.wait()
-        known = shelf.inventory.known(b"", 0)
+        known = shelf.inventory.changes_since(b"", 0)
     assert (known.counted, known.buckets) == (False, b"")
 
 
@@ -172,7 +174,7 @@ async def test_a_partition_is_counted_again_after_a_cancelled_change_and_when_a_
 
 
 async def test_all_partitions_are_recounted_periodically(shelf, monkeypatch):
-    monkeypatch.setattr(inventory, "TOUR_S", 0.0)
+    monkeypatch.setattr(inventory, "SWEEP_INTERVAL_S", 0.0)
     async with shelf.running():
         await shelf.counted()
         shelf.bare.chunks.update(list(CHUNKS.items())[:1])
@@ -183,63 +185,67 @@ async def test_a_report_contains_only_changed_partitions(shelf):
     shelf.bare.chunks.update(CHUNKS)
     async with shelf.running():
         await shelf.counted()
-        first = shelf.inventory.known(b"", 0)
+        first = shelf.inventory.changes_since(b"", 0)
         assert first.counted
-        assert unpacked(first.buckets) == {address.bucket: shelf.inventory.sum_of(address.bucket) for address in ALL}
-        assert shelf.inventory.known(NONCE, first.sequence).buckets == b""
+        assert unpacked(first.buckets) == {
+            address.partition: shelf.inventory.sum_of(address.partition) for address in ALL
+        }
+        assert shelf.inventory.changes_since(NONCE, first.sequence).buckets == b""
         await shelf.store.delete(ALL[0])
-        second = shelf.inventory.known(NONCE, first.sequence)
-        assert unpacked(second.buckets) == {ALL[0].bucket: shelf.inventory.sum_of(ALL[0].bucket)}
-        assert shelf.inventory.known(b"of another start", second.sequence).buckets != second.buckets
-        last = next(address for address in ALL[1:] if sum(each.bucket == address.bucket for each in ALL) == 1)
+        second = shelf.inventory.changes_since(NONCE, first.sequence)
+        assert unpacked(second.buckets) == {ALL[0].partition: shelf.inventory.sum_of(ALL[0].partition)}
+        assert shelf.inventory.changes_since(b"of another start", second.sequence).buckets != second.buckets
+        last = next(address for address in ALL[1:] if sum(each.partition == address.partition for each in ALL) == 1)
         since = second.sequence
         await shelf.store.delete(last)
-        assert unpacked(shelf.inventory.known(NONCE, since).buckets) == {last.bucket: EMPTY}
+        assert unpacked(shelf.inventory.changes_since(NONCE, since).buckets) == {last.partition: EMPTY_SUM}
     assert shelf.is_right()
 
 
 async def test_the_last_counted_partition_is_reported_even_if_it_is_empty(shelf):
-    before = shelf.inventory.known(NONCE, 0).sequence
+    before = shelf.inventory.changes_since(NONCE, 0).sequence
     async with shelf.running():
         await shelf.counted()
-    assert shelf.inventory.known(NONCE, before).sequence > before
+    assert shelf.inventory.changes_since(NONCE, before).sequence > before
 
 
-@pytest.mark.parametrize(("start", "end"), [(2, 3), (0, 3), (0, BUCKET_COUNT)])  # one, fewer, more than hold something
+@pytest.mark.parametrize(
+    ("start", "end"), [(2, 3), (0, 3), (0, PARTITION_COUNT)]
+)  # one, fewer, more than hold something
 async def test_partitions_that_a_listing_found_empty_are_recounted(shelf, start, end):
     inside, behind = (Address(bytes([0, 0x10 * bucket]) + bytes(30)) for bucket in (2, 3))
     others = {Address(bytes([bucket, 0]) + bytes(30)): b"" for bucket in range(1, 9)}
     shelf.bare.chunks.update({inside: b"", behind: b"", **others})
-    shelf.inventory.compare(start, EMPTY, end)  # not counted yet: that comes anyway
+    shelf.inventory.compare(start, EMPTY_SUM, end)  # not counted yet: that comes anyway
     async with shelf.running():
         await shelf.counted()
         shelf.bare.chunks.clear()
-        shelf.inventory.compare(start, EMPTY, end)
-        await until(lambda: shelf.inventory.sum_of(inside.bucket) == EMPTY)
-        if end == BUCKET_COUNT:
+        shelf.inventory.compare(start, EMPTY_SUM, end)
+        await until(lambda: shelf.inventory.sum_of(inside.partition) == EMPTY_SUM)
+        if end == PARTITION_COUNT:
             await until(shelf.is_right)
-        assert (shelf.inventory.sum_of(behind.bucket) == EMPTY) == (end == BUCKET_COUNT)
+        assert (shelf.inventory.sum_of(behind.partition) == EMPTY_SUM) == (end == PARTITION_COUNT)
 
 
 OTHER, DEAF = node_id(2), node_id(3)
 REPORTED = [Address(b"\xab\xc0" + bytes([number]) * 30) for number in range(1, 8)]
-BUCKET = REPORTED[0].bucket
+BUCKET = REPORTED[0].partition
 
 
 def inventory_known(*sums, sequence=1, counted=True):
-    packed = [BUCKET_SUM.pack(bucket, found.digest.to_bytes(DIGEST_BYTES), found.chunks) for bucket, found in sums]
+    packed = [PARTITION_SUM.pack(bucket, found.digest.to_bytes(DIGEST_BYTES), found.chunks) for bucket, found in sums]
     return InventoryKnown(b"1", sequence, counted, b"".join(packed))
 
 
 def test_a_report_follows_changes_and_unreported_partitions_count_as_empty_once_all_are_counted():
-    report, three = Report(), sum_of(address.digest for address in REPORTED[:3])
-    assert report.take(inventory_known((BUCKET, three), counted=False)) == [BUCKET]
+    report, three = InventoryReport(), sum_of(address.digest for address in REPORTED[:3])
+    assert report.merge(inventory_known((BUCKET, three), counted=False)) == [BUCKET]
     assert (report.knows(BUCKET), report.knows(7)) == (True, False)
-    assert (report.sum_of(BUCKET), BUCKET in report.filled, report.chunks) == (three, True, 3)
-    assert len(report.take(inventory_known(sequence=2))) == BUCKET_COUNT - 1
-    assert (report.knows(7), report.sum_of(7), 7 in report.filled) == (True, EMPTY, False)
-    report.take(inventory_known((BUCKET, EMPTY), (7, BucketSum(1, 1)), sequence=3))
-    assert (report.chunks, report.sequence, set(report.filled)) == (1, 3, {7})
+    assert (report.sum_of(BUCKET), BUCKET in report.nonempty, report.chunks) == (three, True, 3)
+    assert len(report.merge(inventory_known(sequence=2))) == PARTITION_COUNT - 1
+    assert (report.knows(7), report.sum_of(7), 7 in report.nonempty) == (True, EMPTY_SUM, False)
+    report.merge(inventory_known((BUCKET, EMPTY_SUM), (7, PartitionSum(1, 1)), sequence=3))
+    assert (report.chunks, report.sequence, set(report.nonempty)) == (1, 3, {7})
 
 
 @pytest.fixture
@@ -257,7 +263,7 @@ async def test_only_changed_partitions_are_requested_unless_a_node_has_restarted
     reports = world.reports
     first = await reports.pull([ME, OTHER, DEAF])
     assert list(first) == [ME, OTHER], "silent nodes are omitted"
-    assert len(first[OTHER]) == BUCKET_COUNT
+    assert len(first[OTHER]) == PARTITION_COUNT
     assert not reports.knows(DEAF, 0) and not reports.knows(ME, 0) and reports.knows(OTHER, 0)
     assert (await reports.pull([OTHER]))[OTHER] == []
     await world.shelves[OTHER].store.delete(REPORTED[0])
@@ -265,20 +271,20 @@ async def test_only_changed_partitions_are_requested_unless_a_node_has_restarted
 
     nonce = reports.nonce_of(OTHER)
     world.restart(OTHER)
-    assert len((await reports.pull([OTHER]))[OTHER]) == BUCKET_COUNT
+    assert len((await reports.pull([OTHER]))[OTHER]) == PARTITION_COUNT
     assert not reports.knows(OTHER, BUCKET), "it counts again"
     assert reports.nonce_of(OTHER) != nonce != reports.nonce_of(DEAF) == b""
 
 
 async def test_a_partition_is_listed_completely_for_any_page_size(world, monkeypatch):
-    monkeypatch.setattr(inventory, "BUCKET_PAGE_MAX", 2)
-    assert await world.reports.list_bucket(OTHER, BUCKET) == {address.digest: 10 for address in REPORTED}
-    assert await world.reports.list_bucket(ME, BUCKET) == {}
+    monkeypatch.setattr(inventory, "PARTITION_PAGE_MAX", 2)
+    assert await world.reports.list_partition(OTHER, BUCKET) == {address.digest: 10 for address in REPORTED}
+    assert await world.reports.list_partition(ME, BUCKET) == {}
     with pytest.raises(PeerUnreachable):
-        await world.reports.list_bucket(DEAF, BUCKET)
+        await world.reports.list_partition(DEAF, BUCKET)
 
 
 async def test_a_node_that_repeats_pages_does_not_cause_an_endless_loop(world, monkeypatch):
     page = BucketListed(CHUNK_HELD.pack(REPORTED[0].digest, 4) + b"rest", more=True)
     monkeypatch.setattr(world, "call", AsyncMock(return_value=page))
-    assert await world.reports.list_bucket(OTHER, BUCKET) == {REPORTED[0].digest: 4}
+    assert await world.reports.list_partition(OTHER, BUCKET) == {REPORTED[0].digest: 4}

@@ -75,10 +75,10 @@ async def test_concurrent_requests_get_the_same_snapshot_which_is_deleted_after_
     pages = await asyncio.gather(*(source.page(FetchSnapshot(1)) for _ in range(5)))
     assert len({page.snapshot for page, _ in pages}) == 1
     clock.advance(KEPT_S - 1)
-    source.forget_idle()
+    source.delete_if_idle()
     assert len(list(kept.iterdir())) == 1
     clock.advance(2)
-    source.forget_idle()
+    source.delete_if_idle()
     assert not list(kept.iterdir())
     await source.page(FetchSnapshot(1))
 
@@ -256,7 +256,7 @@ async def test_a_node_that_lacks_only_kept_entries_needs_no_snapshot(seats):
 async def test_entries_are_deleted_only_once_the_catalog_is_durable(seats, tmp_path):
     seat = await leader_of(seats)
     await store(seat, 1, 20)
-    failing = patch.object(fsync, "sync_path", side_effect=OSError(errno.EIO, "the disk fails"))
+    failing = patch.object(fsync, "fsync_path", side_effect=OSError(errno.EIO, "the disk fails"))
     with failing, pytest.raises(StoreError):
         await upkeep_of(seat).step()
     assert seat.log.first_index == 1

@@ -30,8 +30,8 @@ from dfs_core.model.placement import ranked
 from dfs_core.replication.chunks import deferred_fsync as late_module
 from dfs_core.replication.chunks import manager as holders_module
 from dfs_core.replication.chunks.budget import Budget
-from dfs_core.replication.chunks.copy_recount import renew
-from dfs_core.replication.chunks.deferred_fsync import Unsynced
+from dfs_core.replication.chunks.copy_recount import recount_copies
+from dfs_core.replication.chunks.deferred_fsync import DeferredFsyncQueue
 from dfs_core.replication.chunks.manager import OutgoingChunk
 from dfs_core.store.local_backend import FileChunkStore
 from tests.world import until
@@ -50,7 +50,7 @@ def world():
 
 
 async def spread(world, needed=2):
-    return await world.chunks.spread_one(ADDRESS, TEA, needed, 0)
+    return await world.chunks.replicate_one(ADDRESS, TEA, needed, 0)
 
 
 @pytest.fixture
@@ -119,7 +119,7 @@ async def test_nodes_at_the_same_distance_share_the_work(world):
     world.distances = {node_id(2): FAR, node_id(3): 1.1 * FAR}
     for number in range(20):
         data = bytes([number]) * 5000
-        await world.chunks.spread_one(Address.of(data), data, 2, 0)
+        await world.chunks.replicate_one(Address.of(data), data, 2, 0)
     assert {node for node, _ in world.messages} == {node_id(2), node_id(3)}
 
 
@@ -137,12 +137,12 @@ async def test_a_distant_holder_is_read_only_if_a_near_one_is_slow_and_is_then_p
 ):
     elsewhere.distances = {node_id(2): HOME, node_id(3): FAR}
     elsewhere.slow = {node_id(2)}
-    monkeypatch.setattr(holders_module, "NEAR_PATIENCE_S", 0.01)  # with a busy machine, if another one is near
+    monkeypatch.setattr(holders_module, "HEDGE_NEAR_S", 0.01)  # with a busy machine, if another one is near
     asyncio.get_running_loop().call_later(0.1, elsewhere.going_on.set)
     assert await elsewhere.chunks.fetch(ADDRESS) == TEA
     assert [node for node, _ in elsewhere.messages] == [node_id(2)]
     elsewhere.going_on.clear()
-    monkeypatch.setattr(holders_module, "FARTHER_PATIENCE_S", 0.01)
+    monkeypatch.setattr(holders_module, "HEDGE_NEAR_TO_FAR_S", 0.01)
     for _ in range(2):
         async with asyncio.timeout(20):
             assert await elsewhere.chunks.fetch(ADDRESS) == TEA
@@ -151,20 +151,20 @@ async def test_a_distant_holder_is_read_only_if_a_near_one_is_slow_and_is_then_p
 
 async def spread_at_leisure(world):
     tea = parcel()
-    await world.chunks.spread([tea], {}, 2, 0, hurry=False)
-    return await tea.enough
+    await world.chunks.replicate([tea], {}, 2, 0, fsync_all=False)
+    return await tea.durable
 
 
 async def test_only_the_write_quorum_is_flushed_immediately_and_a_deferred_copy_counts_once_flushed(world, monkeypatch):
     monkeypatch.setattr(late_module, "QUIET_S", 0.001)
     placed = await spread_at_leisure(world)
-    (late,) = placed.late
-    assert not placed.everywhere
+    (late,) = placed.deferred
+    assert not placed.fully_replicated
     assert await holding(world) == placed.holders == set(world.stores) - {late}
     came: asyncio.Future[NodeId] = asyncio.get_running_loop().create_future()
-    world.chunks.late.expect(late, ADDRESS, placed.as_of, came.set_result)
+    world.chunks.deferred.expect(late, ADDRESS, placed.as_of, came.set_result)
     await asyncio.sleep(0)
-    world.chunks.late.expect(late, MILK_ADDRESS, placed.as_of, pytest.fail)  # it has lost that one
+    world.chunks.deferred.expect(late, MILK_ADDRESS, placed.as_of, pytest.fail)  # it has lost that one
     assert await came == late
     assert await holding(world) == set(world.stores)
     assert world.missed == [(MILK_ADDRESS, late)]
@@ -173,28 +173,28 @@ async def test_only_the_write_quorum_is_flushed_immediately_and_a_deferred_copy_
 @pytest.mark.parametrize("how", ["forgot it", "is down", "was not asked before the node ends"])
 async def test_a_lost_deferred_copy_is_queued_for_repair(world, monkeypatch, how):
     placed = await spread_at_leisure(world)
-    (late,) = placed.late
+    (late,) = placed.deferred
     if how == "was not asked before the node ends":
-        world.chunks.late.expect(late, ADDRESS, placed.as_of, pytest.fail)
+        world.chunks.deferred.expect(late, ADDRESS, placed.as_of, pytest.fail)
         await world.chunks.close()
     else:
         monkeypatch.setattr(late_module, "QUIET_S", 0.001)
         world.unsynced.clear()
         world.down = {late} if how == "is down" else set()
-        world.chunks.late.expect(late, ADDRESS, placed.as_of, pytest.fail)
+        world.chunks.deferred.expect(late, ADDRESS, placed.as_of, pytest.fail)
         await until(lambda: bool(world.missed))
     assert world.missed == [(ADDRESS, late)]
 
 
 @pytest.mark.parametrize("fails", [True, False], ids=["fails", "is slow"])
 async def test_a_deferred_copy_is_flushed_immediately_when_a_needed_holder(world, monkeypatch, fails):
-    monkeypatch.setattr(holders_module, "SETTLE_AFTER_S", 0.001)
+    monkeypatch.setattr(holders_module, "FORCE_FSYNC_AFTER_S", 0.001)
     first = next(node for node in ranked(ADDRESS.digest, world.layout) if node != world.me)
     world.failing, world.slow = ({first: StoreFull("no room")}, set()) if fails else ({}, {first})
     tea = parcel()
-    spreading = asyncio.create_task(world.chunks.spread([tea], {}, 2, 0, hurry=False))
-    placed = await tea.enough
-    assert (placed.holders, placed.late) == (set(world.stores) - {first}, frozenset())
+    spreading = asyncio.create_task(world.chunks.replicate([tea], {}, 2, 0, fsync_all=False))
+    placed = await tea.durable
+    assert (placed.holders, placed.deferred) == (set(world.stores) - {first}, frozenset())
     world.going_on.set()
     await spreading
     assert await holding(world) == set(world.stores) - set(world.failing)
@@ -202,7 +202,7 @@ async def test_a_deferred_copy_is_flushed_immediately_when_a_needed_holder(world
 
 @pytest.fixture(autouse=True)
 def impatient(monkeypatch):
-    monkeypatch.setattr(holders_module, "RETURN_LOOK_S", 0.001)
+    monkeypatch.setattr(holders_module, "RECONNECT_POLL_S", 0.001)
 
 
 @pytest.mark.parametrize("noticed", [True, False])
@@ -224,7 +224,7 @@ async def test_an_upload_waits_for_a_holder_that_was_just_disconnected(world, no
 
 
 async def test_a_holder_that_does_not_reconnect_in_time_is_replaced(world, monkeypatch):
-    monkeypatch.setattr(holders_module, "RETURN_S", 0.01)
+    monkeypatch.setattr(holders_module, "RECONNECT_WAIT_S", 0.01)
     world.down = world.lost = {node_id(2), node_id(3)}
     with pytest.raises(NotEnoughCopies):
         await spread(world)
@@ -322,49 +322,49 @@ async def store(tmp_path):
 
 @pytest.fixture
 async def holder(store):
-    holder = Unsynced(store)
+    holder = DeferredFsyncQueue(store)
     yield holder
     await holder.close()
 
 
 async def test_a_deferred_copy_is_acknowledged_first_and_flushed_on_request(store, holder):
-    assert await holder.take(TEA_ADDRESS, b"tea") == Stored(had=False, durable=False)
-    assert await holder.take(TEA_ADDRESS, b"tea") == Stored(had=True, durable=False)
+    assert await holder.put(TEA_ADDRESS, b"tea") == Stored(had=False, durable=False)
+    assert await holder.put(TEA_ADDRESS, b"tea") == Stored(had=True, durable=False)
     assert await store.which([TEA_ADDRESS]) == [False]
     await holder.settle([TEA_ADDRESS, MILK_ADDRESS])
     assert await store.which([TEA_ADDRESS]) == [True]
-    assert await holder.take(TEA_ADDRESS, b"tea") == Stored(had=True, durable=True)
+    assert await holder.put(TEA_ADDRESS, b"tea") == Stored(had=True, durable=True)
 
 
 async def test_a_deferred_copy_is_flushed_without_a_request_too(store, holder, monkeypatch):
     monkeypatch.setattr(late_module, "UNSYNCED_S", 0.01)
-    await holder.take(TEA_ADDRESS, b"tea")
+    await holder.put(TEA_ADDRESS, b"tea")
     while await store.which([TEA_ADDRESS]) == [False]:
         await asyncio.sleep(0.001)
 
 
 async def test_a_deferred_copy_whose_sender_was_cut_off_counts_only_once_it_is_flushed(store, holder):
-    cut_off = asyncio.create_task(holder.take(TEA_ADDRESS, b"tea"))
+    cut_off = asyncio.create_task(holder.put(TEA_ADDRESS, b"tea"))
     await asyncio.sleep(0)
     cut_off.cancel()
     with pytest.raises(asyncio.CancelledError):
         await cut_off
     assert await store.get(TEA_ADDRESS) == b"tea"
-    assert await holder.take(TEA_ADDRESS, b"tea") == Stored(had=True, durable=False)
+    assert await holder.put(TEA_ADDRESS, b"tea") == Stored(had=True, durable=False)
     await holder.settle([TEA_ADDRESS])
     assert await store.which([TEA_ADDRESS]) == [True]
 
 
 async def test_a_deferred_copy_that_arrives_while_the_node_stops_leaves_nothing_running(holder):
     await holder.close()
-    assert await holder.take(TEA_ADDRESS, b"tea") == Stored(had=False, durable=False)
+    assert await holder.put(TEA_ADDRESS, b"tea") == Stored(had=False, durable=False)
     assert "sync-late" not in {task.get_name() for task in asyncio.all_tasks()}
 
 
 async def test_unsynced_bytes_are_limited(store, holder, monkeypatch):
     monkeypatch.setattr(late_module, "UNSYNCED_BYTES_MAX", 4)
-    await holder.take(TEA_ADDRESS, b"tea")
-    assert await holder.take(MILK_ADDRESS, b"milk") == Stored(had=False, durable=True)
+    await holder.put(TEA_ADDRESS, b"tea")
+    assert await holder.put(MILK_ADDRESS, b"milk") == Stored(had=False, durable=True)
     assert await store.which([TEA_ADDRESS, MILK_ADDRESS]) == [False, True]
 
 
@@ -473,9 +473,9 @@ async def test_chunks_with_enough_copies_are_not_sent(elsewhere):
     elsewhere.sent.clear()
     elsewhere.source.condemn(7)
     await elsewhere.fence.step()
-    assert await renew([ADDRESS], 2, chunks=elsewhere.chunks, window=window) == 7
+    assert await recount_copies([ADDRESS], 2, chunks=elsewhere.chunks, window=window) == 7
     assert elsewhere.sent == []
     assert set(elsewhere.asked_as_of) == {7}
-    assert await renew([ADDRESS], 3, chunks=elsewhere.chunks, window=window) == 7
+    assert await recount_copies([ADDRESS], 3, chunks=elsewhere.chunks, window=window) == 7
     assert await elsewhere.stores[elsewhere.me].has(ADDRESS)
     assert window.used == 0

@@ -18,10 +18,10 @@ from dfs_core.replication.log.members import MemberList, known_members
 from dfs_core.replication.log.voters import (
     CAUGHT_UP_ENTRIES,
     RECENT_S,
-    VoterUpkeep,
+    VoterManager,
+    effective_target_voters,
     next_configuration,
-    voters_due,
-    voters_wanted,
+    target_voters,
 )
 from tests.support.clock import ManualClock
 from tests.support.context import context
@@ -169,7 +169,7 @@ def test_every_sequence_of_steps_ends_at_the_wanted_number_of_voters(seed):
     else:
         pytest.fail("the voters never come to rest")
     assert set(now.voters) | set(now.learners) == full
-    assert len(now.voters) == voters_wanted(len(full))
+    assert len(now.voters) == target_voters(len(full))
 
 
 def first_stop():
@@ -214,7 +214,7 @@ def test_without_the_liveness_check_a_change_of_voters_stops_the_cluster(monkeyp
 def test_the_number_of_voters_tolerates_the_most_failures():
     def due(present, out):
         listed = [member(number, state="joined" if number < present else "out") for number in range(present + out)]
-        return voters_due(listed)
+        return effective_target_voters(listed)
 
     assert [due(present, 0) for present in (*range(9), 200)] == [0, 1, 2, 3, 3, 5, 5, 5, 5, VOTERS_MAX]
     assert [due(4, 1), due(3, 2), due(2, 3), due(3, 1), due(2, 1)] == [5, 3, 3, 3, 3]
@@ -263,7 +263,7 @@ def clock():
 @pytest.fixture
 def upkeep(leader, clock):
     members = MemberList(known_members(100, 3, [member(1), member(2), member(3)]))
-    return VoterUpkeep(context(node=node_id(1), consensus=leader, members=members, clock=clock), leader.reload)
+    return VoterManager(context(node=node_id(1), consensus=leader, members=members, clock=clock), leader.reload)
 
 
 @pytest.mark.parametrize(
@@ -298,14 +298,14 @@ def test_a_refused_step_is_tried_again_later(upkeep, leader, refusal):
 async def test_no_node_is_promoted_before_removals_are_applied(upkeep, leader):
     leader.hears(2)
     leader.removal_index = 101
-    await upkeep.look()
+    await upkeep.check()
     assert (leader.asked, leader.read_at) == ([], [])
     leader.applied_index = 101
     upkeep.step()
     assert leader.asked == [], "the list may be the one from before"
-    await upkeep.look()
+    await upkeep.check()
     assert len(leader.asked) == 1
-    await upkeep.look()
+    await upkeep.check()
     assert leader.read_at == [101], "it is read once"
 
 
@@ -317,7 +317,7 @@ def test_a_witness_votes_only_after_it_knows_all_full_nodes(leader, clock):
     leader.configuration = Configuration.of([raw(1), raw(2)], [raw(9)])
     leader.hears(2)
     leader.hears(9)
-    upkeep = VoterUpkeep(here, leader.reload)
+    upkeep = VoterManager(here, leader.reload)
     upkeep.step()
     reports[node_id(9)] = SimpleNamespace(applied=1)  # node 2 joined later
     upkeep.step()

@@ -14,7 +14,7 @@ from dfs_core.model.ids import split_addresses
 from dfs_core.replication.chunks.budget import Budget
 from dfs_core.replication.files import reader as retrieving
 from dfs_core.replication.files import under_replicated as short_module
-from dfs_core.replication.files.under_replicated import short_versions
+from dfs_core.replication.files.under_replicated import under_replicated_versions
 
 CHUNK = CHUNK_BYTES_MIN
 
@@ -37,7 +37,7 @@ async def test_every_range_returns_exactly_its_bytes_and_reads_only_the_chunks_i
 
 @pytest.mark.parametrize("kept", [2, 100])
 async def test_the_head_cache_never_returns_another_version(files, monkeypatch, kept):
-    monkeypatch.setattr(retrieving, "HEADS_KEPT", kept)
+    monkeypatch.setattr(retrieving, "CACHED_HEADS_MAX", kept)
     for content in (b"one", b"two", b"three"):
         await files.store("k", content)
         await files.store(content.decode(), content)
@@ -98,7 +98,9 @@ def listed(several_files, short, limit=1000):
     found = []
     key, version = "", 0
     while True:
-        page = short_versions(several_files.catalog, short, wanted=3, key=key, version=version, limit=limit)
+        page = under_replicated_versions(
+            several_files.catalog, short, target_copies=3, key=key, version=version, limit=limit
+        )
         assert len(page.items) <= limit
         found += page.items
         key, version = page.key, page.version
@@ -109,7 +111,9 @@ def listed(several_files, short, limit=1000):
 async def test_chunks_with_too_few_copies_are_listed_with_their_version_and_lost_ones_are_told_apart(several_files):
     few, lost = addresses(several_files, "c")[0], set(addresses(several_files, "d"))
     short = {few: 2} | dict.fromkeys(lost, 0)
-    page = short_versions(several_files.catalog, short, lost=lost, wanted=3, key="", version=0, limit=9)
+    page = under_replicated_versions(
+        several_files.catalog, short, lost=lost, target_copies=3, key="", version=0, limit=9
+    )
     c, d = page.items
     assert (c.key, c.size, c.copies, c.lost, c.chunks) == ("c", 2 * CHUNK_BYTES_MIN, 2, 0, 2)
     assert (d.key, d.copies, d.lost) == ("d", 0, len(addresses(several_files, "d")))
@@ -129,8 +133,8 @@ async def test_pages_of_any_size_join_to_the_same_list(several_files, limit):
 
 
 async def test_a_response_checks_a_limited_number_of_versions_and_can_be_continued(several_files, monkeypatch):
-    monkeypatch.setattr(short_module, "LOOK_VERSIONS", 2)
+    monkeypatch.setattr(short_module, "SCAN_VERSIONS_MAX", 2)
     short = dict.fromkeys(addresses(several_files, "d"), 1)
-    page = short_versions(several_files.catalog, short, wanted=3, key="", version=0, limit=10)
+    page = under_replicated_versions(several_files.catalog, short, target_copies=3, key="", version=0, limit=10)
     assert (page.items, page.key) == ([], "b")
     assert [item.key for item in listed(several_files, short)] == ["d"]

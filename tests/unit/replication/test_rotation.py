@@ -2,7 +2,7 @@
 
 import pytest
 
-from dfs_core.catalog.query import SecretEpochFacts
+from dfs_core.catalog.query import SecretEpochRecord
 from dfs_core.crypto.recovery import recovery_authority
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.commands import Outcome, SecretEpoch
@@ -28,7 +28,7 @@ class World:
 
     def __init__(self):
         self.current = 1
-        self.lacking: SecretEpochFacts | None = None
+        self.missing_epoch: SecretEpochRecord | None = None
         self.happened: list[object] = []
         self.down: set[NodeId] = set()
         self.told: dict[NodeId, bytes] = {}
@@ -39,7 +39,7 @@ class World:
         parts = {"members": self.members, "clock": ManualClock(), "token": lambda size: bytes(range(size))}
         self.rotation = Rotation(context(node=ME, consensus=self, peers=self, **parts), self, self.refresh)
 
-    def hold(self, number, secret):
+    def save(self, number, secret):
         self.happened.append(("held here", number, secret))
 
     async def refresh(self):
@@ -108,7 +108,7 @@ async def test_a_rotation_refused_by_the_log_fails(world):
 @pytest.mark.parametrize("first", [{}, {TWO: b"w" * 32}], ids=["lacks it", "has another one"])
 async def test_a_node_that_was_offline_queries_full_nodes_until_one_sends_the_current_secret(world, first):
     secret = b"t" * 32
-    world.lacking = SecretEpochFacts(2, ClusterSecrets({2: secret}, 2).hash(2), b"certificate", False, 7)
+    world.missing_epoch = SecretEpochRecord(2, ClusterSecrets({2: secret}, 2).hash(2), b"certificate", False, 7)
     world.told = {**first, THREE: secret}
     async with beside(world.rotation.run()):
         await until(lambda: "refreshed" in world.happened)

@@ -6,7 +6,7 @@ import pytest
 
 from dfs_core.encoding.peer_messages import ChunkChecked
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.replication.chunks.verify import AddressLocks, Verified, Verifier, reread
+from dfs_core.replication.chunks.verify import AddressLocks, Verifier, VerifyCounts, reread
 from dfs_core.store.local_backend import FileChunkStore
 
 from .workers.repair_world import Cluster
@@ -29,8 +29,8 @@ class Bench:
             chunks=self.here.chunks,
             peers=self.here.peers,
             members=self.here.members,
-            damaged_here=self.here.damaged_here,
-            owe=lambda address, node: self.owed.append((address, node)),
+            on_damaged=self.here.damaged_here,
+            on_missing=lambda address, node: self.owed.append((address, node)),
         )
 
     async def verify(self, addresses=ADDRESSES):
@@ -51,7 +51,7 @@ async def bench(tmp_path):
 
 
 async def test_intact_copies_are_counted_once_and_progress_is_reported(bench):
-    assert await bench.verify(ADDRESSES + ADDRESSES[:3]) == Verified(good=120)
+    assert await bench.verify(ADDRESSES + ADDRESSES[:3]) == VerifyCounts(good=120)
     assert bench.told == [16, 32, 40]
 
 
@@ -61,7 +61,7 @@ async def test_damaged_copies_on_all_nodes_are_found_and_quarantined(bench):
     hurt |= {(holder, lost) for holder in bench.cluster.placed(lost)}
     for node, address in hurt:
         node.store.chunks[address] = b"rot"
-    assert await bench.verify() == Verified(good=120 - len(hurt), damaged=len(hurt), lost=1)
+    assert await bench.verify() == VerifyCounts(good=120 - len(hurt), damaged=len(hurt), lost=1)
     for node, address in hurt:
         assert address in node.damaged
         assert (address, b"rot") in node.store.quarantined
@@ -70,7 +70,7 @@ async def test_damaged_copies_on_all_nodes_are_found_and_quarantined(bench):
 async def test_a_missing_copy_is_queued_for_its_holder(bench):
     holder = bench.cluster.placed(ADDRESSES[3])[1]
     await holder.store.delete(ADDRESSES[3])
-    assert await bench.verify() == Verified(good=119, missing=1)
+    assert await bench.verify() == VerifyCounts(good=119, missing=1)
     assert bench.owed == [(ADDRESSES[3], holder.node)]
 
 
@@ -78,7 +78,7 @@ async def test_a_node_that_does_not_answer_does_not_count_as_lacking_copies(benc
     away = list(bench.cluster.nodes.values())[2]
     bench.cluster.down.add(away.node)
     held = len(away.store.chunks)
-    assert await bench.verify() == Verified(good=120 - held, unreachable=held)
+    assert await bench.verify() == VerifyCounts(good=120 - held, unreachable=held)
     assert bench.owed == []
 
 

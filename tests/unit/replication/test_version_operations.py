@@ -13,7 +13,7 @@ from dfs_core.limits import CHUNK_BYTES_MIN, INLINE_BYTES_MAX, PARTS_MAX
 from dfs_core.model.ids import VersionId
 from dfs_core.replication.files import version_operations
 from dfs_core.replication.files.version_operations import FileRepairer
-from dfs_core.replication.files.writer import BytesSource, StoreRequest
+from dfs_core.replication.files.writer import BytesSource, UploadRequest
 
 from .conftest import PAGE
 
@@ -48,12 +48,12 @@ async def sources(files, contents):
 
 async def compose(files, key, parts, **more):
     size = sum(part.head.size for part in parts)
-    request = StoreRequest(key, VersionId(os.urandom(16)), size, 1, 0o644, **more)
+    request = UploadRequest(key, VersionId(os.urandom(16)), size, 1, 0o644, **more)
     return await files.copier.compose(request, parts, lambda *_: None)
 
 
 async def purge(files, folder):
-    await files.remover.remove(await files.remover.below(folder, purge=True), purge=True)
+    await files.remover.remove(await files.remover.keys_below(folder, purge=True), purge=True)
 
 
 @pytest.mark.parametrize("seed", range(10))
@@ -131,7 +131,7 @@ async def test_composing_fails_if_a_source_was_removed_meanwhile(files):
 
 
 async def test_a_failed_composition_releases_its_references(files, monkeypatch):
-    monkeypatch.setattr(version_operations, "CLAIMS_AT_ONCE", 2)
+    monkeypatch.setattr(version_operations, "REFER_BATCH_PAGES", 2)
     parts = await sources(files, [os.urandom(CHUNK)] * 9)
     with pytest.raises(VersionChanged):
         await compose(files, "whole", parts, expects=7)
@@ -153,6 +153,6 @@ async def test_lost_chunks_of_a_composed_file_are_restored_from_a_copy(files):
     mender = FileRepairer(files.context, files.reader, files.writer)
     for store in files.world.stores.values():
         store.chunks.clear()
-    mended = await mender.mend(opened, BytesSource(b"".join(contents)))
+    mended = await mender.repair(opened, BytesSource(b"".join(contents)))
     assert (mended.mended, mended.missing) == (6, 0)
     assert await files.retrieve("whole") == b"".join(contents)

@@ -44,7 +44,7 @@ ENTRIES = AppendEntries(1, 0, 0, 0, [LogEntry(1, 1, COMMAND, b"the key 'diary'")
 
 def sealing(secrets, *ahead):
     return EntrySealer(
-        cluster=CLUSTER, secrets=lambda: secrets, ahead=lambda: ahead, is_vault=lambda node: node == VAULT
+        cluster=CLUSTER, secrets=lambda: secrets, newer_secrets=lambda: ahead, is_vault=lambda node: node == VAULT
     )
 
 

@@ -11,8 +11,8 @@ from dfs_core.errors import DfsError, FileChanged, NotEnoughCopies, Refused
 from dfs_core.limits import CHUNK_BYTES_MIN, FILE_BYTES_MAX, INLINE_BYTES_MAX, MIB
 from dfs_core.model.ids import VersionId
 from dfs_core.replication.chunks import deferred_fsync
-from dfs_core.replication.chunks.budget import Budget, Windows
-from dfs_core.replication.files.writer import BytesSource, StoreRequest, check_size
+from dfs_core.replication.chunks.budget import Budget, WindowSizes
+from dfs_core.replication.files.writer import BytesSource, UploadRequest, check_size
 from tests.world import until
 
 from .chunk_world import cancel, node_id
@@ -20,7 +20,7 @@ from .conftest import PAGE
 
 CHUNK = CHUNK_BYTES_MIN
 OTHERS = {node_id(2), node_id(3)}
-SMALL = Windows(store=4 * CHUNK)  # chunks are sent one by one
+SMALL = WindowSizes(upload=4 * CHUNK)  # chunks are sent one by one
 
 
 @pytest.mark.parametrize(
@@ -86,7 +86,7 @@ async def test_a_failed_upload_leaves_no_unhandled_exception(files):
 
 def test_a_stream_is_checked_against_its_announced_length():
     def check(announced, came):
-        check_size(StoreRequest("key", VersionId(bytes(16)), announced, 1, 0o644), came)
+        check_size(UploadRequest("key", VersionId(bytes(16)), announced, 1, 0o644), came)
 
     for announced, came in ((5, 5), (-1, 5), (-1, FILE_BYTES_MAX)):
         check(announced, came)
@@ -99,18 +99,18 @@ async def test_bytes_in_flight_are_limited_when_holders_are_slow(files, monkeypa
     files.writer.windows = SMALL
     files.world.slow = OTHERS
     taken = []
-    take = Budget.take
+    take = Budget.acquire
 
     async def noted(budget, count):
         await take(budget, count)
         taken.append(files.writer.window.used)
 
-    monkeypatch.setattr(Budget, "take", noted)
+    monkeypatch.setattr(Budget, "acquire", noted)
     storing = asyncio.create_task(files.upload(BytesSource(os.urandom(20 * CHUNK))))
     await until(lambda: bool(files.world.messages and files.writer.window.used))
     files.world.going_on.set()
     await storing
-    assert 0 < max(taken) <= SMALL.store
+    assert 0 < max(taken) <= SMALL.upload
 
 
 async def test_concurrent_uploads_that_fill_the_window_do_not_deadlock(files):
@@ -177,7 +177,7 @@ def copies_told(files):
     return {copies.count(node_id(number)) for number in (1, 2, 3)}
 
 
-@pytest.mark.parametrize("windows", [Windows(), SMALL])
+@pytest.mark.parametrize("windows", [WindowSizes(), SMALL])
 async def test_bytes_count_as_fully_copied_after_the_last_copy(files, windows):
     files.writer.windows = windows
     data = os.urandom(2 * CHUNK) + b"\0" * (2 * CHUNK)  # two of the chunks are the same
@@ -189,7 +189,7 @@ async def test_bytes_count_as_fully_copied_after_the_last_copy(files, windows):
 
 async def test_deferred_copies_count_once_they_are_flushed(files, monkeypatch):
     monkeypatch.setattr(deferred_fsync, "QUIET_S", 0.3)  # until the disks count as free
-    files.writer.windows = Windows(hurried=CHUNK)
+    files.writer.windows = WindowSizes(defer_fsync_after=CHUNK)
     stored = await files.store("key", os.urandom(4 * CHUNK))
     assert stored.copies == 2
     await files.settle()

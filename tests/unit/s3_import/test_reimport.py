@@ -11,10 +11,10 @@ import pytest_asyncio
 from aiohttp.test_utils import RawTestServer
 from botocore.config import Config
 
-from dfs_core.gateway.key_mapping import IMPORTED, VERSION_THERE
-from dfs_core.gateway.server import Endpoint
+from dfs_core.gateway.key_mapping import IMPORTED, SOURCE_VERSION_ID
+from dfs_core.gateway.server import S3Gateway
 from dfs_core.s3_import.bucket import BucketImport
-from dfs_core.s3_import.source import Credentials, ForeignBucket, ForeignService
+from dfs_core.s3_import.source import Credentials, SourceBucket, SourceService
 from tests.support.buckets import settings, versions
 
 RULES = [{"ID": "a", "Status": "Enabled", "Filter": {"Prefix": "logs/"}, "Expiration": {"Days": 3}}]
@@ -34,7 +34,7 @@ class Moving:
         await self.ask("put_object", Bucket=bucket, Key=key, Body=body, **more)
 
     def _move(self, **options: bool) -> BucketImport:
-        there = ForeignBucket(self._service, "old")
+        there = SourceBucket(self._service, "old")
         return BucketImport(self.world.client, there, "new", self.said.append, versions=True, **options)
 
     async def move(self, **options):
@@ -56,7 +56,7 @@ class Moving:
 @pytest_asyncio.fixture(loop_scope="module")
 async def moving(own_world):
     key = await own_world.client.create_access("tests", key_id="program", secret="secret")
-    async with RawTestServer(Endpoint(own_world.client, []).handle) as server, aiohttp.ClientSession() as http:
+    async with RawTestServer(S3Gateway(own_world.client, []).handle) as server, aiohttp.ClientSession() as http:
         url = str(server.make_url("")).rstrip("/")
         s3 = boto3.client(
             "s3",
@@ -66,7 +66,7 @@ async def moving(own_world):
             region_name="us-east-1",
             config=Config(retries={"total_max_attempts": 1}, s3={"addressing_style": "path"}),
         )
-        made = Moving(own_world, ForeignService(http, url, Credentials("program", "secret")), s3)
+        made = Moving(own_world, SourceService(http, url, Credentials("program", "secret")), s3)
         await made.ask("create_bucket", Bucket="old", ObjectLockEnabledForBucket=True)
         for body in (b"1", b"2", b"3"):
             await made.put("versions", body)
@@ -98,7 +98,7 @@ async def test_reimport_keeps_local_changes(moving):
     await moving.put("versions", b"4")
     await moving.put("held", b"4")
     done = await moving.move(delete=True)
-    assert (done.copied, done.kept, done.removed) == (0, 2, 0)
+    assert (done.copied, done.kept_local, done.removed) == (0, 2, 0)
     assert await moving.differences() == 3
 
 
@@ -107,7 +107,7 @@ async def test_versions_deleted_at_the_source_are_removed_on_request(moving):
     listed = await moving.ask("list_object_versions", Bucket="old", Prefix="versions")
     for version in (listed["Versions"][0], listed["Versions"][2]):
         await moving.ask("delete_object", Bucket="old", Key="versions", VersionId=version["VersionId"])
-    assert (await moving.move()).gone == 2
+    assert (await moving.move()).deleted_at_source == 2
     await moving.put("other", b"of another origin", "new")
     assert (await moving.move(delete=True)).removed == 2
     assert await moving.differences() == 1, "the other one is only here"
@@ -118,7 +118,7 @@ async def test_a_version_is_found_by_its_old_id(moving):
     client = moving.world.client
     await moving.move()
     (entry, *_) = (await client.page_history("new/versions", hashes=True)).entries
-    await client.store("new/versions", b"3", attributes={**entry.attributes, VERSION_THERE: "a-b-c"})
+    await client.store("new/versions", b"3", attributes={**entry.attributes, SOURCE_VERSION_ID: "a-b-c"})
     answer = await moving.ask("get_object", Bucket="new", Key="versions", VersionId="a-b-c")
     assert answer["Body"].read() == b"3"
 

@@ -11,11 +11,11 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from dfs_core.client import KeyNotFound
-from dfs_core.gateway.metadata import KEPT
+from dfs_core.gateway.metadata import CONTENT_HEADERS
 from dfs_core.gateway.tags import tags_of
 from dfs_core.s3_import import source
 from dfs_core.s3_import.bucket import BucketImport
-from dfs_core.s3_import.source import Credentials, ForeignBucket, ForeignService
+from dfs_core.s3_import.source import Credentials, SourceBucket, SourceService
 
 
 class Tagged:
@@ -87,10 +87,10 @@ def said() -> list[str]:
 @pytest_asyncio.fixture(loop_scope="module")
 async def copy(service, said, monkeypatch):
     """Return a function that imports the service's objects through the given client."""
-    monkeypatch.setattr(source, "AGAIN_S", (0.01,))
+    monkeypatch.setattr(source, "RETRY_DELAYS_S", (0.01,))
     async with RawTestServer(service.answer) as server, aiohttp.ClientSession() as http:
-        foreign_service = ForeignService(http, str(server.make_url("")).rstrip("/"), Credentials("key", "secret"))
-        there = ForeignBucket(foreign_service, "bucket")
+        foreign_service = SourceService(http, str(server.make_url("")).rstrip("/"), Credentials("key", "secret"))
+        there = SourceBucket(foreign_service, "bucket")
 
         async def move(here, *, replace=False):
             done, line = await BucketImport(here, there, "f", said.append, replace=replace).run()
@@ -162,7 +162,7 @@ async def test_tags_changed_at_the_source_are_copied_with_replace(service, copy,
 
 async def test_all_metadata_that_the_gateway_supports_is_imported(service, copy, world):
     here = world.client
-    kept = {name: f"a {name}" for name in KEPT}
+    kept = {name: f"a {name}" for name in CONTENT_HEADERS}
     service.headers = {**kept, "x-amz-meta-a": "Jürgen", "x-amz-meta-B": "=?UTF-8?B?TWluacO2?=", "x-amz-id-2": "x"}
     assert await copy(here) == 0
     found = (await here.stat("f/k")).entry.attributes

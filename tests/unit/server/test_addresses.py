@@ -21,7 +21,7 @@ from dfs_core.server.cluster_join import join
 from dfs_core.server.members import addresses as addresses_module
 from dfs_core.server.members.addresses import (
     RECORDS_SHARED_MAX,
-    SEQUENCES_A_BOOT,
+    SEQUENCES_PER_INCARNATION,
     AddressAnnouncer,
     AddressBook,
     LanDiscovery,
@@ -94,7 +94,7 @@ def test_an_occupied_port_is_refused_with_advice():
     check_listening(f"127.0.0.1:{port}")
     check_listening("127.0.0.1:0")
     for elsewhere in ("192.0.2.77:7420", "no-such-name.invalid:7420"):
-        with pytest.raises(ConfigError, match=r"use 0\.0\.0\.0 for all (its )?addresses"):
+        with pytest.raises(ConfigError, match=r"use 0\.0\.0\.0 for all (its |local )?addresses"):
             check_listening(elsewhere)
 
 
@@ -138,14 +138,14 @@ def test_the_latest_own_record_of_the_latest_incarnation_wins(book):
     for record in reversed(told):
         book.receive(record)
     assert book.addresses(ME.node_id) == ("10.0.0.1:3",)
-    assert [AddressRecord.decode(record).sequence // SEQUENCES_A_BOOT for record in told] == [1, 1, 2]
+    assert [AddressRecord.decode(record).sequence // SEQUENCES_PER_INCARNATION for record in told] == [1, 1, 2]
 
 
 def test_a_peer_gets_the_own_record_first_and_each_other_once(book, found):
     assert (book.own, book.to_share()) == (b"", [])
     book.receive(signed(OTHER, 5))
     book.sign_own(ME, ("10.0.0.1:1",), boot=7)
-    for own in (signed(ME, 6 * SEQUENCES_A_BOOT, "10.0.0.1:9"), book.own):
+    for own in (signed(ME, 6 * SEQUENCES_PER_INCARNATION, "10.0.0.1:9"), book.own):
         assert book.receive(own) is None, "it comes back from a peer"
     assert book.to_share() == [book.own, signed(OTHER, 5)]
     assert len(found) == 1
@@ -170,7 +170,7 @@ async def test_an_address_is_announced_when_the_network_comes_up_or_changes_and_
     for addresses in ([], ["10.0.0.1:7420"], ["10.0.0.1:7420"], ["192.168.1.7:7420"], []):
         now[:] = addresses
         await clock.sleeping()
-        clock.advance(addresses_module.LOOK_S)
+        clock.advance(addresses_module.CHECK_INTERVAL_S)
         await clock.sleeping()
     running.cancel()
     assert told == [("10.0.0.1:7420",), ("192.168.1.7:7420",)]
@@ -256,7 +256,7 @@ async def test_a_changed_address_is_announced_again_by_mdns(monkeypatch):
     air, addresses = Air(), list[str]()
     monkeypatch.setattr(addresses_module, "Discovery", air.discovery)
     monkeypatch.setattr(addresses_module, "announced_addresses", lambda *_: tuple(addresses))
-    monkeypatch.setattr(addresses_module, "LOOK_S", 0.001)
+    monkeypatch.setattr(addresses_module, "CHECK_INTERVAL_S", 0.001)
     here = context(node=ME.node_id, cluster=CLUSTER, members=MemberList(members(1, ME.node_id)))
     running = asyncio.create_task(LanDiscovery(here, "127.0.0.1:7420").run())
     await until(lambda: bool(air.ears))  # it listens without a network too

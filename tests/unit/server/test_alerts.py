@@ -21,7 +21,7 @@ from .exchanges import ask
 async def test_a_full_node_watches_by_itself(own_world, monkeypatch):
     looked = AsyncMock()
     monkeypatch.setattr(Alerts, "send_due", looked)
-    monkeypatch.setattr(alerts, "LOOK_S", 0.01)
+    monkeypatch.setattr(alerts, "CHECK_INTERVAL_S", 0.01)
     async with own_world.stopped():
         pass
     await until(lambda: looked.called)
@@ -67,7 +67,7 @@ class Cluster:
             return self.error
 
         monkeypatch.setattr(alerts, "send", send)
-        monkeypatch.setattr(alerts, "LOOK_S", 10.0)
+        monkeypatch.setattr(alerts, "CHECK_INTERVAL_S", 10.0)
 
     def start(self, node):
         """Also again, after a kill."""
@@ -77,7 +77,7 @@ class Cluster:
         kept = self.disks.setdefault(node, {})
 
         async def sleep(seconds):
-            if seconds == alerts.LOOK_S:
+            if seconds == alerts.CHECK_INTERVAL_S:
                 self.looked.set()
                 await self.turns[node].wait()
                 self.turns[node].clear()

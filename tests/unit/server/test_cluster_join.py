@@ -30,11 +30,11 @@ from dfs_core.errors import (
 from dfs_core.limits import GIB
 from dfs_core.model.ids import NodeId
 from dfs_core.server import Node, NodeConfig, cluster_init, cluster_join
-from dfs_core.server.cluster_init import ROUNDED_TO, capacity_to_offer, init
+from dfs_core.server.cluster_init import CAPACITY_STEP, capacity_to_offer, init
 from dfs_core.server.cluster_join import join
 from dfs_core.server.config import CONFIG_NAME, IDENTITY_NAME, MEMBERS_NAME, SECRETS_NAME
 from dfs_core.server.members import addresses
-from dfs_core.store.data_dir import DataFolder
+from dfs_core.store.data_dir import DataDir
 from dfs_core.store.node_state import NodeState
 from tests.world import CHUNK, until
 
@@ -59,7 +59,7 @@ async def test_a_joined_node_has_what_its_role_needs_and_its_settings_stay(world
     (second / CONFIG_NAME).write_text('name = "attic"\nadvertise = ["nas.home:7420"]\n')
     done = await joined(await invited(world), second, "attic")
     assert (done.role, done.cluster_id) == ("full", str(world.node.cluster))
-    with DataFolder.open(second) as folder:
+    with DataDir.open(second) as folder:
         assert (str(folder.marker.node), folder.marker.role) == (done.node_id, "full")
         ClusterSecrets.decode(folder.read_secret("secrets", SECRETS_NAME))
     mine = remembered_members(second)[done.node_id]
@@ -68,7 +68,7 @@ async def test_a_joined_node_has_what_its_role_needs_and_its_settings_stay(world
     assert (config.name, config.advertise, config.listen) == ("attic", ("nas.home:7420",), "127.0.0.1:0")
     assert config.bootstrap == (str(world.node.ready_line["listen"]),)
     assert (await joined(await invited(world, "vault"), vault)).role == "vault"
-    with DataFolder.open(vault) as folder:
+    with DataDir.open(vault) as folder:
         assert not folder.has_secret("secrets", SECRETS_NAME)
     assert not (vault / "log.sqlite").exists()
     with pytest.raises(StoreError):  # a node does not join twice
@@ -97,7 +97,7 @@ async def test_local_problems_are_found_before_the_invitation_is_used(world, tmp
     with pytest.raises(ConfigError, match="another program uses that port"):
         await asyncio.to_thread(join, line, str(folder), listen=str(world.node.ready_line["listen"]))
     with monkeypatch.context() as patch:
-        patch.setattr(cluster_init, "disk_of_new", lambda place: cluster_init.DiskUsage(1 << 40, 0, 1 << 20))
+        patch.setattr(cluster_init, "disk_usage_for", lambda place: cluster_init.DiskUsage(1 << 40, 0, 1 << 20))
         with pytest.raises(StoreFull, match="1 MiB free"):
             await joined(line, folder)
     (tmp_path / "file").touch()
@@ -241,7 +241,7 @@ def test_a_node_offers_nine_tenths_of_what_its_disk_has_free(tmp_path, monkeypat
     assert capacity_to_offer(tmp_path, 0) == 0
     for _ in range(2):  # nodes on one disk offer the same
         free -= 10_000_000
-        assert capacity_to_offer(tmp_path, None) == 90 * GIB - ROUNDED_TO
+        assert capacity_to_offer(tmp_path, None) == 90 * GIB - CAPACITY_STEP
     monkeypatch.setattr(shutil, "disk_usage", denied)
     with pytest.raises(StoreError, match="Permission denied"):
         capacity_to_offer(tmp_path, None)

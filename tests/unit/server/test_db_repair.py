@@ -18,16 +18,16 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.raft_types import COMMAND, CONFIGURATION, NOOP, TERM_JUMP_MAX, Configuration, HardState, LogEntry
 from dfs_core.replication.log.start_counter import StartCounter
 from dfs_core.server.db_repair import (
-    NEXT_NAME,
+    NEXT_LOG_NAME,
     REPAIRS_MAX,
     REPAIRS_WINDOW_S,
-    CatalogWanted,
-    Repairs,
-    StartAgain,
-    cause_of,
+    CatalogMissing,
+    DatabaseRepairs,
+    RestartRequired,
     open_log_and_catalog,
+    restart_cause,
 )
-from dfs_core.server.maintenance.catalog_check import CHECK_S, ONCE_IN_S, CatalogComparison
+from dfs_core.server.maintenance.catalog_check import REBUILD_INTERVAL_S, SCAN_INTERVAL_S, CatalogComparison
 from dfs_core.store.node_state import NodeState
 from tests.support.clock import ManualClock
 from tests.support.context import context
@@ -136,14 +136,14 @@ def test_a_sole_voter_salvages_the_entries_after_the_damage(tmp_path, voters):
         (folder / "log.sqlite-wal").write_bytes(wal)
         with pytest.raises(FileDamaged) as damage, opened(folder, voters):
             pass
-        Repairs(folder).prepare(damage.value)
+        DatabaseRepairs(folder).prepare(damage.value)
         with opened(folder, voters) as (log, _):
             assert log.read(6, 50, 10**6) == (entries[5:] if voters == [ME] else []), at
             assert not log.is_whole()
 
 
 def test_an_interrupted_force_quorum_must_be_ended_first(folder):
-    (folder / NEXT_NAME).touch()
+    (folder / NEXT_LOG_NAME).touch()
     advice = "interrupted here → run 'dfs-core recovery force-quorum' again"
     with pytest.raises(StoreError, match=advice), opened(folder, []):
         pass
@@ -161,7 +161,7 @@ def test_a_missing_catalog_whose_entries_were_compacted_must_come_from_another_n
     log.close()
     remove(folder, "catalog")
     for index in (3, 1):
-        with pytest.raises(CatalogWanted) as wanted, opened(folder, []):
+        with pytest.raises(CatalogMissing) as wanted, opened(folder, []):
             pass
         assert wanted.value.index == index
         remove(folder, "log")
@@ -177,9 +177,9 @@ def test_an_impossibly_high_term_counts_as_damage(folder):
 
 def test_a_damaged_file_is_kept_and_a_failing_disk_ends_the_node(folder):
     now = 0.0
-    repairs = Repairs(folder, lambda: now)
+    repairs = DatabaseRepairs(folder, lambda: now)
     damage = FileDamaged(str(folder / "catalog.sqlite"), "a page")
-    repairs.prepare(StartAgain())
+    repairs.prepare(RestartRequired())
     for _ in range(REPAIRS_MAX):
         (folder / "catalog.sqlite").write_bytes(b"damaged")
         repairs.prepare(damage)
@@ -195,8 +195,8 @@ def test_a_damaged_file_is_kept_and_a_failing_disk_ends_the_node(folder):
 
 def test_damage_is_found_in_the_errors_of_all_tasks():
     damage = FileDamaged("a", "b")
-    assert cause_of(ExceptionGroup("", [ValueError(), ExceptionGroup("", [damage])])) is damage
-    assert cause_of(ExceptionGroup("", [StoreError()])) is None
+    assert restart_cause(ExceptionGroup("", [ValueError(), ExceptionGroup("", [damage])])) is damage
+    assert restart_cause(ExceptionGroup("", [StoreError()])) is None
 
 
 A, B, C, D = (NodeId(letter * 32) for letter in (b"a", b"b", b"c", b"d"))
@@ -270,7 +270,7 @@ async def test_a_node_that_differs_from_most_others_is_wrong_and_if_a_rebuild_do
         await bench.told(b"x", b"x")
     (alarm,) = await bench.told(b"x", b"x", index=8)
     assert "on one side only" in alarm
-    bench.clock.advance(ONCE_IN_S)
+    bench.clock.advance(REBUILD_INTERVAL_S)
     with pytest.raises(FileDamaged):
         await bench.told(b"x", b"x")
 
@@ -288,7 +288,7 @@ async def test_two_sound_catalogs_that_differ_are_reported_until_they_agree(benc
     assert bench.checks == 1
     await bench.told(b"x", index=8)
     assert bench.checks == 1, "reading all rows takes long, and the others store on"
-    bench.clock.advance(CHECK_S)
+    bench.clock.advance(SCAN_INTERVAL_S)
     await bench.told(b"x", index=8)
     assert bench.checks == 2
     assert await bench.told(b"own", index=9) == []

@@ -22,8 +22,8 @@ from dfs_core.encoding.peer_messages import (
 from dfs_core.errors import NotAllowed, StaleLayout
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.members import MemberList
-from dfs_core.server.api.dispatch import ALLOWED_BEHIND, LEVEL_WAIT_S, Dispatcher, answers
-from dfs_core.server.api.status import ask_elsewhere
+from dfs_core.server.api.dispatch import ALLOWED_BEHIND, CATCH_UP_TIMEOUT_S, Dispatcher, answers
+from dfs_core.server.api.status import redirect_to_full_node
 from dfs_core.transport.hello import Hello
 from tests.support.clock import ManualClock
 
@@ -82,7 +82,7 @@ async def test_only_changes_of_a_peer_that_is_ahead_wait(desk):
 async def test_a_peer_that_is_ahead_waits_until_this_node_has_caught_up_or_is_refused_as_stale(desk):
     waiting = asyncio.create_task(desk.dispatcher.handle(from_peer(Propose([b""]), 11)))
     await desk.clock.sleeping()
-    desk.clock.advance(LEVEL_WAIT_S)
+    desk.clock.advance(CATCH_UP_TIMEOUT_S)
     with pytest.raises(StaleLayout, match=r"10.*11"):
         await waiting
     assert desk.answered == []
@@ -102,17 +102,17 @@ def test_a_vault_names_full_nodes_that_can_answer():
         for place, (letter, role) in enumerate(((b"a", "full"), (b"b", "full"), (b"v", "vault")))
     ]
     members = MemberList(MembersKnown(1, 3, records))
-    assert ask_elsewhere(facts, members) == (
+    assert redirect_to_full_node(facts, members) == (
         "n4 is a vault: it holds only encrypted chunks; use a full node"
         f" ({'61' * 6} at 10.0.0.0:7420, {'62' * 6} at 10.0.0.1:7420)"
     )
     facts.role = "full"
-    assert ask_elsewhere(facts, members) == ""
+    assert redirect_to_full_node(facts, members) == ""
 
 
 async def test_a_request_without_handler_is_refused_with_a_hint(desk):
     with pytest.raises(NotAllowed, match=r"GetStatus.*full node"):
         await desk.dispatcher.handle(FakeExchange(GetStatus()))
-    vault = Dispatcher(applied=lambda: 0, clock=desk.clock, instead=lambda: "it is a vault")
+    vault = Dispatcher(applied=lambda: 0, clock=desk.clock, redirection=lambda: "it is a vault")
     with pytest.raises(NotAllowed, match=r"^it is a vault$"):
         await vault.handle(FakeExchange(GetStatus()))

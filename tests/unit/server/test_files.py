@@ -11,7 +11,7 @@ import msgspec
 import pytest
 from blake3 import blake3
 
-from dfs_core.client.batch import SHORT_BYTES
+from dfs_core.client.batch import IN_REQUEST_BYTES_MAX
 from dfs_core.encoding.control_messages import (
     EventsDropped,
     FileVersion,
@@ -22,7 +22,7 @@ from dfs_core.encoding.control_messages import (
     StoreFiles,
 )
 from dfs_core.errors import Cancelled, FileChanged, FileUnusable, InvalidInput, KeyNotFound, PeerUnreachable
-from dfs_core.limits import COPIES_MAX, FILE_BYTES_MAX, GROUP_BYTES_MAX, INLINE_BYTES_MAX, MIB
+from dfs_core.limits import BATCH_BYTES_MAX, COPIES_MAX, FILE_BYTES_MAX, INLINE_BYTES_MAX, MIB
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.events import EventBus
 from dfs_core.replication.files import batch_writer
@@ -120,8 +120,8 @@ async def test_contents_may_follow_their_descriptions(world):
 async def test_invalid_requests_start_no_transfer(world):
     two, key, id_ = [small(world, "1"), small(world, "2")], world.key("a"), b"i" * 16
     requests = [
-        *(StoreFiles(two, sizes) for sizes in ([1], [1, -1], [1, GROUP_BYTES_MAX])),
-        RetrieveFiles([FileVersion(key, 1)], GROUP_BYTES_MAX + 1),
+        *(StoreFiles(two, sizes) for sizes in ([1], [1, -1], [1, BATCH_BYTES_MAX])),
+        RetrieveFiles([FileVersion(key, 1)], BATCH_BYTES_MAX + 1),
         StoreFile("../key", id_, 1, 0, 0),
         StoreFile(key, b"short", 1, 0, 0),
         StoreFile(key, id_, -2, 0, 0),
@@ -361,7 +361,7 @@ async def test_copies_are_counted_for_their_holders_also_after_the_end(bus, tran
 
 async def test_ended_transfers_have_their_mean_rate_their_size_or_their_reason_and_are_forgotten(transfers, clock):
     stream = transfers.begin("store", "key", -1)
-    assert stream.facts().bytes_total == -1
+    assert stream.describe().bytes_total == -1
     clock.advance(2)
     stream.moved(8)
     stream.end("done")
@@ -374,15 +374,15 @@ async def test_ended_transfers_have_their_mean_rate_their_size_or_their_reason_a
     for number in range(ENDED_KEPT + 5):
         transfers.begin("retrieve", f"ended {number}", 1).end("done")
     first, *ended = transfers.listing()
-    assert (first.id, ended[0].key, len(ended)) == (running.facts().id, f"ended {ENDED_KEPT + 4}", ENDED_KEPT)
+    assert (first.id, ended[0].key, len(ended)) == (running.describe().id, f"ended {ENDED_KEPT + 4}", ENDED_KEPT)
     assert not transfers.cancel(ended[0].id) and not transfers.cancel("nonsense")
 
 
 async def test_small_files_that_a_program_stores_at_the_same_time_are_batched(world, monkeypatch):
     """Covers sizes from just above the limit for inline files up to the limit for batched requests."""
-    together = AsyncMock(side_effect=batch_writer.store_together)
-    monkeypatch.setattr(batch_writer, "store_together", together)
-    for size in (INLINE_BYTES_MAX + 1, SHORT_BYTES):
+    together = AsyncMock(side_effect=batch_writer.write_batch)
+    monkeypatch.setattr(batch_writer, "write_batch", together)
+    for size in (INLINE_BYTES_MAX + 1, IN_REQUEST_BYTES_MAX):
         contents = {world.key(f"{size}/{number}"): os.urandom(size) for number in range(40)}
         await asyncio.gather(*(world.client.store(key, data) for key, data in contents.items()))
         assert {key: await world.client.retrieve(key) for key in contents} == contents

@@ -16,7 +16,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
 from dfs_core.replication.events import EventBus
 from dfs_core.replication.log.members import MemberList, known_members
-from dfs_core.server.maintenance.health import LOOK_S, REPEAT_S, SHARE_S, SILENT_S, HealthBoard, HealthSharer
+from dfs_core.server.maintenance.health import CHECK_INTERVAL_S, REPEAT_S, SHARE_S, SILENT_S, HealthBoard, HealthSharer
 from tests.support.clock import ManualClock
 from tests.support.context import context
 from tests.world import CHUNK, answer_when
@@ -66,16 +66,20 @@ def report(term, number, state="HEALTHY", *reasons):
 def test_a_node_keeps_the_newest_report_and_a_vault_notices_when_reports_stop():
     clock = ManualClock(now=1000.0)
     board = HealthBoard(context(clock=clock))
-    assert (board.seen().age_s, board.seen().state) == (-1.0, "DEGRADED")
+    assert (board.current().age_s, board.current().state) == (-1.0, "DEGRADED")
     board.receive(report(3, 5, "DEGRADED", "why"))
     for late in (report(2, 99, "LOST"), report(3, 4, "LOST"), report(9, 9, "nonsense")):
         board.receive(late)
     clock.advance(SILENT_S - 1)
-    assert (board.seen().state, board.seen().reasons, board.seen().age_s) == ("DEGRADED", ["why"], SILENT_S - 1)
+    assert (board.current().state, board.current().reasons, board.current().age_s) == (
+        "DEGRADED",
+        ["why"],
+        SILENT_S - 1,
+    )
     clock.advance(1)
-    assert board.seen().state == "AT RISK" and "no leader has reported" in board.seen().reasons[0]
+    assert board.current().state == "AT RISK" and "no leader has reported" in board.current().reasons[0]
     board.receive(report(4, 1))
-    assert (board.seen().state, board.seen().report.term) == ("HEALTHY", 4)
+    assert (board.current().state, board.current().report.term) == ("HEALTHY", 4)
 
 
 @pytest.mark.parametrize(
@@ -97,7 +101,7 @@ async def test_watchers_are_notified_of_changes_only(assumed, states, recorded):
         await clock.sleeping()
         assumed = ""
         board.receive(report(3, number, state, "why"))
-        clock.advance(LOOK_S)
+        clock.advance(CHECK_INTERVAL_S)
         await asyncio.sleep(0)
     running.cancel()
     events.publish(last := HealthChanged("", "", []))
@@ -115,11 +119,11 @@ async def test_watchers_are_notified_of_changes_only(assumed, states, recorded):
 
 def test_a_changed_report_is_sent_within_a_second_and_an_equal_one_rarely():
     clock, up, told = ManualClock(now=1000.0), {OTHER}, list[NodeId]()
-    totals = Totals(chunks=4, found={3: 4})
+    totals = Totals(chunks=4, by_copies={3: 4})
     everybody = (ME, OTHER, VAULT)
     members = known_members(1, 3, [Member(node, b"", "full", "", 1 << 40, "joined", (), 0) for node in everybody])
     peers = SimpleNamespace(alive=lambda: frozenset(up), notify=lambda node, _: told.append(node))
-    audit = SimpleNamespace(totals=lambda: totals, counting=lambda: everybody)
+    audit = SimpleNamespace(totals=lambda: totals, counted_nodes=lambda: everybody)
     board = HealthBoard(context(clock=clock))
     here = context(node=ME, members=MemberList(members), peers=peers, clock=clock, consensus=SimpleNamespace(term=3))
     sharer = HealthSharer(here, board, without_space=list)
@@ -131,12 +135,12 @@ def test_a_changed_report_is_sent_within_a_second_and_an_equal_one_rarely():
         return list(told)
 
     assert sent(0.0) == [OTHER]
-    assert (board.seen().report.copies_found, board.seen().report.term) == ([0, 0, 0, 4], 3)
+    assert (board.current().report.copies_found, board.current().report.term) == ([0, 0, 0, 4], 3)
     assert (sent(0.2), sent(SHARE_S), sent(REPEAT_S)) == ([], [], [OTHER])
     up.add(VAULT)
     assert sent(SHARE_S) == [OTHER, VAULT], "who has just come gets it soon"
-    totals = Totals(chunks=4, found={3: 3, 2: 1}, under=1, left=1, left_bytes=10)
+    totals = Totals(chunks=4, by_copies={3: 3, 2: 1}, under_chunks=1, left=1, left_bytes=10)
     assert (sent(SHARE_S / 2), sent(SHARE_S / 2)) == ([], [OTHER, VAULT])
-    assert board.seen().report.repair.left == 1
-    totals = Totals(uncounted_buckets=7, left=5, left_bytes=50)
-    assert sent(SHARE_S) and board.seen().report.repair == Repair(), "an incomplete count shows no progress"
+    assert board.current().report.repair.left == 1
+    totals = Totals(uncounted_partitions=7, left=5, left_bytes=50)
+    assert sent(SHARE_S) and board.current().report.repair == Repair(), "an incomplete count shows no progress"

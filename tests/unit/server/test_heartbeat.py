@@ -14,9 +14,9 @@ from dfs_core.limits import COPIES_DEFAULT, PING_INTERVAL_S
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
 from dfs_core.replication.log.members import MemberList, known_members
-from dfs_core.server.api.node_names import NameBook
+from dfs_core.server.api.node_names import NameRegistry
 from dfs_core.server.members.addresses import AddressBook
-from dfs_core.server.members.heartbeat import TOLD_AT_ONCE, Heartbeat, PeerRecords, remembered_members
+from dfs_core.server.members.heartbeat import ROUTINE_RECIPIENTS, Heartbeat, PeerRecords, load_members
 from tests.support.clock import ManualClock
 from tests.support.context import context
 from tests.world import until
@@ -69,7 +69,7 @@ class World:
         heartbeat = Heartbeat(
             context(peers=self, members=self.members, clock=self.clock),
             book=self.book,
-            names=NameBook(),
+            names=NameRegistry(),
             report=self.report,
             follows_log=lambda: self.follows_log,
         )
@@ -119,7 +119,7 @@ async def test_in_large_clusters_reports_go_to_a_few_peers_in_turn():
     async with crowd.beating(follows_log=True):
         assert len(crowd.told) == 25, "the first report is an event"
         rounds = [await crowd.told_by_a_beat() for _ in range(5)]
-    assert [len(told) for told in rounds] == [TOLD_AT_ONCE] * 5
+    assert [len(told) for told in rounds] == [ROUTINE_RECIPIENTS] * 5
     heard = [node for told in rounds for node in told]
     assert {heard.count(node) for node in crowd.up} == {2}
 
@@ -138,8 +138,8 @@ async def test_in_large_clusters_urgent_reports_go_to_all_peers(news, urgent):
     crowd = Crowd()
     async with crowd.beating(follows_log=True):
         crowd.news = news
-        assert len(await crowd.told_by_a_beat()) == (25 if urgent else TOLD_AT_ONCE)
-        assert len(await crowd.told_by_a_beat()) == TOLD_AT_ONCE, "a repeated report is no event"
+        assert len(await crowd.told_by_a_beat()) == (25 if urgent else ROUTINE_RECIPIENTS)
+        assert len(await crowd.told_by_a_beat()) == ROUTINE_RECIPIENTS, "a repeated report is no event"
 
 
 async def test_in_large_clusters_a_silent_peer_is_reported_to_all():
@@ -208,13 +208,13 @@ def signed(identity):
 
 
 async def test_members_and_their_addresses_survive_a_restart(state):
-    assert remembered_members(state) == MembersKnown(0, COPIES_DEFAULT, [])
+    assert load_members(state) == MembersKnown(0, COPIES_DEFAULT, [])
     known = MembersKnown(7, 2, [record(1)])
-    kept = PeerRecords(ME.node_id, state, AddressBook([], lambda node, addresses: None), NameBook())
-    kept.keep_members(MembersKnown(0, 3, []))  # from a node that knows nothing yet
-    kept.keep_members(known)
+    kept = PeerRecords(ME.node_id, state, AddressBook([], lambda node, addresses: None), NameRegistry())
+    kept.on_members(MembersKnown(0, 3, []))  # from a node that knows nothing yet
+    kept.on_members(known)
     for address in (signed(ME), b"nonsense", signed(OTHER)):
-        kept.hear_address(address)
+        kept.on_address_record(address)
     await until(lambda: bool(state.get("members") and state.address_records()))
-    assert remembered_members(state) == known
+    assert load_members(state) == known
     assert state.address_records() == [signed(OTHER)]

@@ -9,7 +9,7 @@ from blake3 import blake3
 
 from dfs_core.client import VersionChanged
 from dfs_core.client import client as client_module
-from dfs_core.client.batch import READ_BYTES
+from dfs_core.client.batch import FIND_CONTENT_BYTES_MAX
 from dfs_core.encoding.codec import CODECS
 from dfs_core.encoding.control_messages import ChunkHolders, FileVersion, KeyDetail, KeyEntry
 from dfs_core.errors import InvalidInput, KeyNotFound, NoMajority, Refused
@@ -337,7 +337,7 @@ async def test_concurrent_small_calls_are_batched(own_world, monkeypatch):
         await client.find("a//b")
     with pytest.raises(KeyNotFound):
         await client.find("k7")
-    monkeypatch.setattr(client_module, "FINDS", PROTOCOL_MAX + 1)  # an older node
+    monkeypatch.setattr(client_module, "PROTOCOL_FIND_FILES", PROTOCOL_MAX + 1)  # an older node
     assert (await client.find("k8"))[1] == b""
 
 
@@ -348,17 +348,20 @@ async def test_the_content_of_a_short_file_comes_with_its_entry(own_world, gathe
     client = own_world.client
     if gathers:
         await client.gather()
-    for size in (0, 1, INLINE_BYTES_MAX, INLINE_BYTES_MAX + 1, READ_BYTES, READ_BYTES + 1):
+    for size in (0, 1, INLINE_BYTES_MAX, INLINE_BYTES_MAX + 1, FIND_CONTENT_BYTES_MAX, FIND_CONTENT_BYTES_MAX + 1):
         data = os.urandom(size)
         await client.store(f"{size}", data)
         entry, content = await client.find(f"{size}", small=True)
-        assert (entry.size, content) == (size, data if size <= READ_BYTES else b"")
+        assert (entry.size, content) == (size, data if size <= FIND_CONTENT_BYTES_MAX else b"")
         assert (await client.find(f"{size}"))[1] == (data if size <= INLINE_BYTES_MAX else b"")
-    many = {f"many/{number}": os.urandom(READ_BYTES) for number in range(MESSAGE_BYTES_MAX // 2 // READ_BYTES + 4)}
+    many = {
+        f"many/{number}": os.urandom(FIND_CONTENT_BYTES_MAX)
+        for number in range(MESSAGE_BYTES_MAX // 2 // FIND_CONTENT_BYTES_MAX + 4)
+    }
     await asyncio.gather(*(client.store(key, data) for key, data in many.items()))
     found = await asyncio.gather(*(client.find(key, small=True) for key in many))
     assert all(content in (b"", many[entry.key]) for entry, content in found)
-    assert sum(content != b"" for _, content in found) >= MESSAGE_BYTES_MAX // 2 // READ_BYTES
+    assert sum(content != b"" for _, content in found) >= MESSAGE_BYTES_MAX // 2 // FIND_CONTENT_BYTES_MAX
 
 
 async def test_keys_are_found_although_a_content_is_slow_to_arrive(world, monkeypatch):
@@ -367,14 +370,14 @@ async def test_keys_are_found_although_a_content_is_slow_to_arrive(world, monkey
     await world.client.store(key, b"x" * 5000)
     window.overdraw(1 << 40)
     assert (await world.client.find(key, small=True))[1] == b"x" * 5000
-    window.give_back(1 << 40)
+    window.release(1 << 40)
 
     @asynccontextmanager
     async def hang(*_):
         await asyncio.Event().wait()
         yield
 
-    monkeypatch.setattr(files_api, "read_together", hang)
+    monkeypatch.setattr(files_api, "read_opened_batch", hang)
     monkeypatch.setattr(files_api, "PREFETCH_TIMEOUT_S", 0.01)
     entry, content = await world.client.find(key, small=True)
     assert (entry.size, content) == (5000, b"")

@@ -11,7 +11,7 @@ from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import InvalidInput, Refused, StaleLayout
 from dfs_core.limits import GIB
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.server.api.settings import AgreedSettings
+from dfs_core.server.api.settings import SharedSettings
 from tests.world import CHUNK, World, answer_when, recorded, status_when, until
 
 pytestmark = pytest.mark.usefixtures("hurried")
@@ -96,7 +96,7 @@ def report(node: int, role: str, applied: int, repair_bytes_s: int) -> NodeRepor
 
 def test_a_vault_follows_the_full_node_that_has_read_furthest():
     reports = list[NodeReport]()
-    agreed = AgreedSettings(lambda: reports)
+    agreed = SharedSettings(lambda: reports)
     assert (agreed.repair_bytes_s, agreed.scrub_ms) == (0, SETTINGS["scrub_ms"].default)
     reports += [report(1, "full", 5, 100), report(2, "full", 9, 200), report(3, "vault", 99, 300)]
     assert (agreed.repair_bytes_s, agreed.scrub_ms) == (200, 2000)

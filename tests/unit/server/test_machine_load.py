@@ -7,7 +7,7 @@ import pytest
 
 from dfs_core.encoding.control_messages import Load
 from dfs_core.server import machine_load
-from dfs_core.server.machine_load import LoadMeter, steady
+from dfs_core.server.machine_load import LoadMeter, with_hysteresis
 from tests.support.clock import ManualClock
 
 MIB = 1 << 20
@@ -68,8 +68,8 @@ def test_the_load_is_the_growth_of_the_counters_since_the_last_measurement(monke
 def test_small_fluctuations_do_not_change_the_reported_load():
     told, heard = -1, set()
     for measured in (4, 7, 3, 8, 5, 6, 3, 7):
-        told = steady(told, measured, 5)
+        told = with_hysteresis(told, measured, 5)
         heard.add(told)
     assert heard == {4}
-    assert steady(told, 30, 5) == 30
-    assert steady(30, 1, 5) == 0
+    assert with_hysteresis(told, 30, 5) == 30
+    assert with_hysteresis(30, 1, 5) == 0

@@ -16,11 +16,11 @@ from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown, Redeem
 from dfs_core.errors import InvalidInput, NoMajority, NotAllowed, NotLeader, PeerError, Refused, StoreFull
 from dfs_core.limits import INVITATION_EXPIRES_S_MAX, UPTIME_SAVE_PERIOD_S
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import LEVEL
+from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.replication.log.admission import TimedInvitations
 from dfs_core.replication.log.members import MemberList
-from dfs_core.server.api.node_names import NameBook
-from dfs_core.server.members.membership import NAMED_MAX, ClusterApi, Removal
+from dfs_core.server.api.node_names import NameRegistry
+from dfs_core.server.members.membership import NAMED_MAX, ClusterApi, RemovalCheck
 from tests.support.context import context
 from tests.world import CHUNK, recorded
 
@@ -80,15 +80,15 @@ def member(node, role, state="joined", capacity=1):
 def removal(only_on=None, *, copies=3, stored=True, others=(), needed=ME):
     records = [member(ME, "full"), member(OTHER, "full"), member(OPERATOR, "operator"), *others]
     members = MemberList(MembersKnown(1, copies, records))
-    return Removal(
+    return RemovalCheck(
         context(
             node=ME,
             members=members,
-            catalog=SimpleNamespace(keeps_files=lambda: stored),
+            catalog=SimpleNamespace(has_files=lambda: stored),
             consensus=SimpleNamespace(majority_alive=lambda without=None: without != needed),
             peers=SimpleNamespace(alive=lambda: frozenset({OTHER})),
         ),
-        NameBook(members),
+        NameRegistry(members),
         only_on,
     )
 
@@ -142,14 +142,14 @@ async def test_a_node_that_may_have_last_copies_is_removed_by_force_only(answer,
 def test_members_and_operators_are_found_by_the_start_of_their_id():
     """No list of nodes contains operators, but the owner of a stolen laptop must be able to remove one."""
     who = removal(others=[member(THIRD, "vault")])
-    assert who.named(OTHER.short) == OTHER
-    assert who.named(str(OPERATOR).upper()) == OPERATOR
+    assert who.resolve(OTHER.short) == OTHER
+    assert who.resolve(str(OPERATOR).upper()) == OPERATOR
     with pytest.raises(InvalidInput, match="'0101' matches 2 members"):
-        who.named("0101")
+        who.resolve("0101")
     with pytest.raises(InvalidInput, match="no node is called '01'"):
-        who.named("01")  # it may be the name of a node that was removed
+        who.resolve("01")  # it may be the name of a node that was removed
     with pytest.raises(InvalidInput, match=f"operators are {OPERATOR.short}"):
-        who.named("attic")
+        who.resolve("attic")
 
 
 HASH = b"h" * 32
@@ -186,18 +186,18 @@ async def test_an_invitation_lasts_as_long_as_promised_and_running_time_is_count
 async def test_without_unused_invitations_nothing_is_written_and_a_crash_does_not_extend_a_later_one(
     state, invitations, clock, monkeypatch
 ):
-    monkeypatch.setattr(state, "pass_time", Mock(side_effect=state.pass_time))
+    monkeypatch.setattr(state, "add_running_time", Mock(side_effect=state.add_running_time))
     invitations.issue_invitation(HASH, "full", 1e6)
-    invitations.used(HASH)
+    invitations.mark_used(HASH)
     for _ in range(100):
         await clock.sleeping()
         clock.advance(1000)
     await clock.sleeping()
-    assert state.pass_time.call_count == 1
+    assert state.add_running_time.call_count == 1
     later = b"l" * 32
     invitations.issue_invitation(later, "full", 60.0)
     assert TimedInvitations(state, clock).invitation_role(later) == "full"
-    state.pass_time(60.0)
+    state.add_running_time(60.0)
     assert TimedInvitations(state, clock).invitation_role(later) is None
     assert TimedInvitations(state, clock).invitation_role(HASH) == "full", "its member may ask again"
 
@@ -225,7 +225,7 @@ async def test_time_that_passes_during_a_save_is_not_lost(invitations, clock, mo
 async def test_a_full_disk_only_delays_saving_the_running_time(state, invitations, clock, monkeypatch):
     invitations.issue_invitation(HASH, "full", 2 * UPTIME_SAVE_PERIOD_S + 1)
     passed = Mock(side_effect=[StoreFull("the disk is full"), None])
-    monkeypatch.setattr(state, "pass_time", passed)
+    monkeypatch.setattr(state, "add_running_time", passed)
     for _ in range(2):
         await clock.sleeping()
         clock.advance(UPTIME_SAVE_PERIOD_S)
@@ -281,7 +281,7 @@ async def test_a_node_is_admitted_as_it_was_invited_and_describes_itself(admissi
     assert (spent, invitation.role) == (invitation.secret_hash, role)
     described = joiner.node_id.digest, joiner.certificate, role, "attic", capacity, "joined", ["10.0.0.2:7420"]
     assert member == MemberRecord(*described, witness=invited_as == "witness")
-    await admission.admit(member, spent, LEVEL)
+    await admission.admit(member, spent, FEATURE_LEVEL)
     welcome = admission.welcome(member)
     (listed,) = (each for each in welcome.members if each.node == member.node)
     assert (welcome.role, listed.capacity, listed.witness) == (role, capacity, member.witness)
@@ -289,7 +289,7 @@ async def test_a_node_is_admitted_as_it_was_invited_and_describes_itself(admissi
     assert role != "full" or ClusterSecrets.decode(welcome.secrets).epochs
     stranger, _ = admission.check(request(invitation, Identity.generate()))
     with pytest.raises(NotAllowed, match="another"):
-        await admission.admit(stranger, spent, LEVEL)
+        await admission.admit(stranger, spent, FEATURE_LEVEL)
 
 
 def test_only_a_proof_for_this_invitation_and_key_is_accepted(admission):

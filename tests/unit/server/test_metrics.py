@@ -9,7 +9,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from dfs_core.encoding.admin_messages import Repair, WorkerStatus
 from dfs_core.encoding.control_messages import NodeStatus
 from dfs_core.errors import DfsError, StoreError
-from dfs_core.server.api.metrics import FIGURES, MetricsServer, Seen, text_of
+from dfs_core.server.api.metrics import METRICS, MetricsServer, Scrape, render_metrics
 
 DOCUMENT = Path(__file__).parents[3] / "docs" / "metrics.md"
 WORKERS = [WorkerStatus("resync", "busy", False, 0.0, 7, -1.0, 5, 0, 0.0, 0.0)]
@@ -50,7 +50,7 @@ def test_metrics_have_the_values_of_status_and_workers(status):
     now = msgspec.structs.replace(
         status, health="AT RISK", copies_found=[0, 2, 3], under_chunks=2, repair=Repair(4, 3, 30, 10.0, 3.0), damaged=6
     )
-    families = text_string_to_metric_families(text_of(Seen(now, WORKERS)).decode())
+    families = text_string_to_metric_families(render_metrics(Scrape(now, WORKERS)).decode())
     samples = {(sample.name, *sample.labels.values()): sample.value for family in families for sample in family.samples}
     names = "health", "short_chunks", "repair_left_copies", "repair_eta_seconds", "node_damaged_total"
     assert [samples[f"dfs_{name}",] for name in names] == [2, 2, 3, 3, 6]
@@ -61,9 +61,9 @@ def test_metrics_have_the_values_of_status_and_workers(status):
 def test_the_document_lists_exactly_the_metrics():
     rows = [line for line in DOCUMENT.read_text(encoding="utf-8").splitlines() if line.startswith("| `")]
     assert rows == [
-        f"| `{name}{'_total' if figure.counts else ''}` | {figure.label} "
-        f"| {'counter' if figure.counts else 'gauge'} | {figure.means} |"
-        for name, figure in FIGURES.items()
+        f"| `{name}{'_total' if figure.is_counter else ''}` | {figure.label} "
+        f"| {'counter' if figure.is_counter else 'gauge'} | {figure.description} |"
+        for name, figure in METRICS.items()
     ]
 
 

@@ -8,7 +8,7 @@ from dfs_core.errors import InvalidInput, Refused
 from dfs_core.model.member import Member
 from dfs_core.replication.log.members import MemberList, known_members
 from dfs_core.server.api import node_names
-from dfs_core.server.api.node_names import NameBook, choose_name, kept_names, name_at_start
+from dfs_core.server.api.node_names import NameRegistry, choose_name, name_at_start, saved_name_records
 from tests.world import status_when
 
 ANNA, BERT, STRANGER = (Identity.from_seed(bytes([number]) * 32) for number in (1, 2, 3))
@@ -34,7 +34,7 @@ def test_a_record_survives_its_encoding_and_any_change_is_noticed():
 
 
 def test_only_newer_names_that_their_owner_signed_are_taken_over():
-    book = NameBook(members_of(ANNA, BERT))
+    book = NameRegistry(members_of(ANNA, BERT))
     book.sign_own(ANNA, "attic", 4)
     assert book.receive(said(BERT, "cellar", 5)) is True
     assert book.receive(said(BERT, "cellar", 6)) is False, "nothing new to save"
@@ -47,7 +47,7 @@ def test_only_newer_names_that_their_owner_signed_are_taken_over():
 
 def test_names_follow_the_member_list():
     members = members_of(ANNA, BERT)
-    book = NameBook(members)
+    book = NameRegistry(members)
     book.sign_own(ANNA, "nas", 1)
     book.receive(said(BERT, "nas"))
     assert book.label(ANNA.node_id) == f"nas-{str(ANNA.node_id)[:4]}"
@@ -58,7 +58,7 @@ def test_names_follow_the_member_list():
 
 def test_a_strange_name_is_cleaned_and_strangers_cannot_fill_the_memory(monkeypatch):
     monkeypatch.setattr(node_names, "RECORDS_MAX", 2)
-    book = NameBook(members_of(ANNA, BERT))
+    book = NameRegistry(members_of(ANNA, BERT))
     book.sign_own(ANNA, "attic", 1)
     assert book.receive(said(BERT, "\x1b[2J; rm -rf ~")) is True
     assert book.label(BERT.node_id) == "2J--rm--rf"
@@ -67,11 +67,11 @@ def test_a_strange_name_is_cleaned_and_strangers_cannot_fill_the_memory(monkeypa
 
 
 def test_names_survive_a_restart(state):
-    book = NameBook(members_of(ANNA, BERT))
+    book = NameRegistry(members_of(ANNA, BERT))
     book.receive(said(BERT, "cellar"))
-    assert kept_names(state) == []
+    assert saved_name_records(state) == []
     state.put(node_names.NAMES_NAME, book.to_save())
-    again = NameBook(members_of(ANNA, BERT), kept_names(state))
+    again = NameRegistry(members_of(ANNA, BERT), saved_name_records(state))
     assert again.label(BERT.node_id) == "cellar"
 
 

@@ -20,8 +20,8 @@ from dfs_core.client import (
 )
 from dfs_core.encoding.admin_messages import CreateAccess
 from dfs_core.encoding.control_messages import Invite
-from dfs_core.encoding.messages import ALL_MESSAGES, right_for, senders_of, tag_of
-from dfs_core.model.layout import LIMITS_RIGHTS
+from dfs_core.encoding.messages import ALL_MESSAGES, permission_for, senders_of, tag_of
+from dfs_core.model.layout import LEVEL_PERMISSIONS
 from dfs_core.server.cluster_join import join
 from tests.world import until
 
@@ -126,7 +126,7 @@ async def test_an_operator_is_listed_with_its_permission_its_inviter_and_when_it
     boss = await enter("boss", "")
     helper = await enter("helper", "read", by=boss)
     await helper.status()
-    await until(lambda: node.full.catalog.level() == LIMITS_RIGHTS)
+    await until(lambda: node.full.catalog.level() == LEVEL_PERMISSIONS)
     listed = {one.name: one for one in await client.operators()}
     assert {name: one.can for name, one in listed.items()} == {"boss": "manage", "helper": "read"}
     assert listed["helper"].invited_by == listed["boss"].node
@@ -160,7 +160,7 @@ async def test_all_that_a_removed_operator_created_ends_with_it(node, client, en
 
 
 def test_every_request_of_operators_needs_a_known_permission():
-    needs = {tag_of(kind): right_for(kind) for kind in ALL_MESSAGES if "operator" in senders_of(kind)}
+    needs = {tag_of(kind): permission_for(kind) for kind in ALL_MESSAGES if "operator" in senders_of(kind)}
     assert set(needs.values()) == {"read", "store", "manage"}
     assert {tag for tag, right in needs.items() if right == "store"} == {
         *("store_file", "store_file_with", "describe_store", "store_files", "settle_store"),

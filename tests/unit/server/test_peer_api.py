@@ -30,7 +30,7 @@ from dfs_core.encoding.peer_messages import (
 )
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, DfsError, FenceBehind, InvalidInput, ProtocolError, StaleLayout
 from dfs_core.limits import ASK_CHUNKS_MAX, CONFIRM_CHUNKS_MAX, OWE_CHUNKS_MAX, SEALED_BYTES_MAX
-from dfs_core.model.ids import BUCKET_COUNT, Address
+from dfs_core.model.ids import PARTITION_COUNT, Address
 from dfs_core.replication.chunks import gc_fence
 from dfs_core.transport.mesh import send_bytes
 from tests.world import status_when, until
@@ -85,7 +85,7 @@ async def test_chunks_are_on_disk_when_the_holder_answers(world, store):
 
 
 async def test_a_holder_forwards_chunks_on_request(world, store):
-    owed = world.node.chunk_service.owed
+    owed = world.node.chunk_service.pending_copies
     for request in (StoreChunk(TEA.digest, 3), StoreChunk(TEA.digest, 3, pass_on=True)):
         before = owed.length()
         await ask(world, request, b"tea")
@@ -162,9 +162,9 @@ async def test_members_are_sent_to_nodes_with_an_older_list(world, peers):
 
 async def test_missing_and_misplaced_copies_are_noted_before_the_node_answers(world, store):
     healing, revision = world.node.chunk_service, world.node.full.context.members.revision
-    before, released = healing.owed.length(1, 1), healing.surplus.length
+    before, released = healing.pending_copies.length(1, 1), healing.surplus.length
     assert await ask(world, OweChunks(BOTH, bytes([1, 2]), revision=0)) == Done()
-    assert healing.owed.length(1, 1) == before + 1
+    assert healing.pending_copies.length(1, 1) == before + 1
     assert await ask(world, ReleaseChunks(TEA.digest, revision, 0)) == Done()
     assert healing.surplus.length == released + 1
     for wrong in (revision - 1, revision + 1):  # under another layout, a note would be dropped later
@@ -173,11 +173,11 @@ async def test_missing_and_misplaced_copies_are_noted_before_the_node_answers(wo
                 await ask(world, request)
     with pytest.raises(StaleLayout):
         await ask(world, OweChunks(MILK.digest, bytes([1]), revision=revision + 1))
-    assert (healing.owed.length(1, 1), healing.surplus.length) == (before + 1, released + 1)
+    assert (healing.pending_copies.length(1, 1), healing.surplus.length) == (before + 1, released + 1)
 
 
 async def test_inconsistent_requests_are_refused_and_nothing_is_stored(world, store, monkeypatch):
-    monkeypatch.setattr(gc_fence, "REACH_S", 0.01)
+    monkeypatch.setattr(gc_fence, "FENCE_WAIT_S", 0.01)
     too_many = bytes(32) * (max(ASK_CHUNKS_MAX, OWE_CHUNKS_MAX, CONFIRM_CHUNKS_MAX) + 1)
     refused: dict[type[DfsError], list[tuple[Message, bytes | None]]] = {
         ChunkCorrupt: [(StoreChunk(TEA.digest, 3), b"rot"), (StoreChunks(BOTH, [3, 4], 7), b"rotmilk")],
@@ -200,7 +200,7 @@ async def test_inconsistent_requests_are_refused_and_nothing_is_stored(world, st
             (StoreChunks(BOTH, [1, SEALED_BYTES_MAX], SEALED_BYTES_MAX + 1), b"teamilk"),
             *((FetchChunks(BOTH, size_max), None) for size_max in (0, SEALED_BYTES_MAX + 1)),
             *((AskChunks(addresses), None) for addresses in (b"x" * 31, b"x" * 33, too_many)),
-            *((AskBucket(bucket), None) for bucket in (-1, BUCKET_COUNT)),
+            *((AskBucket(bucket), None) for bucket in (-1, PARTITION_COUNT)),
             *((ConfirmChunks(addresses, 1), None) for addresses in (b"short", too_many)),
             *((OweChunks(addresses, b"\x01"), None) for addresses in (b"short", too_many, BOTH)),
             (ReleaseChunks(b"short", 1), None),

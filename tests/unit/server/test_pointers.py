@@ -15,7 +15,7 @@ from dfs_core.errors import InvalidInput, NotAllowed, Refused, StoreFull
 from dfs_core.limits import SNAPSHOTS_KEPT
 from dfs_core.model.ids import Address, ClusterId
 from dfs_core.replication.log.members import MemberList
-from dfs_core.server.recovery.service import PointerBook, PointersApi
+from dfs_core.server.recovery.service import PointerRegistry, PointersApi
 from dfs_core.store.node_state import NodeState
 from tests.support.context import context
 from tests.support.lost_cluster import LostCluster
@@ -55,13 +55,13 @@ class Kept:
     authorities: list[bytes] = field(default_factory=list)
     told: list[tuple[int, int]] = field(default_factory=list)
 
-    def book(self) -> PointerBook:
-        return PointerBook(
+    def book(self) -> PointerRegistry:
+        return PointerRegistry(
             self.state,
             CLUSTER,
             self.members,
-            authority_changed=self.authorities.append,
-            kept=lambda number, epoch: self.told.append((number, epoch)),
+            on_authority_changed=self.authorities.append,
+            on_saved=lambda number, epoch: self.told.append((number, epoch)),
         )
 
 

@@ -166,11 +166,11 @@ async def test_the_port_is_forwarded_while_the_node_runs(router, clock, mapping)
 
 @pytest.mark.parametrize("answer", ["<NewExternalIPAddress/>", "<Other>1</Other>", "<"])
 async def test_a_malformed_router_response_does_not_stop_the_node(router, mapping, answer):
-    assert await mapping.ask()
+    assert await mapping.renew()
     router.odd = answer
-    assert not await mapping.ask() and mapping.addresses == ()
+    assert not await mapping.renew() and mapping.addresses == ()
     router.odd = ""
-    assert await mapping.ask()
+    assert await mapping.renew()
 
 
 @pytest.mark.parametrize("host", ["::", "127.0.0.1", "::1"])
@@ -182,34 +182,34 @@ def test_a_node_that_no_router_can_reach_reports_it(host):
 async def test_ports_of_other_machines_stay_theirs(router, mapping):
     theirs = {PORT + number: (OTHER, PORT, LEASE_S) for number in range(PORTS_TRIED)}
     router.forwarded |= theirs
-    assert not await mapping.ask() and mapping.addresses == ()
+    assert not await mapping.renew() and mapping.addresses == ()
     router.forwarded[PORT + 2] = (HERE, PORT + 1, 0)  # of another node on this machine
     theirs |= {PORT + 2: (HERE, PORT + 1, 0)}
     del router.forwarded[PORT + 3]
-    assert await mapping.ask() and mapping.addresses == (f"1.2.3.4:{PORT + 3}",)
+    assert await mapping.renew() and mapping.addresses == (f"1.2.3.4:{PORT + 3}",)
     assert router.forwarded == theirs | {PORT + 3: (HERE, PORT, LEASE_S)}
 
 
 @pytest.mark.parametrize("conflict", [718, 729, 501])
 async def test_a_port_that_the_router_uses_itself_is_skipped(router, mapping, conflict, caplog):
     router.used, router.conflict = frozenset((PORT, PORT + 1)), conflict
-    assert await mapping.ask() and mapping.addresses == (f"1.2.3.4:{PORT + 2}",)
+    assert await mapping.renew() and mapping.addresses == (f"1.2.3.4:{PORT + 2}",)
     router.forwarded.clear()
     router.used = frozenset(range(PORT, PORT + PORTS_TRIED))
-    assert not await mapping.ask()
+    assert not await mapping.renew()
     assert ("501" if conflict == 501 else "are forwarded to other machines") in caplog.text
 
 
 async def test_a_router_may_support_only_permanent_mappings(router, mapping):
     router.permanent_only = True
-    assert await mapping.ask()
+    assert await mapping.renew()
     assert router.forwarded == {PORT: (HERE, PORT, 0)}
 
 
 @pytest.mark.parametrize("outside", ["10.0.0.2", "100.64.3.4", "", "0.0.0.0"])
 async def test_a_router_without_a_public_address_is_not_announced(router, mapping, outside, caplog):
     router.outside = outside
-    assert not await mapping.ask() and not await mapping.ask()
+    assert not await mapping.renew() and not await mapping.renew()
     assert mapping.addresses == () and router.forwarded == {}
     assert len(caplog.records) == 1, "it is said once"
 
@@ -235,13 +235,13 @@ def test_only_the_machine_that_responded_can_be_the_router(host, sender):
 async def test_a_router_cannot_send_the_node_elsewhere(router, monkeypatch):
     """By the addresses in its description, which the library may follow, or by a redirect."""
     known = await UpnpRouter.at(router.url)
-    await known.outer_address()
+    await known.external_address()
     elsewhere = router.url.replace(HERE, "localhost") + "call"  # stands for another machine
     with pytest.raises(UpnpConnectionError, match="another machine"):
         await RouterRequester(HERE).async_http_request(HttpRequest("POST", elsewhere, {}, ""))
     monkeypatch.setattr(router, "says", lambda *_: web.Response(status=307, headers={"location": elsewhere}))
     with pytest.raises(OSError):
-        await known.outer_address()
+        await known.external_address()
     assert router.asked == 2
 
 

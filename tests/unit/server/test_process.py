@@ -30,7 +30,7 @@ def test_a_node_prints_one_ready_line_and_stops_on_request(tmp_path, how):
 
 def test_a_repeated_warning_is_logged_every_ten_minutes_and_each_event():
     now = 0.0
-    passes = process.Repeats(lambda: now)
+    passes = process.RepeatedWarningFilter(lambda: now)
 
     def logged(text: str, level: int = logging.WARNING, name: str = "dfs_core.some.module") -> bool:
         return passes(logging.LogRecord(name, level, "", 0, "the disk: %s", (text,), None))

@@ -40,7 +40,9 @@ async def test_each_kind_frees_its_estimate_and_nothing_else_and_nothing_during_
 
     # After a forced recovery, a file that looks deleted may be one that only the lost nodes knew.
     with (
-        patch.object(own_world.node.full.recovery, "held", "nothing is deleted until 'dfs-core recovery lift'"),
+        patch.object(
+            own_world.node.full.recovery, "gc_pause_reason", "nothing is deleted until 'dfs-core recovery lift'"
+        ),
         pytest.raises(Refused, match="recovery lift"),
     ):
         await client.free("deleted")
@@ -80,7 +82,7 @@ BYTES = COUNT * (CHUNK + SEAL_OVERHEAD_BYTES)
 
 
 async def test_one_request_deletes_all_due_chunks_and_a_vault_holds_them(own_world, monkeypatch):
-    monkeypatch.setattr(gc, "CONDEMNED_AT_ONCE", 2)
+    monkeypatch.setattr(gc, "CONDEMN_BATCH_CHUNKS", 2)
     client, vault = own_world.client, await own_world.join()
     there = await own_world.client_of(vault)
     await client.set_worker("collect", "pause")
@@ -92,7 +94,7 @@ async def test_one_request_deletes_all_due_chunks_and_a_vault_holds_them(own_wor
     assert 86_000 < early.pending.next_s <= 86_400
     await client.change_setting("grace_ms", 0)
     assert await client.collect(dry_run=True) == CollectReported(COUNT, BYTES, PendingFree(COUNT, BYTES, next_s=0))
-    with patch.object(own_world.node.full.recovery, "held", "somebody forced a majority"):
+    with patch.object(own_world.node.full.recovery, "gc_pause_reason", "somebody forced a majority"):
         held_back = await client.collect()
         assert (held_back.off, held_back.pending.condemned_chunks) == ("somebody forced a majority", 0)
     assert (await client.collect()).chunks == COUNT

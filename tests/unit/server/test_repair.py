@@ -161,15 +161,15 @@ async def test_a_damaged_copy_is_quarantined_reported_and_replaced(own_world):
 
 
 async def test_copies_for_an_intermittent_node_are_queued_only_while_it_is_online(own_world):
-    client, laptop, owed = own_world.client, await own_world.join(), own_world.node.chunk_service.owed
+    client, laptop, owed = own_world.client, await own_world.join(), own_world.node.chunk_service.pending_copies
     await client.set_worker("resync", "pause")
 
     async def comes_and_goes(away_s: int) -> None:
         await client.change_layout([MemberChange(str(laptop.node_id), away_s=away_s)])
-        await until(lambda: bool(own_world.node.full.context.members.layout.guests) is (away_s > 0))
+        await until(lambda: bool(own_world.node.full.context.members.layout.intermittent) is (away_s > 0))
 
     async def waiting(content: bytes) -> int:
-        own_world.node.chunk_service.pass_on([Address.of(content)], None)
+        own_world.node.chunk_service.forward_chunks([Address.of(content)], None)
         await owed.flush()
         return owed.length()
 
@@ -183,11 +183,11 @@ async def test_copies_for_an_intermittent_node_are_queued_only_while_it_is_onlin
 
 async def test_repair_forgets_what_is_deleted_everywhere(own_world):
     """A vault that holds such chunks would give them back."""
-    client, owed = own_world.client, own_world.node.chunk_service.owed
+    client, owed = own_world.client, own_world.node.chunk_service.pending_copies
     await client.set_worker("resync", "pause")
     await client.store("a", bytes(CHUNK))
     (address,) = own_world.chunks[own_world.node.node_id].chunks
-    await owed.owe_here([address], [0])
+    await owed.add_local([address], [0])
     await client.remove("a", purge=True)
     await client.free("deleted")
     await until(lambda: not own_world.chunks[own_world.node.node_id].chunks)
@@ -209,7 +209,7 @@ async def test_a_full_disk_is_reported_until_there_is_enough_space_again(own_wor
         await until(lambda: len(looks) > seen + 1)
         return (await client.status()).alarms
 
-    monkeypatch.setattr(chunk_service, "LOOK_S", 0.01)
+    monkeypatch.setattr(chunk_service, "CHECK_INTERVAL_S", 0.01)
     monkeypatch.setattr(DiskReserve, "adjust", adjust)
     watcher = own_world.node.events.subscribe()
     assert await after_a_look() == []

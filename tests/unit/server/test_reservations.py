@@ -83,8 +83,8 @@ async def test_the_last_free_space_is_reserved_only_once(own_world):
 
 
 async def test_an_upload_waits_while_the_chunks_of_a_cancelled_one_are_deleted(own_world, monkeypatch):
-    known = FileWriter.known
-    monkeypatch.setattr(FileWriter, "known", lambda self, found: time.sleep(0.5) or known(self, found))
+    known = FileWriter.known_chunks
+    monkeypatch.setattr(FileWriter, "known_chunks", lambda self, found: time.sleep(0.5) or known(self, found))
     await fill(own_world)
     first = asyncio.create_task(own_world.client.store_stream(parts(CAPACITY * 3 // 4), "one", size=CAPACITY * 7 // 8))
     await until(lambda: chunks(own_world) > CAPACITY // MIB // 2)

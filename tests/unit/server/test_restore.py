@@ -19,16 +19,16 @@ from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown
 from dfs_core.errors import ChunkNotFound, DfsError, InvalidInput, NotFound, PeerUnreachable, StoreError
 from dfs_core.limits import SNAPSHOTS_KEPT
 from dfs_core.model.ids import Address, ClusterId, NodeId
-from dfs_core.replication.snapshot_pointers import PointerBook
+from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.server.cluster_init import init
 from dfs_core.server.config import IDENTITY_NAME
 from dfs_core.server.recovery import restore_drill, service
 from dfs_core.server.recovery.keyring import Keyring
-from dfs_core.server.recovery.restore import ClusterLives, drill, restore, restore_secrets
+from dfs_core.server.recovery.restore import ClusterAlive, drill, restore, restore_secrets
 from dfs_core.server.recovery.surviving_nodes import Survivor, Survivors
-from dfs_core.server.recovery.vault_snapshots import ROOTS_AT_ONCE, Places, VaultSnapshots
+from dfs_core.server.recovery.vault_snapshots import FETCH_CONCURRENCY, VaultSnapshots, VaultSources
 from dfs_core.server.recovery.vault_sources import Arrival
-from dfs_core.store.data_dir import DataFolder
+from dfs_core.store.data_dir import DataDir
 from dfs_core.transport.link import Link
 from dfs_core.transport.mesh import DialResult
 from tests.support.lost_cluster import LostCluster
@@ -37,7 +37,7 @@ from tests.world import until
 
 @pytest.fixture
 async def cluster(tmp_path, monkeypatch):
-    monkeypatch.setattr(service, "LOOK_S", 0.05)  # the vault notices a restored node at once
+    monkeypatch.setattr(service, "CHECK_INTERVAL_S", 0.05)  # the vault notices a restored node at once
     async with LostCluster(tmp_path) as made:
         yield made
 
@@ -82,7 +82,7 @@ async def test_the_reason_for_skipping_the_newest_snapshot_is_reported(cluster, 
     other = msgspec.structs.replace(
         vault, node=silent.node_id.digest, certificate=silent.certificate, addresses=["127.0.0.1:1"]
     )
-    pointer = cluster.full.full.recovery.book.pointers[0]
+    pointer = cluster.full.full.recovery.pointers.pointers[0]
     identity = Identity.from_pem((cluster.place / "identity" / IDENTITY_NAME).read_bytes())
     nowhere = SnapshotPointer(pointer.cluster, 1, 0, 2, pointer.taken_at + 5, Address(b"n" * 32), 100, 100, b"").signed(
         identity
@@ -99,7 +99,7 @@ async def test_the_reason_for_skipping_the_newest_snapshot_is_reported(cluster, 
     made = await restored(cluster)
     assert (made.snapshot.number, made.snapshot.silent) == (1, (str(silent.node_id),))
     assert "snapshot 2" in made.snapshot.passed_over[0]
-    monkeypatch.setattr(PointerBook, "pointers", ())
+    monkeypatch.setattr(PointerRegistry, "pointers", ())
     with pytest.raises(NotFound, match="no catalog snapshot"):
         await restored(cluster, "again")
 
@@ -107,7 +107,7 @@ async def test_the_reason_for_skipping_the_newest_snapshot_is_reported(cluster, 
 async def test_nothing_is_restored_with_a_running_full_node_or_without_a_vault(cluster):
     asked = MagicMock()
     answer = await restored(cluster, addresses=[cluster.full_address], agree=asked)
-    assert isinstance(answer, ClusterLives)
+    assert isinstance(answer, ClusterAlive)
     assert (answer.node, asked.called) == (str(cluster.full.node_id), False)
     assert answer.line.startswith("dfs1-")
     with pytest.raises(InvalidInput, match="--from"):
@@ -122,8 +122,8 @@ async def test_nothing_is_restored_with_a_running_full_node_or_without_a_vault(c
 async def test_surviving_nodes_accept_only_the_sheet_of_their_cluster(cluster):
     port = cluster.vault_address.rpartition(":")[2]
     async with Survivors(cluster.sheet) as survivors:
-        await survivors.ask([cluster.vault_address, cluster.vault_address, cluster.full_address])
-        await survivors.ask([f"localhost:{port}"])
+        await survivors.connect([cluster.vault_address, cluster.vault_address, cluster.full_address])
+        await survivors.connect([f"localhost:{port}"])
         roles = {survivor.role: survivor.node for survivor in survivors.found}
         assert roles == {"vault": cluster.vault.node_id, "full": cluster.full.node_id}
         assert len(survivors.found) == len(survivors.members) == 2, "each counts once"
@@ -136,15 +136,15 @@ async def test_surviving_nodes_accept_only_the_sheet_of_their_cluster(cluster):
     other = RecoverySheet(cluster.sheet.cluster, ClusterSecrets({1: b"o" * 32}, 1))
     for sheet in (other, RecoverySheet(ClusterId(b"f" * 16), cluster.sheet.secrets)):
         async with Survivors(sheet) as survivors:
-            await survivors.ask([cluster.vault_address, "127.0.0.1:1"])
+            await survivors.connect([cluster.vault_address, "127.0.0.1:1"])
             assert survivors.found == []
             assert set(survivors.silent) == {cluster.vault_address, "127.0.0.1:1"}
             with pytest.raises(PeerUnreachable, match=f"this one belongs to cluster {sheet.cluster}"):
-                await survivors.ask_known([])
+                await survivors.connect_with_vaults([])
 
 
 async def test_roots_of_a_high_latency_vault_are_fetched_concurrently(tmp_path):
-    roots = [Arrival(Address(bytes([number]) * 32), 0) for number in range(ROOTS_AT_ONCE + 1)]
+    roots = [Arrival(Address(bytes([number]) * 32), 0) for number in range(FETCH_CONCURRENCY + 1)]
     under_way, all_asked, told = [], asyncio.Event(), []
 
     class FarVault:
@@ -153,7 +153,7 @@ async def test_roots_of_a_high_latency_vault_are_fetched_concurrently(tmp_path):
 
         async def fetch(self, address, *, verify=True):
             under_way.append(address)
-            if len(under_way) == ROOTS_AT_ONCE:
+            if len(under_way) == FETCH_CONCURRENCY:
                 all_asked.set()
             await all_asked.wait()
             raise ChunkNotFound(str(address))
@@ -161,9 +161,9 @@ async def test_roots_of_a_high_latency_vault_are_fetched_concurrently(tmp_path):
     sheet = RecoverySheet(ClusterId(b"c" * 16), ClusterSecrets({1: b"s" * 32}, 1))
     async with asyncio.timeout(20):
         with pytest.raises(NotFound):
-            past = VaultSnapshots(sheet, Places([FarVault()]), tmp_path)
-            await past.find_states(lambda done, count: told.append((done, count)))
-    assert told == [(0, len(roots)), (ROOTS_AT_ONCE, len(roots))]
+            past = VaultSnapshots(sheet, VaultSources([FarVault()]), tmp_path)
+            await past.find_snapshots(lambda done, count: told.append((done, count)))
+    assert told == [(0, len(roots)), (FETCH_CONCURRENCY, len(roots))]
 
 
 async def test_an_old_sheet_is_refused_once_the_vaults_know_of_a_rotation(cluster):
@@ -193,20 +193,20 @@ def test_only_missing_or_damaged_secrets_are_restored_as_the_error_says(tmp_path
     sheet = RecoverySheet.parse(init(home, capacity=1 << 32).recovery_sheet)
     both = ClusterSecrets({**sheet.secrets.epochs, 2: bytes(32)}, 1)
     assert not restore_secrets(sheet, home)
-    with DataFolder.open(home) as folder:
-        Keyring(folder).hold(2, bytes(32))
+    with DataDir.open(home) as folder:
+        Keyring(folder).save(2, bytes(32))
     (path,) = (home / "secrets").glob(f"{name}*")
     if is_missing:
         path.unlink()
     else:
         path.write_bytes(path.read_bytes()[:-3])
-    with DataFolder.open(home) as folder, pytest.raises(StoreError) as raised:
+    with DataDir.open(home) as folder, pytest.raises(StoreError) as raised:
         Keyring(folder)
     assert f"{path}: the secrets document is damaged" in str(raised.value) or is_missing
     assert f"dfs-core recovery restore SHEET --data-dir '{home}'" in str(raised.value)
     assert restore_secrets(RecoverySheet(sheet.cluster, both), home)
-    with DataFolder.open(home) as folder:
-        assert {Keyring(folder).held(number, both.hash(number)) for number in (1, 2)} == set(both.epochs.values())
+    with DataDir.open(home) as folder:
+        assert {Keyring(folder).get(number, both.hash(number)) for number in (1, 2)} == set(both.epochs.values())
     assert len([*home.glob("quarantine/*")]) == (not is_missing), "a damaged file is kept"
     assert not restore_secrets(sheet, home)
     with pytest.raises(InvalidInput, match="of cluster"):
@@ -222,7 +222,7 @@ def chunks_of(cluster, key):
 
 
 async def rehearsed(cluster, sample=None):
-    return await asyncio.to_thread(drill, cluster.sheet, [cluster.vault_address], sample=sample, chances=Random(1))
+    return await asyncio.to_thread(drill, cluster.sheet, [cluster.vault_address], sample=sample, rng=Random(1))
 
 
 async def test_a_drill_reads_all_files_or_a_sample_from_vaults_only(cluster):
@@ -232,7 +232,7 @@ async def test_a_drill_reads_all_files_or_a_sample_from_vaults_only(cluster):
     assert (await rehearsed(cluster, 0)).read == 0
     for address, error in ((cluster.full_address, NotFound), ("127.0.0.1:1", PeerUnreachable)):
         with pytest.raises(error):
-            await asyncio.to_thread(drill, cluster.sheet, [address], sample=None, chances=Random(1))
+            await asyncio.to_thread(drill, cluster.sheet, [address], sample=None, rng=Random(1))
     old = chunks_of(cluster, "file")
     await cluster.full.store("file", b"newer " + cluster.data)
     await cluster.take_snapshot()
@@ -262,14 +262,14 @@ async def test_a_damaged_or_missing_chunk_affects_only_its_file(cluster):
 async def test_files_that_were_purged_before_the_last_snapshot_come_back(cluster):
     for number in range(5):
         await cluster.full.store(f"folder/{number}", bytes([number]) * 5000)
-    upkeep = cluster.full.full.recovery.upkeep
+    upkeep = cluster.full.full.recovery.snapshot_worker
     await upkeep.take()
     async with await Client.connect(str(cluster.full.ready_line["control"])) as client:
         await client.remove("folder", prefix=True, purge=True)
     last = 2 + SNAPSHOTS_KEPT  # so the vault has no pointer to the states before
     for _ in range(SNAPSHOTS_KEPT):
         await upkeep.take()
-    await until(lambda: cluster.full.full.recovery.known(cluster.vault.node_id) == last)
+    await until(lambda: cluster.full.full.recovery.newest_snapshot_on(cluster.vault.node_id) == last)
     await cluster.lose_full_node()
     made = await restored(cluster)
     assert (made.snapshot.number, made.snapshot.keys, made.snapshot.removed_later) == (2, 6, 5)
@@ -316,10 +316,10 @@ async def test_a_full_node_that_no_vault_knows_does_not_stop_a_restore():
     survivors = Survivors(RecoverySheet(ClusterId(b"c" * 16), ClusterSecrets({1: b"s" * 32}, 1)))
     member, stranger = survivor(2, (2, "full"), (3, "vault")), survivor(9, (9, "full"))
     survivors.found = [stranger]
-    await survivors.drop_strangers()
+    await survivors.drop_unlisted()
     assert survivors.full_nodes == [stranger], "without a vault, nobody knows better"
     survivors.found = [survivor(3, (2, "full"), (3, "vault")), member, stranger]
-    await survivors.drop_strangers()
+    await survivors.drop_unlisted()
     assert survivors.full_nodes == [member]
     assert "no vault knows it" in survivors.silent["address 9"]
 
@@ -327,17 +327,19 @@ async def test_a_full_node_that_no_vault_knows_does_not_stop_a_restore():
 @pytest.mark.usefixtures("hurried")
 async def test_the_leader_tests_the_vaults_by_itself_and_every_node_shows_the_result(cluster, monkeypatch):
     """Nobody is told that it failed before the vaults have everything, or because of a router."""
-    monkeypatch.setattr(restore_drill, "FIRST_S", 0.0)
+    monkeypatch.setattr(restore_drill, "STARTUP_DELAY_S", 0.0)
     worker = cluster.full.full.drill
     with monkeypatch.context() as patch:
-        patch.setattr(cluster.full.chunk_service.board, "seen", lambda: HealthFound(HealthReport(), "HEALTHY", [], 0.0))
+        patch.setattr(
+            cluster.full.chunk_service.health_board, "current", lambda: HealthFound(HealthReport(), "HEALTHY", [], 0.0)
+        )
         assert not await worker.step(), "health does not promise anything yet"
     await until(lambda: cluster.full.health.report.vaults.restorable)
     with monkeypatch.context() as patch:
-        patch.setattr(restore_drill, "AGAIN_S", 0.0)
+        patch.setattr(restore_drill, "RETRY_AFTER_S", 0.0)
         patch.setattr(cluster.full.context.peers, "reach", AsyncMock(return_value=DialResult(failure="no answer")))
         assert not await worker.step()
-    assert (worker.last, f"cannot dial {cluster.vault.node_id.short}" in worker.figures.detail) == (Drilled(), True)
+    assert (worker.last, f"cannot dial {cluster.vault.node_id.short}" in worker.stats.detail) == (Drilled(), True)
     assert await worker.step()
     assert (worker.last.ok, worker.last.files, worker.last.read) == (True, 1, 1), worker.last
     assert not await worker.step(), "the next one is due in a week"

@@ -10,10 +10,10 @@ import pytest
 from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown, Met
 from dfs_core.errors import StoreFull
 from dfs_core.model.ids import NodeId
-from dfs_core.model.incarnation import REMOVED, is_for_good
+from dfs_core.model.incarnation import REMOVED, is_permanent_refusal
 from dfs_core.replication.log.members import MemberList
-from dfs_core.server.members.return_grace import OFTEN, Returns
-from dfs_core.server.members.rollback_check import EXPELLED_LOOKS, LOOK_S, SAVE_PERIOD_S, RollbackCheck
+from dfs_core.server.members.return_grace import OFTEN_RETURNS, ReturnGrace
+from dfs_core.server.members.rollback_check import CHECK_INTERVAL_S, EXPELLED_CHECKS, SAVE_PERIOD_S, RollbackCheck
 from dfs_core.transport.hello import Hello
 from tests.support.clock import ManualClock
 from tests.support.context import context
@@ -49,7 +49,7 @@ class Bench:
 
     def meet(self, node, boot, nonce=b"n", term=1, log_end=10, *, by=None):
         """`by`: the check of another start."""
-        return (by or self.standing).judge(node, Hello(boot=boot, boot_nonce=nonce, term=term, log_end=log_end))
+        return (by or self.standing).check_hello(node, Hello(boot=boot, boot_nonce=nonce, term=term, log_end=log_end))
 
     def report(self, node, boot=1, log_term=0, applied=0, met=None):
         report = SimpleNamespace(boot=boot, log_term=log_term, applied=applied, met=met or [])
@@ -66,7 +66,7 @@ async def test_known_incarnations_of_members_survive_a_restart(bench):
     assert bench.meet(OTHER, 3) == ""
     running = asyncio.create_task(bench.standing.run(bench, bench.clock))
     await bench.clock.sleeping()
-    assert "start 3 was met" in bench.meet(OTHER, 2, by=bench.again())
+    assert "incarnation 3 was seen" in bench.meet(OTHER, 2, by=bench.again())
     bench.report(OTHER, boot=3, log_term=2, applied=500)
     bench.clock.advance(SAVE_PERIOD_S - 1.0)
     await bench.clock.sleeping()
@@ -85,9 +85,9 @@ async def test_a_full_disk_only_delays_saving_known_incarnations(bench):
         running = asyncio.ensure_future(bench.standing.run(bench, bench.clock))
         await bench.clock.sleeping()
     assert bench.meet(OTHER, 2, by=bench.again()) == ""
-    bench.clock.advance(LOOK_S)
+    bench.clock.advance(CHECK_INTERVAL_S)
     await bench.clock.sleeping()
-    assert "start 3 was met" in bench.meet(OTHER, 2, by=bench.again())
+    assert "incarnation 3 was seen" in bench.meet(OTHER, 2, by=bench.again())
     running.cancel()
 
 
@@ -96,7 +96,7 @@ def test_a_vault_is_checked_by_its_incarnation_only_and_a_hello_without_a_nonce_
     bench.report(VAULT, boot=2, applied=77)  # the revision of its member list
     assert bench.meet(VAULT, 3, b"x", term=0, log_end=0) == ""
     assert bench.meet(VAULT, 2, term=0, log_end=0) != ""
-    assert bench.standing.judge(VAULT, Hello(boot=0)) == ""
+    assert bench.standing.check_hello(VAULT, Hello(boot=0)) == ""
 
 
 @pytest.mark.parametrize(("role", "said"), [("vault", True), ("full", False)])
@@ -106,7 +106,7 @@ def test_a_restored_node_with_one_vault_gets_working_advice(bench, role, said):
     assert bench.meet(OTHER, 7) == ""
     reason = bench.meet(OTHER, 6)
     assert ("if no full node is left, run 'dfs-core recovery restore'" in reason) == said
-    assert is_for_good(reason)
+    assert is_permanent_refusal(reason)
 
 
 def test_links_to_an_outdated_process_of_a_node_are_closed(bench):
@@ -117,13 +117,13 @@ def test_links_to_an_outdated_process_of_a_node_are_closed(bench):
     assert bench.shut == [(THIRD, b"x")]
     bench.report(OTHER, met=[Met(THIRD.digest, 4, b"y")])
     assert bench.shut[1:] == [(THIRD, b"")], "of two processes with one number both stop"
-    assert bench.standing.met_voters([THIRD.digest, OTHER.digest]) == []
+    assert bench.standing.voter_incarnations([THIRD.digest, OTHER.digest]) == []
 
 
 def test_reports_contain_the_known_incarnations_of_the_voters(bench):
     bench.meet(THIRD, 3, b"t")
     bench.meet(VAULT, 3)
-    assert bench.standing.met_voters([ME.digest, THIRD.digest]) == [Met(THIRD.digest, 3, b"t")]
+    assert bench.standing.voter_incarnations([ME.digest, THIRD.digest]) == [Met(THIRD.digest, 3, b"t")]
 
 
 @pytest.mark.parametrize("met", [Met(ME.digest, 6, b"x"), Met(ME.digest, 5, b"x")])
@@ -158,7 +158,7 @@ def refuse(bench, *nodes, reason=REMOVED):
 @pytest.mark.parametrize(
     ("nodes", "refusal", "looks", "said"),
     [
-        ((OTHER, THIRD), REMOVED, EXPELLED_LOOKS, "it was removed from the cluster"),
+        ((OTHER, THIRD), REMOVED, EXPELLED_CHECKS, "it was removed from the cluster"),
         ((OTHER,), FORCED, 1, "went on without it as generation 1"),
     ],
 )
@@ -183,10 +183,10 @@ async def test_weak_or_temporary_refusals_expel_no_node(bench):
         lambda: refuse(bench),
     ):
         refuse(bench, OTHER, THIRD)
-        for _ in range(EXPELLED_LOOKS - 1):
+        for _ in range(EXPELLED_CHECKS - 1):
             bench.standing.read_reports(bench)
         change()
-        for _ in range(EXPELLED_LOOKS):
+        for _ in range(EXPELLED_CHECKS):
             bench.standing.read_reports(bench)
     await asyncio.sleep(0)
     assert not expelled.done()
@@ -210,7 +210,7 @@ class World:
     def start(self):
         members = SimpleNamespace(layout=self.layout, listen=self.listeners.append)
         state = SimpleNamespace(get=self.kept.get, put=self.kept.__setitem__)
-        return Returns(context(members=members, clock=self.clock), state, kept_s=DAY_S)
+        return ReturnGrace(context(members=members, clock=self.clock), state, kept_s=DAY_S)
 
     async def night(self):
         """The laptop sleeps for eight hours."""
@@ -241,9 +241,9 @@ async def test_surplus_copies_stay_for_some_time_after_a_return_where_there_is_s
 
 async def test_a_node_that_returns_repeatedly_counts_as_often_offline():
     world = World()
-    for _ in range(OFTEN):
-        assert not world.returns.is_habit(LAPTOP)
+    for _ in range(OFTEN_RETURNS):
+        assert not world.returns.is_often_offline(LAPTOP)
         await world.night()
-    assert world.returns.is_habit(LAPTOP) and not world.returns.is_habit(NAS)
+    assert world.returns.is_often_offline(LAPTOP) and not world.returns.is_often_offline(NAS)
     world.clock.advance(30 * DAY_S)
-    assert not world.returns.is_habit(LAPTOP)
+    assert not world.returns.is_often_offline(LAPTOP)

@@ -16,11 +16,11 @@ from dfs_core.client import (
     store_roots,
 )
 from dfs_core.client.client import SmallFile
-from dfs_core.client.upload import new_store_id
+from dfs_core.client.upload import new_upload_id
 from dfs_core.encoding.control_messages import StoreFileWith
 from dfs_core.errors import StoreFull
 from dfs_core.model.default_retention import OBJECT_LOCK
-from dfs_core.model.layout import SERVES_OBJECTS
+from dfs_core.model.layout import LEVEL_S3
 from dfs_core.model.s3_versioning import CREATED, DOCUMENT, STATUS
 from tests.world import CHUNK
 
@@ -87,7 +87,7 @@ async def test_the_first_attributes_raise_the_feature_level(own_world):
     await client.store("plain", b"tea", expects=0)
     assert catalog.level() == 0
     await client.store("key", b"tea", attributes={"a": "b"})
-    assert catalog.level() == SERVES_OBJECTS
+    assert catalog.level() == LEVEL_S3
 
 
 async def test_parts_of_an_upload_become_one_file_and_are_not_listed(own_world):
@@ -191,7 +191,7 @@ async def test_files_stored_without_the_gateway_get_the_default_retention(own_wo
         await here.store(key, b"x")
     attributes = {CREATED: "1", STATUS: "Enabled", f"{DOCUMENT}{OBJECT_LOCK}": RULE}
     await here.store("ledger/‛folder", b"", mode=0o755, attributes=attributes)
-    await here.store_files(SmallFile("ledger/short", new_store_id(), 0, 0, b"x"))
+    await here.store_files(SmallFile("ledger/short", new_upload_id(), 0, 0, b"x"))
     await here.store("ledger/long", b"x" * 300_000)
     await here.copy("free/a", "ledger/copied")
     await here.move("free/b", "ledger/moved")

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 import pytest_asyncio
 
-from dfs_core.catalog.query import SecretEpochFacts
+from dfs_core.catalog.query import SecretEpochRecord
 from dfs_core.crypto.recovery import RecoverySheet, recovery_authority
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.message import Done
@@ -14,7 +14,7 @@ from dfs_core.errors import DfsError, NotAllowed, Refused, StoreError
 from dfs_core.model.ids import NodeId
 from dfs_core.server.config import SECRETS_NAME
 from dfs_core.server.recovery.keyring import Keyring
-from dfs_core.store.data_dir import DataFolder, FolderInUse
+from dfs_core.store.data_dir import DataDir, ReadOnlyDataDir
 
 from .exchanges import FakeLink, ask
 
@@ -23,7 +23,7 @@ async def test_after_a_rotation_new_files_need_a_new_sheet_and_old_ones_stay_rea
     client, node = own_world.client, own_world.node
     sheet = RecoverySheet.parse(own_world.founded.recovery_sheet)
     await client.store("old", b"old" * 40_000)
-    assert node.full.recovery.book.authority == recovery_authority(sheet.secrets, 1).certificate
+    assert node.full.recovery.pointers.authority == recovery_authority(sheet.secrets, 1).certificate
     await client.confirm_recovery()
     rotated = await client.rotate_secret()
     assert (rotated.epoch, rotated.holding) == (2, [str(node.node_id)])
@@ -75,21 +75,21 @@ ONE, TWO, OTHER = b"\x01" * 32, b"\x02" * 32, b"\x03" * 32
 
 def decided(number, secret, *, confirmed=False):
     facts = ClusterSecrets({number: secret}, number)
-    return SecretEpochFacts(number, facts.hash(number), b"certificate %d" % number, confirmed, number)
+    return SecretEpochRecord(number, facts.hash(number), b"certificate %d" % number, confirmed, number)
 
 
 @pytest.fixture
 def folder(tmp_path):
-    folder = DataFolder.create(tmp_path / "node")
+    folder = DataDir.create(tmp_path / "node")
     folder.write_secret("secrets", SECRETS_NAME, ClusterSecrets({1: ONE}, 1).encode())
     return folder
 
 
 def test_a_secret_is_used_only_after_its_epoch_has_begun(folder):
     keyring = Keyring(folder)
-    assert (keyring.current, keyring.lacking, keyring.authority) == (1, None, (0, b"")), "before the log is read"
+    assert (keyring.current, keyring.missing_epoch, keyring.authority) == (1, None, (0, b"")), "before the log is read"
     assert [keyring.follow([decided(1, ONE)]) for _ in range(2)] == [True, False]
-    keyring.hold(2, TWO)
+    keyring.save(2, TWO)
     assert keyring.for_sealing().current == 1
     assert keyring.follow([decided(1, ONE, confirmed=True)]) and keyring.confirmed
     assert keyring.follow([decided(1, ONE, confirmed=True), decided(2, TWO)])
@@ -101,8 +101,8 @@ def test_a_secret_is_used_only_after_its_epoch_has_begun(folder):
 
 def test_the_log_decides_between_two_proposed_secrets(folder):
     keyring = Keyring(folder)
-    keyring.hold(2, OTHER)
-    keyring.hold(2, TWO)
+    keyring.save(2, OTHER)
+    keyring.save(2, TWO)
     keyring.follow([decided(1, ONE), decided(2, TWO)])
     assert keyring.secrets.epochs[2] == TWO
     again = Keyring(folder)
@@ -113,16 +113,16 @@ def test_the_log_decides_between_two_proposed_secrets(folder):
 def test_without_the_current_secret_a_node_reads_but_does_not_store(folder):
     keyring = Keyring(folder)
     keyring.follow([decided(1, ONE), decided(2, TWO)])
-    assert (keyring.lacking, keyring.current, dict(keyring.secrets.epochs)) == (decided(2, TWO), 2, {1: ONE})
+    assert (keyring.missing_epoch, keyring.current, dict(keyring.secrets.epochs)) == (decided(2, TWO), 2, {1: ONE})
     with pytest.raises(Refused, match="epoch 2"):
         keyring.for_sealing()
-    keyring.hold(2, TWO)
+    keyring.save(2, TWO)
     assert keyring.follow([decided(1, ONE), decided(2, TWO)])
-    assert (keyring.lacking, keyring.for_sealing().current) == (None, 2)
+    assert (keyring.missing_epoch, keyring.for_sealing().current) == (None, 2)
 
 
 def test_a_joining_node_that_got_later_epochs_uses_them_immediately(tmp_path):
-    folder = DataFolder.create(tmp_path / "joiner")
+    folder = DataDir.create(tmp_path / "joiner")
     folder.write_secret("secrets", SECRETS_NAME, ClusterSecrets({1: ONE, 2: TWO}, 2).encode())
     keyring = Keyring(folder)
     keyring.follow([decided(1, ONE)])
@@ -135,7 +135,7 @@ def test_secrets_of_another_cluster_are_refused(folder):
 
 
 def test_the_secrets_of_a_running_node_can_be_read_but_not_written(folder):
-    in_use = Keyring(FolderInUse(folder.path))
+    in_use = Keyring(ReadOnlyDataDir(folder.path))
     assert dict(in_use.secrets.epochs) == {1: ONE}
     with pytest.raises(StoreError, match="in use"):
-        in_use.hold(2, TWO)
+        in_use.save(2, TWO)

@@ -15,8 +15,8 @@ from dfs_core.replication.log.members import MemberList
 from dfs_core.server.config import NodeConfig
 from dfs_core.server.maintenance.vault_hold import DAY_S, HOLD_S_DEFAULT, SNAPSHOTS_BYTES, VaultHold, with_hold
 from dfs_core.store import data_dir as folders
-from dfs_core.store.data_dir import HOLDING, PLAIN, DataFolder, Marker
-from dfs_core.store.deletion_hold import HoldingStore
+from dfs_core.store.data_dir import FORMAT_DELETION_HOLD, FORMAT_PLAIN, DataDir, Marker
+from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_core.store.deletion_hold_index import HELD_NAME, read_roots
 from dfs_core.store.local_backend import FileChunkStore
 from dfs_core.store.memory import MemoryChunkStore
@@ -28,21 +28,21 @@ ME = NodeId(b"m" * 32)
 
 
 def made(path, format_, role="vault"):
-    with DataFolder.create(path) as folder:
+    with DataDir.create(path) as folder:
         folder.commit(Marker(ClusterId(b"c" * 16), ME, role, CAPACITY_BYTES, format_))
     return path
 
 
 async def held_for(path, clock=None, **settings):
     """The hold in seconds after a start with these settings; None: there is none."""
-    with DataFolder.open(path) as folder:
+    with DataDir.open(path) as folder:
         store = await with_hold(MemoryChunkStore(), folder, NodeConfig(path, **settings), clock or ManualClock())
         await store.close()
-        return store.index.hold_s if isinstance(store, HoldingStore) else None
+        return store.index.hold_s if isinstance(store, DeletionHoldStore) else None
 
 
 async def test_new_vaults_hold_for_30_days_and_the_last_setting_survives_its_loss(tmp_path):
-    path = made(tmp_path, HOLDING)
+    path = made(tmp_path, FORMAT_DELETION_HOLD)
     assert await held_for(path) == HOLD_S_DEFAULT == 30 * DAY_S
     assert await held_for(path, hold="90d") == 90 * DAY_S
     assert await held_for(path) == 90 * DAY_S, "node.toml was lost"
@@ -50,7 +50,7 @@ async def test_new_vaults_hold_for_30_days_and_the_last_setting_survives_its_los
 
 
 async def test_an_older_vault_gets_a_hold_by_its_setting_and_then_no_older_program_starts_it(tmp_path, monkeypatch):
-    path = made(tmp_path, PLAIN)
+    path = made(tmp_path, FORMAT_PLAIN)
     assert await held_for(path) is None
     assert await held_for(path, hold="off") is None
     assert await held_for(path, capacity="1T") is None
@@ -59,21 +59,21 @@ async def test_an_older_vault_gets_a_hold_by_its_setting_and_then_no_older_progr
     assert await held_for(path) == 7 * DAY_S
     monkeypatch.setattr(folders, "FORMAT", 1)  # as the released program has it
     with pytest.raises(StoreError, match="newer dfs"):
-        DataFolder.open(path)
+        DataDir.open(path)
     (path / "marker").write_bytes(b"")
     with pytest.raises(StoreError):  # nor by the marker's copy
-        DataFolder.open(path)
+        DataDir.open(path)
 
 
 async def test_a_full_node_has_no_hold(tmp_path):
-    path = made(tmp_path, PLAIN, "full")
+    path = made(tmp_path, FORMAT_PLAIN, "full")
     assert await held_for(path, capacity="1T") is None, "DFS_CAPACITY is still set from its init"
     with pytest.raises(ConfigError, match="only for vaults"):
         await held_for(path, hold="30d")
 
 
 async def test_a_damaged_index_is_quarantined_and_recreated(tmp_path):
-    path = made(tmp_path, HOLDING)
+    path = made(tmp_path, FORMAT_DELETION_HOLD)
     await held_for(path)
     (path / HELD_NAME).write_bytes(b"damage " * 1000)
     assert await held_for(path) == HOLD_S_DEFAULT
@@ -90,7 +90,7 @@ async def test_the_vault_raises_alarms_for_mass_deletion_a_full_disk_isolation_a
     ]
     members = MemberList(MembersKnown(1, 3, records))
     events = EventBus(clock)
-    with DataFolder.open(made(tmp_path, HOLDING)) as folder:
+    with DataDir.open(made(tmp_path, FORMAT_DELETION_HOLD)) as folder:
         chunks = MemoryChunkStore()
         store = await with_hold(chunks, folder, NodeConfig(tmp_path), clock)
         hold = VaultHold(context(node=ME, events=events, clock=clock, members=members, peers=peers), store, facts)
@@ -127,7 +127,7 @@ async def test_the_vault_raises_alarms_for_mass_deletion_a_full_disk_isolation_a
 @pytest.mark.parametrize("packed_bytes", [-1, PACKED_BYTES_MAX])
 async def test_a_vault_finds_all_snapshots_among_its_chunks(tmp_path, packed_bytes):
     clock, roots = ManualClock(), {Address.of(root): root for root in (b"dfsN1 %d" % number for number in range(3))}
-    with DataFolder.open(made(tmp_path, HOLDING)) as folder:
+    with DataDir.open(made(tmp_path, FORMAT_DELETION_HOLD)) as folder:
         chunks = await FileChunkStore.open(tmp_path, packed_bytes=packed_bytes)
         await chunks.put_many([*roots.items(), (Address.of(b"another"), b"another")])
         store = await with_hold(chunks, folder, NodeConfig(tmp_path), clock)
@@ -135,7 +135,7 @@ async def test_a_vault_finds_all_snapshots_among_its_chunks(tmp_path, packed_byt
         alone = {"members": MemberList(MembersKnown(1, 3, [])), "peers": SimpleNamespace(alive=frozenset)}
         hold = VaultHold(context(events=EventBus(clock), clock=clock, **alone), store, facts)
         finding = asyncio.create_task(hold.run())
-        while not store.index.notes.are_complete:
+        while not store.index.arrival_files.are_complete:
             await asyncio.sleep(0.001)
             clock.advance(1)
         assert {root.address for root in read_roots(tmp_path / HELD_NAME)} == roots.keys()
@@ -147,11 +147,11 @@ async def test_snapshots_that_came_before_the_hold_are_recorded_at_the_start(tmp
     clock, chunks, root = ManualClock(), MemoryChunkStore(), b"dfsN1 and what follows"
     await chunks.put(Address.of(root), root)
     facts = SimpleNamespace(alarms=[])
-    with DataFolder.open(made(tmp_path, HOLDING)) as folder:
+    with DataDir.open(made(tmp_path, FORMAT_DELETION_HOLD)) as folder:
         store = await with_hold(chunks, folder, NodeConfig(tmp_path), clock)
         hold = VaultHold(context(events=EventBus(clock), clock=clock, members=None, peers=None), store, facts)
         for _ in range(2):
-            await hold.note_known_roots({Address.of(root): len(root), Address.of(b"on another vault"): 100})
+            await hold.record_known_roots({Address.of(root): len(root), Address.of(b"on another vault"): 100})
             (found,) = read_roots(tmp_path / HELD_NAME)
             assert (found.address, found.age_s) == (Address.of(root), store.up_s), "the first record counts"
             clock.advance(100)

@@ -20,9 +20,9 @@ class FailingDisk(Disk):
         if self.armed and kind in self._kinds:
             raise OSError(self._number, os.strerror(self._number))
 
-    def make_folder(self, path: str) -> None:
+    def make_directory(self, path: str) -> None:
         self._step("make_folder")
-        super().make_folder(path)
+        super().make_directory(path)
 
     def create(self, path: str) -> int:
         self._step("create")
@@ -33,15 +33,15 @@ class FailingDisk(Disk):
         self._step("write")
         super().write(file, data[len(data) // 2 :])
 
-    def sync(self, file: int) -> None:
+    def fsync(self, file: int) -> None:
         self._step("sync")
-        super().sync(file)
+        super().fsync(file)
 
     def rename(self, source: str, target: str) -> None:
         self._step("rename")
         super().rename(source, target)
 
-    def sync_folder(self, path: str) -> None:
+    def fsync_directory(self, path: str) -> None:
         self._step("sync_folder")
         self._step(f"sync_folder in {Path(path).parent.name}")
-        super().sync_folder(path)
+        super().fsync_directory(path)

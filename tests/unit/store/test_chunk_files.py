@@ -35,10 +35,10 @@ class SlowDisk(Disk):
         self.waiting = threading.Semaphore(0)
         self.go_on = threading.Event()
 
-    def sync(self, file: int) -> None:
+    def fsync(self, file: int) -> None:
         self.waiting.release()
         assert self.go_on.wait(30)
-        super().sync(file)
+        super().fsync(file)
 
 
 async def test_a_slow_disk_blocks_neither_the_loop_nor_other_reads(tmp_path):
@@ -86,7 +86,7 @@ def test_a_chunk_is_a_file_named_by_its_address_in_its_partition(files, tmp_path
     files.put(TEA, b"tea", True)
     path = file_of(tmp_path, TEA)
     assert path.read_bytes() == b"tea"
-    assert int(path.parent.name, 16) == TEA.bucket
+    assert int(path.parent.name, 16) == TEA.partition
     assert stat.S_IMODE(path.stat().st_mode) == 0o600, "others may not read it"
     assert {stat.S_IMODE(folder.stat().st_mode) for folder in (path.parent, path.parent.parent)} == {0o700}
 
@@ -268,9 +268,9 @@ class CountingDisk(Disk):
         super().write(file, data)
         self.written.append(len(data))
 
-    def sync(self, file: int) -> None:
+    def fsync(self, file: int) -> None:
         time.sleep(0.001)
-        super().sync(file)
+        super().fsync(file)
 
 
 @pytest.mark.parametrize("synced", [True, False])
@@ -318,11 +318,11 @@ class PausingDisk(Disk):
     def __init__(self) -> None:
         self.reached, self.go_on = threading.Event(), threading.Event()
 
-    def sync_folder(self, path: str) -> None:
+    def fsync_directory(self, path: str) -> None:
         if Path(path).parent.name == "chunks":
             self.reached.set()
             assert self.go_on.wait(30)
-        super().sync_folder(path)
+        super().fsync_directory(path)
 
 
 def test_a_chunk_counts_as_held_only_once_its_name_is_durable(tmp_path):

@@ -11,12 +11,12 @@ import pytest
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError
 from dfs_core.model.ids import Address, ClusterId, NodeId
 from dfs_core.store import local_backend
-from dfs_core.store.data_dir import DataFolder, Marker
-from dfs_core.store.deletion_hold import HoldingStore
-from dfs_core.store.deletion_hold_index import HELD_NAME, HeldIndex
+from dfs_core.store.data_dir import DataDir, Marker
+from dfs_core.store.deletion_hold import DeletionHoldStore
+from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.local_backend import FileChunkStore
-from dfs_core.store.vault_reader import open_past
+from dfs_core.store.vault_reader import open_vault_reader
 from tests.support.clock import ManualClock
 from tests.support.damaged_files import away, damage
 from tests.support.odd_files import KINDS, make_odd
@@ -149,9 +149,9 @@ async def test_an_undeletable_file_does_not_block_other_deletions(tmp_path, numb
 
 async def test_an_undeletable_file_does_not_stop_a_vault_from_freeing_other_chunks(tmp_path):
     disk, clock = StickyDisk(errno.EPERM), ManualClock()
-    index = HeldIndex(tmp_path / HELD_NAME)
+    index = DeletionHoldIndex(tmp_path / HELD_NAME)
     index.set_hold(10.0)
-    vault = HoldingStore(await filled(tmp_path, disk=disk), index, clock)
+    vault = DeletionHoldStore(await filled(tmp_path, disk=disk), index, clock)
     disk.path = str(file_of(tmp_path, TEA))
     await vault.delete_many(list(CHUNKS))
     clock.advance(11)
@@ -257,7 +257,7 @@ async def test_an_undeletable_pack_does_not_block_compaction_of_others(tmp_path,
 @pytest.mark.parametrize("what", ["a pack", "the list of deletions", "an unfinished file"])
 async def test_a_node_starts_with_a_damaged_file_beside_its_chunks(tmp_path, monkeypatch, what):
     monkeypatch.setattr(FileChunkStore, "compact_soon", lambda store: None)
-    with DataFolder.create(tmp_path) as folder:
+    with DataDir.create(tmp_path) as folder:
         folder.commit(Marker(ClusterId(b"c" * 16), NodeId(b"n" * 32), "full", 1 << 40))
     for address in (TEA, HONEY):  # in a pack each
         store = await FileChunkStore.open(tmp_path)
@@ -267,7 +267,7 @@ async def test_a_node_starts_with_a_damaged_file_beside_its_chunks(tmp_path, mon
     (tmp_path / "tmp" / f"{TEA}.7").write_bytes(b"te")
     files = {"a pack": packs_in(tmp_path)[0], "the list of deletions": tmp_path / "packs" / "deleted"}
     damage(monkeypatch, files.get(what, tmp_path / "tmp" / f"{TEA}.7"))
-    with DataFolder.open(tmp_path):
+    with DataDir.open(tmp_path):
         store = await FileChunkStore.open(tmp_path)
         assert sum(await store.which([TEA, HONEY])) == (1 if what == "a pack" else 2)
         await store.put(MILK, CHUNKS[MILK])
@@ -282,7 +282,7 @@ async def test_the_vault_reader_reads_a_damaged_vault(tmp_path, monkeypatch):
     await store.put(Address.of(root), root)
     await store.close()
     damage(monkeypatch, file_of(tmp_path, TEA))
-    past = open_past(tmp_path)
+    past = open_vault_reader(tmp_path)
     assert past.which(list(CHUNKS)) == [False, True, True]
     assert past.get(MILK) == CHUNKS[MILK]
     with pytest.raises(ChunkCorrupt):

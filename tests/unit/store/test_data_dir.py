@@ -13,7 +13,7 @@ import pytest
 from dfs_core.errors import StoreError, StoreFull
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.store import data_dir as module
-from dfs_core.store.data_dir import DataFolder, Marker
+from dfs_core.store.data_dir import DataDir, Marker
 from tests.support.crash_disk import RecordingDisk, make_tree, states_after
 from tests.support.odd_files import KINDS, lengthen, make_odd
 
@@ -30,7 +30,7 @@ def path(tmp_path: Path) -> Path:
 @pytest.fixture
 def made(path: Path) -> Path:
     """The path of a finished node's folder that nobody uses."""
-    with DataFolder.create(path) as folder:
+    with DataDir.create(path) as folder:
         folder.write_secret("identity", "node.pem", b"key")
         folder.commit(MARKER)
     return path
@@ -62,7 +62,7 @@ def test_a_node_is_not_created_in_a_directory_that_is_already_used(tmp_path, pat
         path.write_bytes(b"mine")
     there = everything_in(tmp_path)
     with pytest.raises(StoreError, match=words):
-        DataFolder.create(path)
+        DataDir.create(path)
     assert everything_in(tmp_path) == there
 
 
@@ -71,11 +71,11 @@ def test_a_node_is_not_created_in_a_directory_that_is_already_used(tmp_path, pat
     [
         ("not mounted", shutil.rmtree),
         (r"not mounted.*dfs-core init.*dfs-core join", lambda made: [shutil.rmtree(made), made.mkdir()]),
-        (r"interrupted.*dfs-core join", lambda made: [shutil.rmtree(made), DataFolder.create(made).close()]),
+        (r"interrupted.*dfs-core join", lambda made: [shutil.rmtree(made), DataDir.create(made).close()]),
         ("marker is damaged", lambda made: (made / "marker").write_bytes(b"")),
         # Its copy does not replace it.
-        ("upgrade dfs", lambda made: [DataFolder.open(made).close(), (made / "marker").write_bytes(b"dfsF9 new form")]),
-        ("not mounted", lambda made: [DataFolder.open(made).close(), (made / "marker").unlink()]),
+        ("upgrade dfs", lambda made: [DataDir.open(made).close(), (made / "marker").write_bytes(b"dfsF9 new form")]),
+        ("not mounted", lambda made: [DataDir.open(made).close(), (made / "marker").unlink()]),
         ("secrets is missing", lambda made: (made / "secrets").rmdir()),
     ],
 )
@@ -84,16 +84,16 @@ def test_an_incomplete_data_dir_is_refused_and_unchanged(tmp_path, made, words, 
     there = everything_in(tmp_path)
     for _ in range(2):  # it is not locked afterwards
         with pytest.raises(StoreError, match=words):
-            DataFolder.open(made)
+            DataDir.open(made)
     assert everything_in(tmp_path) == there
 
 
 def test_a_data_dir_is_committed_once_and_locked_until_then(path):
-    with DataFolder.create(path) as folder:
+    with DataDir.create(path) as folder:
         with pytest.raises(ValueError, match="not finished"):
             _ = folder.marker
         with pytest.raises(StoreError, match="in use"):
-            DataFolder.create(path)
+            DataDir.create(path)
         folder.commit(MARKER)
         with pytest.raises(ValueError, match="already"):
             folder.commit(MARKER)
@@ -112,20 +112,20 @@ def test_only_the_owner_can_access_a_new_data_dir(made):
 def test_a_configuration_file_or_lost_and_found_may_exist_before(path, name):
     path.mkdir(mode=0o755)
     (path / name).write_text("")
-    with DataFolder.create(path) as folder:
+    with DataDir.create(path) as folder:
         folder.commit(MARKER)
     assert (path / name).exists()
     assert mode(path) == 0o700
 
 
 def test_continuing_an_interrupted_creation_keeps_only_its_secrets(path):
-    with DataFolder.create(path) as folder:
+    with DataDir.create(path) as folder:
         folder.write_secret("identity", "node.pem", b"key")
         (path / "log.sqlite").write_text("half")
         (path / "state.sqlite-wal").write_text("half")
         (path / "tmp" / "x").write_text("half")
         folder.replace_document("node.toml", b"listen = 1")
-    with DataFolder.create(path) as folder:
+    with DataDir.create(path) as folder:
         assert folder.read_secret("identity", "node.pem") == b"key"
     assert sorted(entry.name for entry in path.iterdir() if entry.is_file()) == ["node.lock", "node.toml", "unfinished"]
     assert list((path / "tmp").iterdir()) == []
@@ -133,11 +133,11 @@ def test_continuing_an_interrupted_creation_keeps_only_its_secrets(path):
 
 def test_undoing_a_creation_removes_its_own_files_only(tmp_path):
     path = tmp_path / "a" / "b" / "node"
-    with DataFolder.create(path) as folder:
+    with DataDir.create(path) as folder:
         folder.write_secret("identity", "node.pem", b"key")
         (path / "catalog.sqlite").write_bytes(b"rows")
         (tmp_path / "a" / "letter").write_text("x")
-        folder.take_back()
+        folder.abort_create()
     assert [file.name for file in (tmp_path / "a").iterdir()] == ["letter"]
 
 
@@ -145,27 +145,27 @@ def test_undoing_a_creation_keeps_earlier_files(path):
     path.mkdir(mode=0o755)
     (path / "node.toml").write_text("")
     (path / "node.lock").write_text("")
-    with DataFolder.create(path) as folder:
-        folder.take_back()
+    with DataDir.create(path) as folder:
+        folder.abort_create()
     assert ({file.name for file in path.iterdir()}, mode(path)) == ({"node.toml", "node.lock"}, 0o755)
 
 
 def test_a_finished_or_previously_interrupted_creation_is_not_undone(path):
-    with DataFolder.create(path) as folder:
+    with DataDir.create(path) as folder:
         folder.write_secret("identity", "node.pem", b"key")
-    with DataFolder.create(path) as folder:
-        folder.take_back()
+    with DataDir.create(path) as folder:
+        folder.abort_create()
         assert folder.read_secret("identity", "node.pem") == b"key"
         folder.commit(MARKER)
-        folder.take_back()
-    DataFolder.open(path).close()
+        folder.abort_create()
+    DataDir.open(path).close()
 
 
 def test_a_process_that_waited_for_an_undone_creation_does_not_lock_a_deleted_file(path, monkeypatch):
-    folder, flock = DataFolder.create(path), module.fcntl.flock
+    folder, flock = DataDir.create(path), module.fcntl.flock
 
     def locks_late(file: int, how: int) -> None:
-        folder.take_back()
+        folder.abort_create()
         folder.close()
         path.mkdir()
         (path / "node.lock").write_text("")
@@ -173,12 +173,12 @@ def test_a_process_that_waited_for_an_undone_creation_does_not_lock_a_deleted_fi
 
     monkeypatch.setattr(module.fcntl, "flock", locks_late)
     with pytest.raises(StoreError, match="try again"):
-        DataFolder.create(path)
+        DataDir.create(path)
 
 
 def make(path: Path, disk: RecordingDisk) -> tuple[bytes, int]:
     """What a joiner does. Returns the key with which it redeems its invitation, and after how many steps."""
-    with DataFolder.create(path, disk=disk) as folder:
+    with DataDir.create(path, disk=disk) as folder:
         if not folder.has_secret("identity", "node.pem"):
             folder.write_secret("identity", "node.pem", os.urandom(8))
         redeemed = folder.read_secret("identity", "node.pem"), len(disk.steps)
@@ -198,11 +198,11 @@ def test_a_creation_interrupted_at_any_step_can_be_finished_with_the_same_key(tm
             for each in path.parent.rglob("*"):
                 each.chmod(0o700 if each.is_dir() else 0o600)
             try:
-                DataFolder.open(path).close()  # the marker was there already
+                DataDir.open(path).close()  # the marker was there already
             except StoreError:
                 assert length < len(disk.steps), "what is committed stays"
                 make(path, RecordingDisk())
-            with DataFolder.open(path) as folder:
+            with DataDir.open(path) as folder:
                 assert folder.read_secret("identity", "node.pem") == key or length < redeemed_after
                 assert folder.marker == MARKER
             assert not (path / "unfinished").exists()
@@ -213,47 +213,47 @@ def test_a_creation_interrupted_at_any_step_can_be_finished_with_the_same_key(tm
 def test_a_creation_goes_on_after_an_error_of_the_disk(path, step):
     disk = FailingDisk(errno.EIO, step)
     with pytest.raises(StoreError, match="disk is failing"):
-        DataFolder.create(path, disk=disk)
+        DataDir.create(path, disk=disk)
     disk.armed = False
-    with DataFolder.create(path, disk=disk) as folder:
+    with DataDir.create(path, disk=disk) as folder:
         disk.armed = True
         with pytest.raises(StoreError, match="disk is failing"):
             folder.commit(MARKER)
         disk.armed = False
         folder.commit(MARKER)
-    DataFolder.open(path).close()
+    DataDir.open(path).close()
 
 
 @pytest.mark.parametrize("damaged", [b"", b"\0" * 99, MARKER.encode()[:-1]])
 def test_a_damaged_marker_is_replaced_by_the_copy_of_the_first_start(made, damaged):
-    DataFolder.open(made).close()
+    DataDir.open(made).close()
     (made / "marker").write_bytes(damaged)
     for _ in range(2):
-        with DataFolder.open(made) as folder:
+        with DataDir.open(made) as folder:
             assert folder.marker == MARKER
         assert (made / "marker").read_bytes() == MARKER.encode()
     (made / "marker").write_bytes(damaged)
     (made / "identity" / "marker").write_bytes(b"damaged, too")
     with pytest.raises(StoreError, match=r"node/marker is damaged"):
-        DataFolder.open(made)
+        DataDir.open(made)
 
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_an_entry_that_is_no_longer_a_regular_file_counts_as_missing(made, kind):
-    DataFolder.open(made).close()
+    DataDir.open(made).close()
     (made / "packs").mkdir()
     names = ("state.sqlite", "log.sqlite-wal", "log.end", "state.copy", "chunks.count", "reserve", "packs/deleted")
     for name in ("marker", "node.lock", "tmp", *names):
         if name == "tmp":
             (made / name).rmdir()
         make_odd(made / name, kind)
-    with DataFolder.open(made) as folder:
+    with DataDir.open(made) as folder:
         assert folder.marker == MARKER
         with pytest.raises(StoreError, match="in use"):
-            DataFolder.open(made)
+            DataDir.open(made)
     assert (made / "marker").read_bytes() == MARKER.encode()
     make_odd(made / "identity" / "marker", kind)
-    DataFolder.open(made).close()
+    DataDir.open(made).close()
     assert (made / "identity" / "marker").read_bytes() == MARKER.encode()
     assert [name for name in names if os.path.lexists(made / name)] == []
 
@@ -262,7 +262,7 @@ def test_a_database_with_a_corrupt_file_size_is_truncated_to_its_real_size(made)
     for pages in (b"log" * 50_000, b"catalog"):
         (made / "log.sqlite").write_bytes(pages)
         lengthen(made / "log.sqlite")
-        DataFolder.open(made).close()
+        DataDir.open(made).close()
         content = (made / "log.sqlite").read_bytes()
         assert content.rstrip(b"\0") == pages and len(content) % 65_536 == 0
 
@@ -270,25 +270,25 @@ def test_a_database_with_a_corrupt_file_size_is_truncated_to_its_real_size(made)
 def test_opening_deletes_temporary_files_only(made):
     for folder in ("tmp", "quarantine", "chunks"):
         (made / folder / "left").write_text("x")
-    DataFolder.open(made).close()
+    DataDir.open(made).close()
     assert {path.parent.name for path in made.glob("*/left")} == {"quarantine", "chunks"}
 
 
 def test_a_locked_data_dir_is_refused_and_the_process_is_named(made):
-    with DataFolder.open(made), pytest.raises(StoreError, match=f"in use by the process {os.getpid()}: stop it"):
-        DataFolder.open(made)
+    with DataDir.open(made), pytest.raises(StoreError, match=f"in use by the process {os.getpid()}: stop it"):
+        DataDir.open(made)
 
 
 def test_the_lock_of_a_killed_process_is_free(made):
-    program = "import os, sys, pathlib; from dfs_core.store.data_dir import DataFolder\n"
-    program += "folder = DataFolder.open(pathlib.Path(sys.argv[1])); os._exit(7)"
+    program = "import os, sys, pathlib; from dfs_core.store.data_dir import DataDir\n"
+    program += "folder = DataDir.open(pathlib.Path(sys.argv[1])); os._exit(7)"
     ended = subprocess.run([sys.executable, "-c", program, str(made)], check=False, timeout=60)
     assert ended.returncode == 7
-    DataFolder.open(made).close()
+    DataDir.open(made).close()
 
 
 def test_closing_twice_is_harmless(made):
-    folder = DataFolder.open(made)
+    folder = DataDir.open(made)
     folder.close()
     folder.close()
     with pytest.raises(ValueError, match="closed"):
@@ -298,7 +298,7 @@ def test_closing_twice_is_harmless(made):
 def test_a_secret_is_never_overwritten(made):
     secret = made / "identity" / "node.pem"
     before = secret.stat()
-    with DataFolder.open(made) as folder:
+    with DataDir.open(made) as folder:
         folder.write_secret("identity", "node.pem", b"key")
         with pytest.raises(StoreError, match="never overwritten"):
             folder.write_secret("identity", "node.pem", b"other")
@@ -307,7 +307,7 @@ def test_a_secret_is_never_overwritten(made):
 
 
 def test_a_missing_secret_is_an_error_that_names_it(made):
-    with DataFolder.open(made) as folder:
+    with DataDir.open(made) as folder:
         assert not folder.has_secret("secrets", "cluster")
         with pytest.raises(StoreError, match="cluster is missing"):
             folder.read_secret("secrets", "cluster")
@@ -317,13 +317,13 @@ def test_a_missing_secret_is_an_error_that_names_it(made):
 def test_a_secret_that_others_can_access_is_refused_with_the_chmod_command(made, rights):
     secret = made / "identity" / "node.pem"
     secret.chmod(rights)
-    with DataFolder.open(made) as folder, pytest.raises(StoreError, match=f"chmod 600 {secret}"):
+    with DataDir.open(made) as folder, pytest.raises(StoreError, match=f"chmod 600 {secret}"):
         folder.read_secret("identity", "node.pem")
 
 
 @pytest.mark.parametrize("name", ["../marker", "a/b", "", ".hidden", "x\0"])
 def test_a_secrets_name_cannot_escape_its_directory(made, name):
-    with DataFolder.open(made) as folder:
+    with DataDir.open(made) as folder:
         with pytest.raises(ValueError, match="invalid secret name"):
             folder.write_secret("identity", name, b"x")
         with pytest.raises(ValueError, match="invalid secret name"):
@@ -332,13 +332,13 @@ def test_a_secrets_name_cannot_escape_its_directory(made, name):
 
 @pytest.mark.parametrize("name", ["marker", "node.lock", "state.sqlite", "identity", "../x"])
 def test_reserved_file_names_cannot_be_written_as_documents(made, name):
-    with DataFolder.open(made) as folder, pytest.raises(ValueError, match="invalid document name"):
+    with DataDir.open(made) as folder, pytest.raises(ValueError, match="invalid document name"):
         folder.replace_document(name, b"x")
 
 
 def test_a_document_survives_a_write_on_a_full_disk(made):
     (made / "node.toml").write_bytes(b"old")
-    with DataFolder.open(made, disk=FailingDisk(errno.ENOSPC, "write")) as folder:
+    with DataDir.open(made, disk=FailingDisk(errno.ENOSPC, "write")) as folder:
         with pytest.raises(StoreFull, match="free up space"):
             folder.replace_document("node.toml", b"new")
         with pytest.raises(StoreFull, match="free up space"):
@@ -349,9 +349,9 @@ def test_a_document_survives_a_write_on_a_full_disk(made):
 
 
 def test_a_document_is_replaced_also_after_a_failed_write(made):
-    DataFolder.open(made).close()  # the first start writes, too
+    DataDir.open(made).close()  # the first start writes, too
     disk = FailingDisk(errno.EIO, "rename")
-    with DataFolder.open(made, disk=disk) as folder:
+    with DataDir.open(made, disk=disk) as folder:
         with pytest.raises(StoreError, match="disk is failing"):
             folder.replace_document("node.toml", b"one")
         disk.armed = False

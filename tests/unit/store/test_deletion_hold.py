@@ -11,11 +11,11 @@ import pytest
 from dfs_core.crypto.recovery import ROOT_MARKER
 from dfs_core.errors import ChunkNotFound, StoreFull
 from dfs_core.model.ids import Address
-from dfs_core.store.deletion_hold import HoldingStore
-from dfs_core.store.deletion_hold_index import HELD_NAME, HeldIndex, read_roots
+from dfs_core.store.deletion_hold import DeletionHoldStore
+from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex, read_roots
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.store.open import open_store
-from dfs_core.store.vault_reader import open_past
+from dfs_core.store.vault_reader import open_vault_reader
 from tests.support.clock import ManualClock
 
 TEA, MILK = Address.of(b"tea"), Address.of(b"milk")
@@ -29,12 +29,12 @@ class Vault:
     def __init__(self, folder):
         self.folder, self.clock, self.chunks = folder, ManualClock(), MemoryChunkStore(capacity_bytes=100)
 
-    def start(self) -> HoldingStore:
-        index = HeldIndex(self.folder / HELD_NAME)
+    def start(self) -> DeletionHoldStore:
+        index = DeletionHoldIndex(self.folder / HELD_NAME)
         index.set_hold(HOLD_S)
-        return HoldingStore(self.chunks, index, self.clock)
+        return DeletionHoldStore(self.chunks, index, self.clock)
 
-    async def run(self, store: HoldingStore, seconds: float) -> int:
+    async def run(self, store: DeletionHoldStore, seconds: float) -> int:
         """Let time pass. Returns how many chunks were freed."""
         self.clock.advance(seconds)
         await store.save()
@@ -64,8 +64,8 @@ async def test_a_deleted_chunk_is_gone_for_the_cluster_and_stays_for_the_hold(va
     assert not await store.delete(TEA), "for the cluster it is gone"
     assert await store.which([TEA, MILK]) == [False, True]
     assert await store.which_here([TEA, MILK]) == [True, True]
-    assert await store.list(None, 10) == [(MILK, 4)] == await store.list_bucket(MILK.bucket, None, 10)
-    assert await store.list_bucket(TEA.bucket, None, 10) == []
+    assert await store.list(None, 10) == [(MILK, 4)] == await store.list_bucket(MILK.partition, None, 10)
+    assert await store.list_bucket(TEA.partition, None, 10) == []
     with pytest.raises(ChunkNotFound):
         await store.get(TEA)
     assert await store.recall(TEA) == b"tea"
@@ -115,7 +115,7 @@ async def test_a_full_vault_that_accepted_new_chunks_would_lose_held_ones(vault,
             await store.put(Address.of(new), new)
             break
         except StoreFull:  # as a vault that makes room
-            store.index.chosen(release=True)
+            store.index.count_matching(release=True)
             await store.free()
     with pytest.raises(ChunkNotFound):
         await store.recall(Address.of(old))
@@ -175,7 +175,7 @@ async def test_a_crash_while_a_held_chunk_is_stored_again_leaves_it_held(vault, 
     await store.put(TEA, b"tea")
     await store.delete(TEA)
     vault.chunks.chunks[TEA] = b"mud"
-    monkeypatch.setattr(store.index, "take_back", killed)
+    monkeypatch.setattr(store.index, "cancel_hold", killed)
     with pytest.raises(Killed):
         await store.put(TEA, b"tea")
     store.index.close()
@@ -186,7 +186,7 @@ async def test_a_crash_while_a_held_chunk_is_stored_again_leaves_it_held(vault, 
     await store.close()
 
 
-async def store_while_freeing(vault: Vault, store: HoldingStore) -> bool:
+async def store_while_freeing(vault: Vault, store: DeletionHoldStore) -> bool:
     """Store a chunk while its hold ends. Returns whether it is there afterwards, as the answer said."""
     await store.put(TEA, b"tea")
     await store.delete(TEA)
@@ -310,7 +310,7 @@ async def test_a_lost_index_forgets_no_snapshot(vault):
     await store.close()
     (vault.folder / HELD_NAME).unlink()
     store = vault.start()
-    await store.take_over_notes()
+    await store.import_arrival_files()
     await store.put(Address.of(roots[2]), roots[2])  # the first arrival counts
     await store.save()
     assert read_roots(vault.folder / HELD_NAME) == before
@@ -327,13 +327,13 @@ async def test_junk_is_freed_by_its_time_of_arrival(vault, store):
         await store.put(Address.of(chunk), chunk)
     await store.delete_many([TEA, *map(Address.of, junk)])
     await store.save()
-    arrived_s = store.index.up_at(attack_s)
-    assert store.index.chosen(arrived_s=arrived_s) == (9, 54)
+    arrived_s = store.index.running_time_at(attack_s)
+    assert store.index.count_matching(arrived_s=arrived_s) == (9, 54)
     assert await store.free() == 0, "only asked"
-    assert store.index.chosen(arrived_s=arrived_s, release=True) == (9, 54)
+    assert store.index.count_matching(arrived_s=arrived_s, release=True) == (9, 54)
     assert await store.free() == 9
     assert await store.recall(TEA) == b"tea"
-    assert store.index.chosen(release=True) == (1, 3)
+    assert store.index.count_matching(release=True) == (1, 3)
     assert await store.free() == 1
 
 
@@ -344,15 +344,15 @@ async def test_a_date_that_the_wall_clock_showed_twice_means_the_last_time(vault
     await vault.run(store, 100)
     vault.clock.set_wall(right)
     await vault.run(store, 100)
-    assert store.index.up_at(right + 50) == pytest.approx(250)
-    assert store.index.up_at(0) == 0
+    assert store.index.running_time_at(right + 50) == pytest.approx(250)
+    assert store.index.running_time_at(0) == 0
 
 
 async def test_the_vault_reader_finds_held_chunks_and_snapshot_arrivals(tmp_path):
     clock = ManualClock()
-    index = HeldIndex(tmp_path / HELD_NAME)
+    index = DeletionHoldIndex(tmp_path / HELD_NAME)
     index.set_hold(HOLD_S)
-    store = HoldingStore(await open_store(tmp_path), index, clock)
+    store = DeletionHoldStore(await open_store(tmp_path), index, clock)
     later = ROOT + b" of tomorrow"
     await store.put(Address.of(ROOT), ROOT)
     await store.put(TEA, b"tea")
@@ -363,7 +363,7 @@ async def test_the_vault_reader_finds_held_chunks_and_snapshot_arrivals(tmp_path
     await store.save()
 
     async def check() -> None:
-        past = open_past(tmp_path)
+        past = open_vault_reader(tmp_path)
         assert past.get(TEA) == b"tea"
         assert past.which([TEA, MILK]) == [True, False]
         with pytest.raises(ChunkNotFound):
@@ -372,7 +372,7 @@ async def test_the_vault_reader_finds_held_chunks_and_snapshot_arrivals(tmp_path
         assert [root.address for root in found] == [Address.of(later), Address.of(ROOT)]
 
     await check()  # while the vault runs
-    assert [round(root.age_s) for root in open_past(tmp_path).arrivals()] == [60, 86_460]
+    assert [round(root.age_s) for root in open_vault_reader(tmp_path).arrivals()] == [60, 86_460]
     await store.close()
     (tmp_path / HELD_NAME).unlink()  # then the files are looked through
     await check()

@@ -55,8 +55,8 @@ def test_a_failed_write_leaves_no_file_and_no_open_descriptor(tmp_path):
 
 def test_a_directory_is_created_once_and_its_parent_fsynced_each_time(tmp_path):
     disk, folder = RecordingDisk(), tmp_path / "f"
-    disk.ensure_folder(str(folder))
-    disk.ensure_folder(str(folder))
+    disk.ensure_directory(str(folder))
+    disk.ensure_directory(str(folder))
     assert stat.S_IMODE(folder.stat().st_mode) == 0o700
     assert [(step.kind, step.path) for step in disk.steps] == [
         ("make_folder", str(folder)),
@@ -126,8 +126,8 @@ def test_under_a_quota_the_reserve_is_released_when_a_write_is_refused(tmp_path,
     """The disk says that there is room, and the kernel refuses to give any."""
     kept = DiskReserve(tmp_path, SIZE)
     assert kept.adjust()
-    assert kept.give_up()
-    assert not kept.give_up()
+    assert kept.release()
+    assert not kept.release()
     assert not (tmp_path / RESERVE_NAME).exists()
     looks = 1
     while not kept.adjust():
@@ -138,7 +138,7 @@ def test_under_a_quota_the_reserve_is_released_when_a_write_is_refused(tmp_path,
         os.write(file, b"as far as it went")
         raise OSError(errno.EDQUOT, "Disk quota exceeded")
 
-    kept.give_up()
+    kept.release()
     monkeypatch.setattr(disk_module.os, "posix_fallocate", exceeded)
     for _ in range(2 * looks):
         assert not kept.adjust()
@@ -149,7 +149,7 @@ def test_the_reserve_is_allocated_again_once_there_is_space(tmp_path, free):
     kept = DiskReserve(tmp_path, SIZE)
     assert kept.adjust()
     free[0] = 0
-    assert kept.give_up()
+    assert kept.release()
     free[0] = 100 * SIZE
     assert kept.adjust()
 

@@ -77,7 +77,7 @@ async def test_a_crash_at_any_step_breaks_no_promise(tmp_path, story):
 
 
 class NoFileSync(RecordingDisk):
-    def sync(self, file: int) -> None:
+    def fsync(self, file: int) -> None:
         """Forgotten."""
 
 
@@ -86,9 +86,9 @@ class NoFolderSync(RecordingDisk):
         super().__init__()
         self._folder = folder
 
-    def sync_folder(self, path: str) -> None:
+    def fsync_directory(self, path: str) -> None:
         if Path(path).parent.name != self._folder and Path(path).name != self._folder:
-            super().sync_folder(path)
+            super().fsync_directory(path)
 
 
 class WriteInPlace(RecordingDisk):
@@ -100,7 +100,7 @@ class WriteInPlace(RecordingDisk):
         if Path(path).parent.name != "tmp" or len(name) < 64:
             return super().create(path)
         if not (folder / name[:3]).exists():
-            self.ensure_folder(str(folder / name[:3]))
+            self.ensure_directory(str(folder / name[:3]))
         self._name = str(folder / name[:3] / name)
         return super().create(self._name)
 

@@ -51,21 +51,21 @@ def test_threads_get_different_boot_numbers(state):
 
 
 def test_an_invitation_expires_by_the_nodes_running_time(state):
-    state.pass_time(1000.0)
+    state.add_running_time(1000.0)
     state.issue_invitation(LINE, "full", 60.0, elapsed_s=4.0)
     assert state.invitation_role(LINE, elapsed_s=63.9) == "full"
     assert state.invitation_role(LINE, elapsed_s=64.0) is None, "what is not saved yet counts"
-    state.pass_time(63.5)
+    state.add_running_time(63.5)
     assert state.invitation_role(LINE) == "full"
-    state.pass_time(0.5)
+    state.add_running_time(0.5)
     assert state.invitation_role(LINE) is None
 
 
 def test_a_call_without_a_time_does_not_shorten_an_invitation(state):
     state.issue_invitation(LINE, "full", 5.0)
-    state.pass_time(UPTIME_SAVE_PERIOD_S)  # all but a moment of it before the line was made
+    state.add_running_time(UPTIME_SAVE_PERIOD_S)  # all but a moment of it before the line was made
     assert state.invitation_role(LINE, elapsed_s=4.9) == "full"
-    state.pass_time(5.0)
+    state.add_running_time(5.0)
     assert state.invitation_role(LINE) is None
 
 
@@ -79,7 +79,7 @@ def test_invitations_expire_on_a_node_that_is_killed_again_and_again(state):
 def test_running_time_cannot_be_reduced(state):
     for elapsed_s in (-1.0, float("nan")):
         with pytest.raises(ValueError, match="negative"):
-            state.pass_time(elapsed_s)
+            state.add_running_time(elapsed_s)
 
 
 def test_open_invitations_are_limited_and_expired_ones_do_not_count(state, monkeypatch):
@@ -90,19 +90,19 @@ def test_open_invitations_are_limited_and_expired_ones_do_not_count(state, monke
     with pytest.raises(InvalidInput, match="5 invitations are open"):
         state.issue_invitation(OTHER, "full", 60.0)
     assert state.invitation_role(OTHER) is None
-    state.pass_time(1.0)
+    state.add_running_time(1.0)
     state.issue_invitation(OTHER, "full", 60.0)
     assert state.invitation_role(OTHER) == "full"
 
 
 def test_the_newest_address_record_is_kept_in_any_order(state, path):
     first, second = NodeId(b"1" * 32), NodeId(b"2" * 32)
-    state.keep_address_record(second, b"low", 2**63 - 1)
-    state.keep_address_record(second, b"highest", 2**64 - 1)
-    state.keep_address_record(first, b"old", 5)
-    state.keep_address_record(first, b"new", 256)
-    state.keep_address_record(first, b"older", 255)
-    state.keep_address_record(first, b"same", 256)
+    state.save_address_record(second, b"low", 2**63 - 1)
+    state.save_address_record(second, b"highest", 2**64 - 1)
+    state.save_address_record(first, b"old", 5)
+    state.save_address_record(first, b"new", 256)
+    state.save_address_record(first, b"older", 255)
+    state.save_address_record(first, b"same", 256)
     state.close()
     assert NodeState(path).address_records() == [b"new", b"highest"]
 
@@ -185,17 +185,17 @@ def test_the_tasks_of_an_absent_holder_wait_together_or_until_it_returns(queue):
     away, here = item(0, node=1)[1], item(0, node=2)[1]
     queue.add_all([item(chunk, node=1) for chunk in range(5)], NOW, copies=1)
     queue.add_all([item(9, node=1), item(9, node=2)], NOW, copies=2)
-    queue.give_back(queue.take(NOW, 2))
+    queue.requeue(queue.take(NOW, 2))
     queue.postpone(away, NOW, "it is down")
     assert queue.take(NOW, 10) == [(item(9)[0], here)]
     queue.postpone(away, NOW + RESYNC_BACKOFF_S_MIN, "it is still down")
     assert queue.take(NOW + 2 * RESYNC_BACKOFF_S_MIN, 10) == [], "each pause is twice as long"
-    queue.hurry(away, NOW)
+    queue.retry_now(away, NOW)
     assert len(queue.take(NOW, 10)) == 5
     assert queue.take(NOW, 10) == [item(9, node=1)]
     for node in (1, 2):
         queue.failed(*item(9, node), NOW, "it is down")
-    queue.hurry(None, NOW)
+    queue.retry_now(None, NOW)
     assert len(queue.take(NOW, 10)) == 2, "those of all holders"
 
 
@@ -324,9 +324,9 @@ def test_invitations_survive_a_lost_state_and_expire_no_later(tmp_path):
     state = NodeState(path)
     state.issue_invitation(LINE, "vault", 60.0, elapsed_s=0.0)
     state.issue_invitation(OTHER, "full", 30.0, elapsed_s=0.0)
-    state.pass_time(40.0)
+    state.add_running_time(40.0)
     for passed_s, role in ((0.0, "vault"), (20.0, None)):
-        state.pass_time(passed_s)
+        state.add_running_time(passed_s)
         state.close()
         path.unlink()
         state = NodeState(path)

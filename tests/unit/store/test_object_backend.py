@@ -13,9 +13,9 @@ import pytest
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, ConfigError, StoreError, StoreFull
 from dfs_core.limits import GIB, RESERVE_BYTES_MIN, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
-from dfs_core.store.object_backend import OWNER_NAME, ObjectChunkStore, claim, give_up
-from dfs_core.store.object_directory import FolderObjects
-from dfs_core.store.object_url import AT_ONCE, ObjectPlace
+from dfs_core.store.object_backend import OWNER_NAME, ObjectChunkStore, claim, release_claim
+from dfs_core.store.object_directory import DirectoryClient
+from dfs_core.store.object_url import CONCURRENCY, ObjectUrl
 from dfs_core.store.open import claimed_objects, open_objects
 from tests.support.crash_disk import RecordingDisk, make_tree, read_tree, states_after
 from tests.support.damaged_files import away, damage, unreadable
@@ -56,24 +56,24 @@ async def left(mounted, tmp_path):
 def cut_off(monkeypatch: pytest.MonkeyPatch, *names: str) -> None:
     """These requests fail from now on, after they did their work."""
     for name in names:
-        real = getattr(FolderObjects, name)
+        real = getattr(DirectoryClient, name)
 
-        def failing(self: FolderObjects, *args: object, real: object = real, **kwargs: object) -> None:
+        def failing(self: DirectoryClient, *args: object, real: object = real, **kwargs: object) -> None:
             real(self, *args, **kwargs)
             raise StoreError("no answer")
 
-        monkeypatch.setattr(FolderObjects, name, failing)
+        monkeypatch.setattr(DirectoryClient, name, failing)
 
 
 async def test_a_second_node_is_refused_and_the_owner_is_named(left, tmp_path):
     assert json.loads((left / OWNER_NAME).read_text()) == {"format": 1, "node": NODE}
-    place, other = ObjectPlace.parse(f"file://{left}"), "cd" * 32
+    place, other = ObjectUrl.parse(f"file://{left}"), "cd" * 32
     with pytest.raises(StoreError, match=f"belongs to node {NODE}"):
         claim(place, other)
     with pytest.raises(StoreError, match=f"belongs to node {NODE}"):
         await open_objects(place.text, index=tmp_path / "other.sqlite", node=other, capacity_bytes=GIB)
     assert not (tmp_path / "other.sqlite").exists()
-    give_up(place, other)
+    release_claim(place, other)
     assert (left / OWNER_NAME).exists()
 
 
@@ -102,7 +102,7 @@ def test_a_failed_creation_of_a_node_releases_its_claim(mounted):
 def test_a_location_with_a_damaged_or_newer_owner_file_is_refused(mounted, text):
     (mounted / OWNER_NAME).write_text(text, encoding="latin-1")
     with pytest.raises(StoreError, match="upgrade dfs" if "2" in text else "damaged"):
-        claim(ObjectPlace.parse(f"file://{mounted}"), NODE)
+        claim(ObjectUrl.parse(f"file://{mounted}"), NODE)
 
 
 async def test_chunks_on_an_unmounted_disk_are_an_error_and_not_missing(store, mounted, tmp_path):
@@ -131,7 +131,7 @@ async def test_a_node_starts_without_the_service_and_knows_its_chunks_later(left
         address = f"s3://bucket/vault?endpoint=http://127.0.0.1:{closed.getsockname()[1]}"
         with pytest.raises(StoreError, match="cannot be used now"):
             await open_objects(address, index=tmp_path / "new.sqlite", node=NODE, capacity_bytes=GIB)
-        monkeypatch.setattr(ObjectPlace, "where", f"file://{left}")  # the index is that of the service
+        monkeypatch.setattr(ObjectUrl, "location", f"file://{left}")  # the index is that of the service
         away = await open_objects(address, index=tmp_path / "objects.sqlite", node=NODE, capacity_bytes=GIB)
         assert await away.which([TEA, MILK, COFFEE]) == [True, True, False]
         assert await away.list(None, 10) == sorted([(TEA, 3), (MILK, 4)])
@@ -147,11 +147,11 @@ async def test_a_hanging_service_delays_only_its_own_requests(left, tmp_path, mo
     """It takes two seconds: one until the start gives up, one until the requests do."""
     monkeypatch.setattr("dfs_core.store.object_url.RETRIES", 0)
     monkeypatch.setattr("dfs_core.store.object_service.REQUEST_S", 1)
-    monkeypatch.setattr(ObjectPlace, "where", f"file://{left}")  # the index is that of the service
+    monkeypatch.setattr(ObjectUrl, "location", f"file://{left}")  # the index is that of the service
     with socket.create_server(("127.0.0.1", 0), backlog=100) as silent:  # accepts connections and says nothing
         address = f"s3://bucket/a?credentials=none&endpoint=http://127.0.0.1:{silent.getsockname()[1]}"
         hanging = await open_objects(address, index=tmp_path / "objects.sqlite", node=NODE, capacity_bytes=GIB)
-        reads = [asyncio.create_task(hanging.get(TEA)) for _ in range(AT_ONCE)]
+        reads = [asyncio.create_task(hanging.get(TEA)) for _ in range(CONCURRENCY)]
         await asyncio.sleep(0.1)
         assert await hanging.has(TEA)
         assert await hanging.list(None, 10) == sorted([(TEA, 3), (MILK, 4)])
@@ -214,11 +214,11 @@ async def test_a_partial_object_left_by_a_power_cut_does_not_count_as_a_copy(mou
 async def test_a_power_cut_in_the_middle_leaves_no_part_of_an_object(mounted, tmp_path):
     (mounted / OWNER_NAME).write_text("")
     disk, name = RecordingDisk(), f"chunks/{str(TEA)[:3]}/{TEA}"
-    objects = FolderObjects(mounted, OWNER_NAME, disk=disk)
+    objects = DirectoryClient(mounted, OWNER_NAME, disk=disk)
     start = read_tree(mounted)
     objects.put(name, b"tea")
     put = len(disk.steps)
-    objects.set_aside(name, "quarantine/tea")
+    objects.move(name, "quarantine/tea")
     aside = len(disk.steps)
     objects.delete("quarantine/tea")
     seen = set()
@@ -226,7 +226,7 @@ async def test_a_power_cut_in_the_middle_leaves_no_part_of_an_object(mounted, tm
         for number, tree in enumerate(states_after(mounted, start, disk.steps[:length])):
             left = tmp_path / f"{length}-{number}"
             make_tree(tree, mounted, left)
-            after = FolderObjects(left, OWNER_NAME)
+            after = DirectoryClient(left, OWNER_NAME)
             after.begin()
             found = after.get(name, 10), after.get("quarantine/tea", 10)
             assert set(found) <= {None, b"tea"}
@@ -309,7 +309,7 @@ async def test_a_vault_knows_its_chunks_after_its_disk_was_offline(store, mounte
 
 
 async def test_a_vault_whose_owner_file_cannot_be_read_starts_without_its_chunks(left, tmp_path, monkeypatch):
-    place = ObjectPlace.parse(f"file://{left}")
+    place = ObjectUrl.parse(f"file://{left}")
     with monkeypatch.context() as hiccup:
         away(hiccup, left)
         store = await ObjectChunkStore.open(place, index=tmp_path / "objects.sqlite", node=NODE, capacity_bytes=GIB)
@@ -348,7 +348,7 @@ async def test_a_missing_folder_is_refused(tmp_path):
 async def test_a_location_without_an_owner_file_is_refused(left, tmp_path):
     shutil.rmtree(left)
     left.mkdir()
-    place = ObjectPlace.parse(f"file://{left}")
+    place = ObjectUrl.parse(f"file://{left}")
     with pytest.raises(StoreError, match=OWNER_NAME):
         await ObjectChunkStore.open(place, index=tmp_path / "objects.sqlite", node=NODE, capacity_bytes=GIB)
 

@@ -12,8 +12,8 @@ from dfs_core.model.ids import Address
 from dfs_core.store import object_backend as objects
 from dfs_core.store import object_service, object_url
 from dfs_core.store.object_backend import OWNER_NAME, claim
-from dfs_core.store.object_service import ServiceObjects
-from dfs_core.store.object_url import AT_ONCE, ObjectPlace
+from dfs_core.store.object_service import ServiceClient
+from dfs_core.store.object_url import CONCURRENCY, ObjectUrl
 from tests.support.object_service import serving
 from tests.support.objects import NODE, opened
 from tests.world import until
@@ -47,14 +47,14 @@ async def test_a_service_without_conditional_requests_can_be_used(service, tmp_p
     store = await opened(service.address, tmp_path)
     assert await store.put(TEA, b"tea")
     with pytest.raises(StoreError, match=f"belongs to node {NODE}"):
-        claim(ObjectPlace.parse(service.address), "cd" * 32)
+        claim(ObjectUrl.parse(service.address), "cd" * 32)
     await store.close()
 
 
 async def test_a_conflict_raises_store_error_unless_the_object_exists(service, tmp_path):
     """Azure answers so for a container that is being deleted. Not tried in Azure."""
     store = await opened(service.address, tmp_path)
-    objects = ServiceObjects(ObjectPlace.parse(service.address))
+    objects = ServiceClient(ObjectUrl.parse(service.address))
     service.rule = lambda request: (409, "ContainerBeingDeleted") if request.command == "PUT" else None
     with pytest.raises(StoreError, match="ContainerBeingDeleted"):
         await store.put(TEA, b"tea")
@@ -69,15 +69,15 @@ async def test_a_slow_upload_succeeds_and_delays_no_other_request(service, tmp_p
     monkeypatch.setattr(object_service, "REQUEST_S", 0.5)
     store = await opened(service.address, tmp_path)
     await store.put(TEA, b"tea")
-    slow, goes_on = [b"slow %d" % number for number in range(AT_ONCE)], threading.Event()
+    slow, goes_on = [b"slow %d" % number for number in range(CONCURRENCY)], threading.Event()
     service.rule = lambda request: goes_on.wait(30) and None if request.body in slow else None
     uploads = [asyncio.create_task(store.put(Address.of(chunk), chunk)) for chunk in slow]
-    await until(lambda: service.most >= AT_ONCE)
+    await until(lambda: service.most >= CONCURRENCY)
     assert await store.get(TEA) == b"tea"
     await asyncio.sleep(0.6)
     assert not any(upload.done() for upload in uploads)
     goes_on.set()
-    assert await asyncio.gather(*uploads) == [True] * AT_ONCE
+    assert await asyncio.gather(*uploads) == [True] * CONCURRENCY
     await store.close()
 
 
@@ -87,18 +87,18 @@ async def test_fewer_uploads_run_concurrently_on_a_slow_network(service, tmp_pat
 
     async def most(name: str) -> int:
         service.most = 0
-        chunks = [b"%s %d" % (name.encode(), number) for number in range(AT_ONCE)]
+        chunks = [b"%s %d" % (name.encode(), number) for number in range(CONCURRENCY)]
         await asyncio.gather(*(store.put(Address.of(chunk), chunk) for chunk in chunks))
         return service.most
 
     def wait_for_all(_: object) -> None:
         end = time.monotonic() + 10
-        while service.most < AT_ONCE and time.monotonic() < end:
+        while service.most < CONCURRENCY and time.monotonic() < end:
             time.sleep(0.01)
         time.sleep(0.1)
 
     service.rule = wait_for_all
-    assert await most("first") == AT_ONCE
+    assert await most("first") == CONCURRENCY
     service.rule = lambda request: time.sleep(0.06)
     assert await most("second") == 2
     monkeypatch.setattr(objects, "SLOW_S", 60)
@@ -129,13 +129,13 @@ async def test_the_advice_names_the_cause(service, tmp_path, monkeypatch, answer
 def test_a_library_that_is_too_old_is_named(tmp_path, monkeypatch):
     monkeypatch.setattr(object_url, "version", lambda name: "0.10.1")
     with pytest.raises(ConfigError, match=r"obstore 0\.11 or newer, and 0\.10\.1"):
-        ObjectPlace.parse("s3://bucket/a").check_library()
+        ObjectUrl.parse("s3://bucket/a").check_library()
 
     def missing(name: str) -> str:
         raise metadata.PackageNotFoundError(name)
 
     monkeypatch.setattr(object_url, "version", missing)
     with pytest.raises(ConfigError, match="pip install"):
-        ObjectPlace.parse("s3://bucket/a").check_library()
+        ObjectUrl.parse("s3://bucket/a").check_library()
     (tmp_path / OWNER_NAME).touch()
-    ObjectPlace.parse(f"file://{tmp_path}").check_library()  # a folder needs none
+    ObjectUrl.parse(f"file://{tmp_path}").check_library()  # a folder needs none

@@ -3,7 +3,7 @@
 import pytest
 
 from dfs_core.errors import ConfigError, InvalidInput
-from dfs_core.store.object_url import ObjectPlace, service_options
+from dfs_core.store.object_url import ObjectUrl, service_options
 
 SECRET = "hunter2"
 ENDPOINT = "http://127.0.0.1:8333"
@@ -19,8 +19,8 @@ ENDPOINT = "http://127.0.0.1:8333"
     ],
 )
 def test_an_address_selects_service_bucket_and_prefix(text, where):
-    place = ObjectPlace.parse(text)
-    assert (place.text, place.where) == (text, where)
+    place = ObjectUrl.parse(text)
+    assert (place.text, place.location) == (text, where)
 
 
 @pytest.mark.parametrize(
@@ -50,23 +50,23 @@ def test_an_address_selects_service_bucket_and_prefix(text, where):
 )
 def test_an_invalid_address_or_one_with_a_secret_is_refused_without_quoting_it(text):
     with pytest.raises(InvalidInput) as raised:
-        ObjectPlace.parse(text)
+        ObjectUrl.parse(text)
     assert SECRET not in str(raised.value)
 
 
 def test_the_credentials_of_the_cloud_machine_are_used_on_request_only(tmp_path):
     nothing = {"HOME": str(tmp_path)}
     with pytest.raises(ConfigError, match="credentials=instance"):
-        service_options(ObjectPlace.parse("s3://photos/a"), nothing)
+        service_options(ObjectUrl.parse("s3://photos/a"), nothing)
     with pytest.raises(ConfigError, match="credentials=instance"):  # half of what is needed
-        service_options(ObjectPlace.parse("s3://photos/a"), {**nothing, "AWS_ACCESS_KEY_ID": "key"})
-    assert service_options(ObjectPlace.parse("s3://photos/a?credentials=none"), nothing)["skip_signature"] is True
-    asked = service_options(ObjectPlace.parse("s3://photos/a?credentials=instance"), nothing)
+        service_options(ObjectUrl.parse("s3://photos/a"), {**nothing, "AWS_ACCESS_KEY_ID": "key"})
+    assert service_options(ObjectUrl.parse("s3://photos/a?credentials=none"), nothing)["skip_signature"] is True
+    asked = service_options(ObjectUrl.parse("s3://photos/a?credentials=instance"), nothing)
     assert asked == {"disable_bulk_delete": True}
 
 
 def test_s3_credentials_come_from_the_environment_or_the_usual_file(tmp_path):
-    place = ObjectPlace.parse(f"s3://photos/a?endpoint={ENDPOINT}&region=eu-north-1")
+    place = ObjectUrl.parse(f"s3://photos/a?endpoint={ENDPOINT}&region=eu-north-1")
     (tmp_path / ".aws").mkdir()
     (tmp_path / ".aws/credentials").write_text(
         "[default]\naws_access_key_id = one\naws_secret_access_key = a%b\n"
@@ -83,7 +83,7 @@ def test_s3_credentials_come_from_the_environment_or_the_usual_file(tmp_path):
 
 
 def test_azure_needs_a_key_or_token_and_never_asks_the_machine_for_one():
-    place = ObjectPlace.parse("az://photos/a?account=ours")
+    place = ObjectUrl.parse("az://photos/a?account=ours")
     with pytest.raises(ConfigError, match="AZURE_STORAGE_ACCOUNT_KEY"):
         service_options(place, {})
     found = service_options(place, {"AZURE_STORAGE_ACCOUNT_KEY": "a2V5"})
@@ -96,5 +96,5 @@ def test_a_malformed_credentials_file_is_named_but_not_quoted(tmp_path):
     path = tmp_path / "credentials"
     path.write_text(f"{SECRET}\n")
     with pytest.raises(ConfigError, match="credentials is not a valid") as raised:
-        service_options(ObjectPlace.parse("s3://photos"), {"AWS_SHARED_CREDENTIALS_FILE": str(path)})
+        service_options(ObjectUrl.parse("s3://photos"), {"AWS_SHARED_CREDENTIALS_FILE": str(path)})
     assert SECRET not in str(raised.value)

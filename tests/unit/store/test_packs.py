@@ -12,7 +12,7 @@ from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import KIB, MIB, PACKED_BYTES_MAX
 from dfs_core.model.ids import Address, ClusterId, NodeId
 from dfs_core.store import pack_deletions, packs
-from dfs_core.store.data_dir import PACKED, PLAIN, DataFolder, Marker
+from dfs_core.store.data_dir import FORMAT_PACKED, FORMAT_PLAIN, DataDir, Marker
 from dfs_core.store.downgrade import downgrade
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.local_backend import FileChunkStore
@@ -112,7 +112,7 @@ async def test_packs_with_a_wrong_size_lose_nothing(tmp_path, monkeypatch, endin
     sizes = {path: path.stat().st_size for path in files_in(tmp_path, ending)}
     for path in sizes:
         lengthen(path, 1 << bit)
-    assert packs.look_into(tmp_path).held.chunks == 4
+    assert packs.open_packs_read_only(tmp_path).totals.chunks == 4
     assert await intact(tmp_path) == CHUNKS.keys()
     assert {path: path.stat().st_size for path in sizes} == sizes
     lengthen(files_in(tmp_path, "")[0])
@@ -178,7 +178,7 @@ async def test_a_bad_sector_in_the_list_of_deletions_stops_neither_a_node_nor_a_
     await store.delete_many([TEA, MILK])
     await store.close()
     monkeypatch.setattr(os, "pread", BadSector(tmp_path / "packs" / "deleted", 0).pread)
-    assert packs.look_into(tmp_path).held.chunks == 4
+    assert packs.open_packs_read_only(tmp_path).totals.chunks == 4
     store = await FileChunkStore.open(tmp_path)
     assert await store.which(list(CHUNKS)) == [True] * 4, "they are deleted again by the cluster"
     assert await store.delete_many([TEA, MILK]) == [True, True]
@@ -299,7 +299,7 @@ class NearlyFullDisk(Disk):
 
 
 async def test_the_list_of_deletions_needs_only_the_space_of_packs_that_are_there(tmp_path, monkeypatch):
-    monkeypatch.setattr(pack_deletions, "ROOM_SLOTS", 4)
+    monkeypatch.setattr(pack_deletions, "PREALLOCATED_SLOTS", 4)
     for _ in range(4):  # each start begins a new pack, which is then emptied
         store = await filled(tmp_path)
         await store.delete_many(list(CHUNKS))
@@ -354,7 +354,7 @@ async def test_compaction_resumes_after_running_out_of_file_descriptors(tmp_path
 def small_packs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(packs, "PACK_BYTES", 2000)
     monkeypatch.setattr(packs, "MOVED_BYTES", 300)
-    monkeypatch.setattr(pack_deletions, "ROOM_SLOTS", 8)
+    monkeypatch.setattr(pack_deletions, "PREALLOCATED_SLOTS", 8)
 
 
 @pytest.mark.usefixtures("small_packs")
@@ -410,7 +410,7 @@ async def test_readers_find_chunks_while_they_are_moved(tmp_path):
     await store.put_many(list(chunks.items()))
     await store.delete_many(list(chunks)[::2])
     kept = list(chunks)[1::2]
-    while await store.compact_a_little():
+    while await store.compact_step():
         for address in kept[::7]:
             assert await store.get(address) == chunks[address]
         assert await store.get_many(kept) == [chunks[address] for address in kept]
@@ -427,28 +427,28 @@ async def test_get_many_reads_no_more_bytes_than_its_limit(tmp_path):
 
 @pytest.fixture
 def node_folder(tmp_path):
-    with DataFolder.create(tmp_path / "node") as folder:
+    with DataDir.create(tmp_path / "node") as folder:
         folder.commit(Marker(ClusterId(b"c" * 16), NodeId(b"n" * 32), "full", 1 << 30))
     yield tmp_path / "node"
 
 
 def format_of(folder):
-    with DataFolder.open(folder) as opened:
+    with DataDir.open(folder) as opened:
         return opened.marker.format
 
 
 async def test_older_releases_refuse_a_folder_with_packs_until_it_is_downgraded(node_folder):
     store = await FileChunkStore.open(node_folder)
-    assert format_of(node_folder) == PLAIN
+    assert format_of(node_folder) == FORMAT_PLAIN
     await store.put_many(list(CHUNKS.items()))
     large = bytes(PACKED_BYTES_MAX + 1)
     await store.put(Address.of(large), large)
-    assert format_of(node_folder) == PACKED
+    assert format_of(node_folder) == FORMAT_PACKED
     chunks_on_disk(node_folder)[str(TEA)].write_bytes(b"mud" * 4)
     await store.close()
 
     assert downgrade(node_folder) == 4
-    assert format_of(node_folder) == PLAIN
+    assert format_of(node_folder) == FORMAT_PLAIN
     assert not (node_folder / "packs").exists()
     held = {path.name: path.read_bytes() for path in node_folder.glob("chunks/???/*")}
     assert held == {str(Address.of(chunk)): chunk for chunk in (*list(CHUNKS.values())[1:], large)}
@@ -459,5 +459,5 @@ async def test_older_releases_refuse_a_folder_with_packs_until_it_is_downgraded(
     assert (await again.usage()).chunks == 4
     assert await again.put(TEA, CHUNKS[TEA]) is True
     assert await again.put(MILK, CHUNKS[MILK]) is False, "small files of older releases stay where they are"
-    assert format_of(node_folder) == PACKED
+    assert format_of(node_folder) == FORMAT_PACKED
     await again.close()

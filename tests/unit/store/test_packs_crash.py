@@ -25,7 +25,7 @@ RECORD = RECORD_BYTES + len(CHUNKS[TEA])
 def small(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(packs, "PACK_BYTES", 3 * RECORD)
     monkeypatch.setattr(packs, "MOVED_BYTES", 1)
-    monkeypatch.setattr(pack_deletions, "ROOM_SLOTS", 2)
+    monkeypatch.setattr(pack_deletions, "PREALLOCATED_SLOTS", 2)
     monkeypatch.setattr(FileChunkStore, "compact_soon", lambda store: None)  # the stories do it
 
 
@@ -88,7 +88,7 @@ async def cut_a_pack_off_and_delete_what_was_moved(witness: Witness) -> None:
     await witness.put(TEA, MILK, HONEY)  # a full pack
     await witness.delete(TEA)
     for _ in range(3):  # the old pack of HONEY goes, this one is chosen, HONEY is moved
-        await witness.store.compact_a_little()
+        await witness.store.compact_step()
     await witness.delete(HONEY)
 
 
@@ -109,7 +109,7 @@ async def test_a_crash_while_writing_the_first_pack_of_an_older_data_dir_is_safe
 async def move_what_is_old(witness: Witness) -> None:
     await witness.store.put(TEA, CHUNKS[TEA])  # not promised yet
     for _ in range(2):
-        await witness.store.compact_a_little()
+        await witness.store.compact_step()
 
 
 async def test_relaxed_durability_never_risks_an_old_chunk(tmp_path, monkeypatch):
@@ -126,10 +126,10 @@ class NoFileSync(RecordingDisk):
         super().__init__()
         self._ending, self._folder = ending, folder
 
-    def sync(self, file: int) -> None:
+    def fsync(self, file: int) -> None:
         path = Path(self._open[file])
         if path.parent.name != self._folder or path.name.endswith("deleted") != (self._ending == "deleted"):
-            super().sync(file)
+            super().fsync(file)
 
 
 class NoFolderSync(RecordingDisk):
@@ -137,9 +137,9 @@ class NoFolderSync(RecordingDisk):
         super().__init__()
         self._name = name
 
-    def sync_folder(self, path: str) -> None:
+    def fsync_directory(self, path: str) -> None:
         if Path(path).name != self._name:
-            super().sync_folder(path)
+            super().fsync_directory(path)
 
 
 class NoSyncOfCuts(RecordingDisk):
@@ -151,9 +151,9 @@ class NoSyncOfCuts(RecordingDisk):
         super().truncate(path, size)
         self._cut = path
 
-    def sync(self, file: int) -> None:
+    def fsync(self, file: int) -> None:
         if self._open[file] != self._cut:
-            super().sync(file)
+            super().fsync(file)
 
 
 class NoSyncOfEnds(RecordingDisk):
@@ -165,9 +165,9 @@ class NoSyncOfEnds(RecordingDisk):
         super().unlink(path)
         self._deleted = True
 
-    def sync_folder(self, path: str) -> None:
+    def fsync_directory(self, path: str) -> None:
         if not self._deleted:
-            super().sync_folder(path)
+            super().fsync_directory(path)
         self._deleted = False
 
 
@@ -204,7 +204,7 @@ ABLATIONS: list[tuple[str, Callable[[], RecordingDisk], tuple[Any, str, Any] | N
     (
         "deleting the old copies of chunks that were being moved",
         RecordingDisk,
-        (PackIndex, "twice", nothing_twice),
+        (PackIndex, "duplicates", nothing_twice),
         move_one,
         "are counted",
     ),

@@ -5,7 +5,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from dfs_core.encoding.codec import CODECS
-from dfs_core.transport.hello import Hello, HelloFacts
+from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.protocol import Connection, RequestReceived
 
 E = TypeVar("E")
@@ -14,7 +14,7 @@ WHOLE = 2**30
 
 def hello(**more):
     """A node's HELLO for a cluster called c."""
-    return replace(Hello.of(HelloFacts(), cluster=b"c" * 16), **more)
+    return replace(Hello.of(HelloFields(), cluster=b"c" * 16), **more)
 
 
 def give(connection: Connection, data: bytes, *, now: float = 0.0, step: int = WHOLE) -> None:

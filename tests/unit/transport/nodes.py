@@ -24,9 +24,9 @@ from dfs_core.encoding.peer_messages import (
     Stored,
 )
 from dfs_core.errors import ChunkNotFound, NotEnoughCopies
-from dfs_core.transport.hello import Hello, HelloFacts
+from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import Link, connect_local, connect_tls
-from dfs_core.transport.listener import ControlListener, Listener, Welcome
+from dfs_core.transport.listener import ControlListener, LinkCallbacks, Listener
 from dfs_core.transport.tls import client_context, server_context
 
 CLUSTER = b"c" * 16
@@ -127,7 +127,7 @@ class Answers:
 
 def hello_of(identity, **more):
     """What a node says of itself."""
-    return replace(Hello.of(HelloFacts(), cluster=CLUSTER, node=identity.node_id.digest), **more)
+    return replace(Hello.of(HelloFields(), cluster=CLUSTER, node=identity.node_id.digest), **more)
 
 
 Node = namedtuple("Node", "identity port answers links listener members")  # that listens, and the links that came in
@@ -144,7 +144,7 @@ async def listening(identity=ANN, *, timing=None, certificates=CERTIFICATES, **h
         return server_context(identity, certificates)
 
     listener = Listener(
-        Welcome(members.get, lambda: hello_of(identity, **hello), answers, answers.notified),
+        LinkCallbacks(members.get, lambda: hello_of(identity, **hello), answers, answers.notified),
         links.put_nowait,
         context=context,
         timing=timing,

@@ -32,7 +32,7 @@ async def only_link(node, other):
 async def laned(node, other):
     """Their only link, once there is a lane beside it that nobody uses."""
     link = await only_link(node, other)
-    node.mesh.lanes.give_back(await node.mesh.lanes.take(link))
+    node.mesh.lanes.release(await node.mesh.lanes.acquire(link))
     return link
 
 
@@ -140,7 +140,7 @@ async def test_a_lane_token_is_valid_once_and_for_one_node():
             lane = Lane(connection, link, threads, secret, offered.token)
             try:
                 await lane.open()
-                await lane.ask(StoreChunk(b"a", 4), b"1234", timeout_s=5)
+                await lane.send_request(StoreChunk(b"a", 4), b"1234", timeout_s=5)
             finally:
                 await lane.close()
 

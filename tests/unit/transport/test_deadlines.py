@@ -8,12 +8,12 @@ from dfs_core.transport.protocol import LOCAL_TIMING, Deadlines, Timing
 
 def greeted(now: float = 0.0, timing: Timing | None = None) -> Deadlines:
     deadlines = Deadlines(timing or Timing(), now)
-    deadlines.greeted()
+    deadlines.on_hello()
     return deadlines
 
 
 def heard(deadlines: Deadlines, now: float) -> None:
-    deadlines.heard(now, mid_frame=False, completed=True)
+    deadlines.on_received(now, mid_frame=False, completed=True)
 
 
 def test_the_first_deadline_is_for_the_hello():
@@ -26,13 +26,13 @@ def test_the_first_deadline_is_for_the_hello():
 
 def test_the_time_of_each_frame_counts_from_its_first_byte():
     deadlines = greeted(timing=Timing(frame_s=2, ping_s=None))
-    deadlines.heard(10.0, mid_frame=True, completed=False)
-    deadlines.heard(11.5, mid_frame=True, completed=False)
+    deadlines.on_received(10.0, mid_frame=True, completed=False)
+    deadlines.on_received(11.5, mid_frame=True, completed=False)
     assert deadlines.next() == 12.0
-    deadlines.heard(11.75, mid_frame=True, completed=True)
+    deadlines.on_received(11.75, mid_frame=True, completed=True)
     assert deadlines.next() == 13.75
     assert "frame" in deadlines.missed(13.75)
-    deadlines.heard(14.0, mid_frame=False, completed=True)
+    deadlines.on_received(14.0, mid_frame=False, completed=True)
     assert deadlines.next() is None
 
 
@@ -59,20 +59,20 @@ def test_a_busy_link_is_pinged_occasionally():
 def test_answers_to_pings_are_measured_once_also_when_later_pings_were_sent():
     deadlines = greeted()
     tokens = [deadlines.ping(float(second)) for second in range(1, 5)]
-    deadlines.ponged(b"whatever", 5.0)
+    deadlines.on_pong(b"whatever", 5.0)
     assert deadlines.trips.last_s is None
     for token in (tokens[0], tokens[1], tokens[0]):
-        deadlines.ponged(token, 5.5)
+        deadlines.on_pong(token, 5.5)
     assert deadlines.trips.last_s == 3.5
     assert deadlines.slow_s == 4.375  # the first one, and an eighth of the way to the second
 
 
 def test_a_message_that_arrives_slowly_counts_as_a_slow_network():
     deadlines = greeted()
-    deadlines.heard(10.0, mid_frame=True, completed=False)
-    deadlines.heard(12.0, mid_frame=True, completed=False)
+    deadlines.on_received(10.0, mid_frame=True, completed=False)
+    deadlines.on_received(12.0, mid_frame=True, completed=False)
     assert deadlines.slow_s == 2.0
-    deadlines.heard(12.5, mid_frame=False, completed=True)
+    deadlines.on_received(12.5, mid_frame=False, completed=True)
     assert deadlines.slow_s == 0.0
 
 
@@ -82,7 +82,7 @@ def test_silence_ends_a_link_and_a_slow_network_extends_the_timeout(round_trip_s
     token = deadlines.ping(1.0)
     heard_at = 1.0 + round_trip_s
     heard(deadlines, heard_at)
-    deadlines.ponged(token, heard_at)
+    deadlines.on_pong(token, heard_at)
     for second in range(1, int(silent_s)):
         assert deadlines.missed(heard_at + second) == ""
         deadlines.ping(heard_at + second)
@@ -96,7 +96,7 @@ def test_a_local_client_may_be_silent_or_suspended_within_a_frame_for_any_time()
         assert deadlines.next() is None
         assert deadlines.missed(1e9) == ""
         assert deadlines.ping(1e9) is None
-        deadlines.heard(1e9, mid_frame=True, completed=False)
+        deadlines.on_received(1e9, mid_frame=True, completed=False)
 
 
 @pytest.mark.parametrize("slept_s", [5.0, 60.0, 86400.0])
@@ -113,7 +113,7 @@ def test_time_while_this_machine_slept_is_not_silence_of_the_peer(slept_s):
 
 def test_deadlines_are_extended_by_the_time_this_machine_slept():
     deadlines = Deadlines(Timing(hello_s=5, frame_s=20), 0.0)
-    deadlines.heard(1.0, mid_frame=True, completed=False)
+    deadlines.on_received(1.0, mid_frame=True, completed=False)
     assert deadlines.missed(100.0) == ""
     due = deadlines.next()
     assert due == 101.0

@@ -11,11 +11,11 @@ from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.transport.discovery import (
     Announcement,
     Discovery,
-    announcement_of,
     cluster_tag,
     find_node,
     interfaces_of,
     node_tag,
+    parse_announcement,
 )
 
 LOOPBACK = ("127.0.0.1",)
@@ -101,12 +101,12 @@ def test_tags_distinguish_nodes_and_clusters_without_revealing_ids():
     ],
 )
 def test_an_invalid_announcement_is_ignored(properties, addresses, port):
-    assert announcement_of(properties, addresses, port) is None
+    assert parse_announcement(properties, addresses, port) is None
 
 
 def test_the_number_of_announced_addresses_is_limited():
     many = [f"10.0.0.{number}" for number in range(100)]
-    found = announcement_of({b"c": b"ab" * 8, b"n": b"cd" * 8}, many, 7420)
+    found = parse_announcement({b"c": b"ab" * 8, b"n": b"cd" * 8}, many, 7420)
     assert found is not None and len(found.addresses) == ADDRESSES_MAX
 
 

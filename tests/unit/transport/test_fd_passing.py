@@ -11,7 +11,7 @@ import pytest
 
 from dfs_core.errors import FileUnusable, InvalidInput
 from dfs_core.transport import fd_passing, hello
-from dfs_core.transport.fd_passing import MARK, TOKEN_BYTES, PassedFiles, lent
+from dfs_core.transport.fd_passing import MARK, TOKEN_BYTES, PassedFiles, pass_file
 
 from .nodes import client, controlled, until
 
@@ -20,7 +20,7 @@ from .nodes import client, controlled, until
 async def files(tmp_path):
     """What was lent to a node that listens at `control`."""
     files = PassedFiles()
-    async with controlled(tmp_path, lent=files):
+    async with controlled(tmp_path, passed_files=files):
         yield files
 
 
@@ -61,7 +61,7 @@ async def answer(control: Path, message: bytes, descriptors: list[int]) -> bytes
 async def test_the_node_uses_the_clients_open_file(files, link, file):
     with file.open("r+b", buffering=0) as mine:
         file.unlink()  # no name leads to it
-        async with lent(link, mine.fileno(), file) as token:
+        async with pass_file(link, mine.fileno(), file) as token:
             theirs = files.take(token)
             buffer = bytearray(8)
             assert await asyncio.to_thread(theirs.read_into, memoryview(buffer), 8) == 4
@@ -75,7 +75,7 @@ async def test_the_node_uses_the_clients_open_file(files, link, file):
 
 async def test_blocks_of_zeros_become_holes(files, link, file):
     with file.open("r+b", buffering=0) as mine:
-        async with lent(link, mine.fileno(), file) as token:
+        async with pass_file(link, mine.fileno(), file) as token:
             with closing(files.take(token)) as theirs:
                 await asyncio.to_thread(theirs.write, memoryview(bytes(1 << 20) + b"x" + bytes(1 << 20)), 12)
     assert file.read_bytes() == b"tea and cake" + bytes(1 << 20) + b"x" + bytes(1 << 20)
@@ -84,17 +84,17 @@ async def test_blocks_of_zeros_become_holes(files, link, file):
 
 async def test_the_client_returns_only_after_the_node_has_closed_the_file(files, link, file):
     with file.open("rb") as mine:
-        async with lent(link, mine.fileno(), file):
+        async with pass_file(link, mine.fileno(), file):
             assert opened(file) == 2
         assert opened(file) == 1
-        async with lent(link, mine.fileno(), file) as token:
+        async with pass_file(link, mine.fileno(), file) as token:
             files.take(token).close()
         assert opened(file) == 1
 
 
 async def test_a_closed_file_is_no_longer_used(files, link, file, tmp_path):
     with file.open("r+b") as mine:
-        async with lent(link, mine.fileno(), file) as token:
+        async with pass_file(link, mine.fileno(), file) as token:
             theirs = files.take(token)
             theirs.close()
             await theirs.released.wait()
@@ -119,14 +119,14 @@ async def test_a_client_that_is_killed_leaves_no_file_open(files, file, tmp_path
 
 
 async def test_the_number_of_waiting_files_is_limited(files, link, file, monkeypatch):
-    monkeypatch.setattr(fd_passing, "LENT_FILES_MAX", 1)
+    monkeypatch.setattr(fd_passing, "PASSED_FILES_MAX", 1)
     with file.open("rb") as mine:
-        async with lent(link, mine.fileno(), file) as token:
-            async with lent(link, mine.fileno(), file) as refused:
+        async with pass_file(link, mine.fileno(), file) as token:
+            async with pass_file(link, mine.fileno(), file) as refused:
                 assert not refused
             await until(lambda: opened(file) == 2)
             files.take(token).close()
-            async with lent(link, mine.fileno(), file) as again:
+            async with pass_file(link, mine.fileno(), file) as again:
                 assert again
 
 
@@ -153,26 +153,26 @@ async def test_an_older_node_gets_no_open_files(files, link, file):
     older = hello.Hello(protocol_max=1)
     link.connection.hello = older
     with file.open("rb") as mine:
-        async with lent(link, mine.fileno(), file) as token:
+        async with pass_file(link, mine.fileno(), file) as token:
             assert not token
             assert opened(file) == 1
 
 
 async def test_a_node_that_accepts_no_files_refuses_immediately(file, tmp_path):
     with file.open("rb") as mine:
-        async with controlled(tmp_path), client(tmp_path) as link, lent(link, mine.fileno(), file) as token:
+        async with controlled(tmp_path), client(tmp_path) as link, pass_file(link, mine.fileno(), file) as token:
             assert not token
 
 
 async def test_a_client_learns_that_a_hanging_node_keeps_the_file(link, file, tmp_path, monkeypatch):
     """Nobody answers at the end, as when the node's process is stopped."""
-    monkeypatch.setattr(fd_passing, "LET_GO_S", 0.05)
+    monkeypatch.setattr(fd_passing, "RELEASE_TIMEOUT_S", 0.05)
     kept: list[str] = []
     with socket.socket(socket.AF_UNIX) as hanging, file.open("rb") as mine:
         hanging.bind(str(tmp_path / "hangs"))
         hanging.listen()
         monkeypatch.setattr(link, "address", str(tmp_path / "hangs"))
-        using = lent(link, mine.fileno(), file, kept=lambda: kept.append("yes"))
+        using = pass_file(link, mine.fileno(), file, on_not_released=lambda: kept.append("yes"))
         entering = asyncio.create_task(using.__aenter__())
         answering, _ = await asyncio.to_thread(hanging.accept)
         with answering:

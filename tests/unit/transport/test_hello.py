@@ -9,13 +9,21 @@ from hypothesis import strategies as st
 
 from dfs_core.errors import HelloRefused, RemoteProtocolError
 from dfs_core.limits import FRAME_BYTES_MAX, HELLO_BYTES_MAX, MESSAGE_BYTES_MAX, REQUESTS_PER_LINK_MAX
-from dfs_core.transport.hello import PROTOCOL_MAX, PROTOCOL_MIN, Hello, HelloFacts, agree, decode_hello, encode_hello
+from dfs_core.transport.hello import (
+    PROTOCOL_MAX,
+    PROTOCOL_MIN,
+    Hello,
+    HelloFields,
+    decode_hello,
+    encode_hello,
+    negotiate,
+)
 
 from .connection_pair import hello
 
 
 def test_a_hello_round_trips_with_all_its_fields():
-    facts = HelloFacts(7, b"n" * 16, 99, 2, b"g", "1.2.3", b"record")
+    facts = HelloFields(7, b"n" * 16, 99, 2, b"g", "1.2.3", b"record")
     said = Hello.of(facts, cluster=b"c" * 16, node=b"n" * 32, purpose="peer")
     heard = decode_hello(encode_hello(said))
     assert heard == said
@@ -27,14 +35,14 @@ def test_a_newer_hello_is_understood():
     fields = msgspec.msgpack.decode(encode_hello(hello()))
     fields |= {"wisdom": [1, 2, 3], "protocol_max": PROTOCOL_MAX + 1}
     heard = decode_hello(msgspec.msgpack.encode(fields))
-    assert agree(hello(), heard, dialled=True).protocol == PROTOCOL_MAX
+    assert negotiate(hello(), heard, dialled=True).protocol == PROTOCOL_MAX
 
 
 def test_negotiation_fails_with_an_empty_hello():
     heard = decode_hello(b"\x80")
     assert heard == Hello()
     with pytest.raises(HelloRefused):
-        agree(hello(), heard, dialled=True)
+        negotiate(hello(), heard, dialled=True)
 
 
 @given(st.binary(max_size=100))
@@ -45,7 +53,7 @@ def test_decoding_any_bytes_gives_a_hello_or_a_protocol_error(data):
 
 def test_an_oversized_hello_is_a_local_protocol_error():
     with pytest.raises(ValueError, match="at most"):
-        encode_hello(Hello.of(HelloFacts(address_record=bytes(HELLO_BYTES_MAX))))
+        encode_hello(Hello.of(HelloFields(address_record=bytes(HELLO_BYTES_MAX))))
 
 
 @pytest.mark.parametrize(
@@ -59,12 +67,12 @@ def test_an_oversized_hello_is_a_local_protocol_error():
 )
 def test_the_first_common_choice_of_the_dialler_is_used(dialler, listener, codec):
     one, other = hello(codecs=dialler), hello(codecs=listener)
-    assert agree(one, other, dialled=True).codec == agree(one, other, dialled=False).codec == codec
+    assert negotiate(one, other, dialled=True).codec == negotiate(one, other, dialled=False).codec == codec
 
 
 def test_each_side_respects_its_own_limits_as_well():
     huge = hello(message_bytes_max=2**40, frame_bytes_max=2**40, requests_max=2**40)
-    terms = agree(hello(), huge, dialled=True)
+    terms = negotiate(hello(), huge, dialled=True)
     assert terms.send_message_bytes_max == MESSAGE_BYTES_MAX
     assert terms.send_frame_bytes_max == FRAME_BYTES_MAX
     assert terms.send_requests_max == REQUESTS_PER_LINK_MAX
@@ -90,11 +98,11 @@ def test_each_side_respects_its_own_limits_as_well():
 def test_a_hello_without_common_terms_is_refused_with_the_reason(odd, reason):
     for dialler, listener, dialled in ((hello(), hello(**odd), True), (hello(**odd), hello(), False)):
         with pytest.raises(HelloRefused, match=reason):
-            agree(dialler, listener, dialled=dialled)
+            negotiate(dialler, listener, dialled=dialled)
 
 
 @pytest.mark.parametrize("purpose", ["control", "join"])
 def test_only_a_peer_must_name_the_cluster(purpose):
-    assert agree(hello(purpose=purpose, cluster=b""), hello(), dialled=True)
+    assert negotiate(hello(purpose=purpose, cluster=b""), hello(), dialled=True)
     with pytest.raises(HelloRefused, match="another cluster"):
-        agree(hello(purpose=purpose, cluster=b"d" * 16), hello(), dialled=True)
+        negotiate(hello(purpose=purpose, cluster=b"d" * 16), hello(), dialled=True)

@@ -14,7 +14,7 @@ from dfs_core.encoding.peer_messages import AskMembers, MembersKnown, Redeem, St
 from dfs_core.errors import NotAllowed, PeerUnreachable, RemoteProtocolError, StoreError
 from dfs_core.limits import MESSAGE_BYTES_MAX
 from dfs_core.transport.link import connect_local
-from dfs_core.transport.listener import Acceptor, ControlListener, TlsNetwork, Welcome, address_of, bind_tcp
+from dfs_core.transport.listener import Acceptor, ControlListener, LinkCallbacks, TlsNetwork, address_of, bind_tcp
 from dfs_core.transport.protocol import Timing
 from dfs_core.transport.tls import client_context, joiner_context
 
@@ -252,6 +252,6 @@ def test_a_closed_connection_has_no_address():
 @pytest.mark.parametrize("address", ["", "nonsense", "host:0", "host:99999", ":::5", "host"])
 async def test_an_invalid_address_is_unreachable(address):
     network, answers = TlsNetwork(EVE), Answers()
-    welcome = Welcome(MEMBERS.get, lambda: hello_of(EVE), answers, answers.notified)
+    welcome = LinkCallbacks(MEMBERS.get, lambda: hello_of(EVE), answers, answers.notified)
     with pytest.raises(PeerUnreachable, match="not an address"):
         await network.dial(address, welcome, expected=None, role=MEMBERS.get)

@@ -25,15 +25,15 @@ from dfs_core.encoding.peer_messages import (
     Stored,
 )
 from dfs_core.errors import NotAllowed, PeerTimeout, PeerUnreachable, RemoteProtocolError
-from dfs_core.limits import DIAL_BACKOFF_S_MAX, DIAL_BACKOFF_S_MIN, DOWN_AFTER_S, MIB, RETURN_S, SUSPECT_AFTER_S
+from dfs_core.limits import DIAL_BACKOFF_S_MAX, DIAL_BACKOFF_S_MIN, DOWN_AFTER_S, MIB, RECONNECT_WAIT_S, SUSPECT_AFTER_S
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.member import Member
 from dfs_core.model.raft_types import TimeoutNow
 from dfs_core.transport import mesh
-from dfs_core.transport.hello import HelloFacts
+from dfs_core.transport.hello import HelloFields
 from dfs_core.transport.link import Link
 from dfs_core.transport.listener import TlsNetwork
-from dfs_core.transport.mesh import Backoff, Mesh, Peer, fetch_bytes, stays
+from dfs_core.transport.mesh import Backoff, Mesh, Peer, fetch_bytes, replaces_link
 from dfs_core.transport.protocol import Timing
 from dfs_core.transport.tls import joiner_context
 
@@ -64,7 +64,7 @@ class Meshed:
         self.came: list[NodeId] = []
         self.went: list[tuple[NodeId, str]] = []
         self.records: list[tuple[NodeId, bytes]] = []
-        self.facts = HelloFacts(boot_nonce=nonce, address_record=more.pop("record", b""))
+        self.facts = HelloFields(boot_nonce=nonce, address_record=more.pop("record", b""))
         self.mesh = Mesh(
             here=identity.node_id,
             cluster=ClusterId(b"c" * 16),
@@ -75,7 +75,7 @@ class Meshed:
             random=Random(1),
             connected=lambda node, address: self.came.append(node),
             lost=lambda node, reason: self.went.append((node, reason)),
-            addresses_heard=lambda node, record: self.records.append((node, record)),
+            on_address_record=lambda node, record: self.records.append((node, record)),
             network=self.network,
             **more,
         )
@@ -384,7 +384,7 @@ async def test_operators_are_served_and_disconnected_when_removed():
 async def test_when_the_network_is_back_all_peers_are_expected_to_reconnect():
     """Not only the first one: a node that slept for an hour lost them all long ago."""
     async with joined(ANN, BEN, CAT) as (ann, ben, cat):
-        ann.clock.behind_s = RETURN_S
+        ann.clock.behind_s = RECONNECT_WAIT_S
         await cat.mesh.close()
         await until(lambda: not links(ann, cat))
         ann.clock.behind_s = 0
@@ -460,7 +460,7 @@ def link_heard(at):
 def peer_with_link(heard_at):
     peer = Peer(MEMBER, 0.0, Random(1))
     peer.links.append(link_heard(heard_at))
-    peer.heard(heard_at)
+    peer.record_activity(heard_at)
     return peer
 
 
@@ -494,15 +494,15 @@ def test_a_lost_peer_is_expected_back_for_a_moment():
     assert peer.returning(500.0), "its link is there, and nothing was read of it yet"
     peer.links.clear()
     peer.lost(500.0)
-    assert peer.returning(500.0 + RETURN_S - 1)
-    assert not peer.returning(500.0 + RETURN_S)
+    assert peer.returning(500.0 + RECONNECT_WAIT_S - 1)
+    assert not peer.returning(500.0 + RECONNECT_WAIT_S)
 
 
 def test_a_new_peer_is_expected_to_connect_soon():
     """A node that has just started waits for the holders of a chunk instead of refusing to read it."""
     peer = Peer(MEMBER, 100.0, Random(1))
-    assert peer.returning(100.0 + RETURN_S - 0.1)
-    assert not peer.returning(100.0 + RETURN_S)
+    assert peer.returning(100.0 + RECONNECT_WAIT_S - 0.1)
+    assert not peer.returning(100.0 + RECONNECT_WAIT_S)
 
 
 async def test_a_stalled_transfer_is_ended_by_the_link():
@@ -520,7 +520,7 @@ Seen = namedtuple("Seen", "dialled via", defaults=[None])  # one side's view of 
 
 @pytest.mark.parametrize(("here", "there"), [(SMALL, LARGE), (LARGE, SMALL)])
 def test_both_sides_choose_the_same_of_two_links_by_directness_then_dialler_id_then_age(here, there):
-    newer_stays = partial(stays, here=here, there=there)
+    newer_stays = partial(replaces_link, here=here, there=there)
     assert newer_stays(Seen(True), Seen(False)) is (here is SMALL)
     assert newer_stays(Seen(False), Seen(True)) is (here is LARGE)
     for dialled, other in itertools.product((True, False), repeat=2):

@@ -393,7 +393,7 @@ def test_a_ping_is_answered_and_measures_the_round_trip():
     pair.now = 1.25
     pair.carry()
     assert pair.dialler.deadlines.trips.last_s == 0.25
-    assert pair.dialler.deadlines.heard_at == 1.25
+    assert pair.dialler.deadlines.received_at == 1.25
 
 
 def test_the_time_of_a_frame_begins_with_its_first_byte():

@@ -11,7 +11,7 @@ from dfs_core.errors import NotAllowed, PeerUnreachable
 from dfs_core.limits import MIB, RELAY_WINDOW_BYTES
 from dfs_core.transport import mesh, relay
 from dfs_core.transport.exchange import Exchange
-from dfs_core.transport.hello import Hello, HelloFacts
+from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import connect_tls
 from dfs_core.transport.listener import TlsNetwork
 from dfs_core.transport.tls import joiner_context
@@ -22,7 +22,7 @@ from .test_mesh import introduce, links, meshed
 
 @pytest.fixture(autouse=True)
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(mesh, "DETOUR_AFTER_S", 0.02)
+    monkeypatch.setattr(mesh, "RELAY_AFTER_S", 0.02)
 
 
 @asynccontextmanager
@@ -50,8 +50,8 @@ async def test_nodes_that_cannot_be_dialled_connect_through_a_third_one(monkeypa
     async with apart() as (ann, ben, cat):
         await until(lambda: reached(ann, ben))
         assert ann.mesh.status(ben.id).via == cat.id
-        assert ann.mesh.detours() == {ben.id: cat.id}
-        assert cat.mesh.detours() == {}
+        assert ann.mesh.relayed_peers() == {ben.id: cat.id}
+        assert cat.mesh.relayed_peers() == {}
         assert await ann.mesh.call(ben.id, AskMembers(4), timeout_s=5) == MembersKnown(4, 3, [])
         for size in (1000, 3 * MIB):  # over the link or a lane, whichever there is
             stored = await ann.mesh.send_bytes(ben.id, StoreChunk(b"a", size), content(size), timeout_s=10)
@@ -64,7 +64,7 @@ async def test_nodes_that_cannot_be_dialled_connect_through_a_third_one(monkeypa
 
 
 async def test_a_direct_link_replaces_the_relay(monkeypatch):
-    monkeypatch.setattr(mesh, "DIRECT_AGAIN_S", 0.05)
+    monkeypatch.setattr(mesh, "DIRECT_RETRY_S", 0.05)
     async with apart() as (ann, ben, _):
         await until(lambda: reached(ann, ben))
         ann.mesh.set_addresses(ben.id, [ben.address])
@@ -80,7 +80,7 @@ async def way_to(ann, ben, cat):
 
 
 async def join_through(way, ann, ben, timeout_s):
-    through, joining = (way.link.peer, ann.network.socket_through(way)), Hello.of(HelloFacts(), purpose="join")
+    through, joining = (way.link.peer, ann.network.socket_through(way)), Hello.of(HelloFields(), purpose="join")
     dialled = {"context": joiner_context(), "expected": ben.id, "hello": joining, "timeout_s": timeout_s}
     await connect_tls("", 0, through=through, **dialled)
 
@@ -90,7 +90,7 @@ async def test_the_removal_of_a_member_ends_its_relays():
         await until(lambda: reached(ann, ben))
         cat.mesh.set_members([ben.member(addresses=()), cat.member()])
         await until(lambda: ben.id not in ann.mesh.alive() and ann.id not in ben.mesh.alive())
-        await until(lambda: ben.mesh.detours() == {})
+        await until(lambda: ben.mesh.relayed_peers() == {})
 
 
 @pytest.mark.parametrize("limit", ["RELAYS_MAX", "RELAYS_PER_MEMBER"])
@@ -100,7 +100,7 @@ async def test_a_relay_serves_a_limited_number_of_connections(limit, monkeypatch
         monkeypatch.setattr(relay, limit, 1)
         dialler, other = (ann, ben) if links(ann, ben)[0].dialled else (ben, ann)
         with pytest.raises(NotAllowed, match="too many relayed connections"):
-            await relay.open_way(links(dialler, cat)[0], other.id)
+            await relay.open_tunnel(links(dialler, cat)[0], other.id)
 
 
 async def test_a_node_that_reads_nothing_costs_its_relay_one_window(monkeypatch):
@@ -111,7 +111,7 @@ async def test_a_node_that_reads_nothing_costs_its_relay_one_window(monkeypatch)
     monkeypatch.setattr(TlsNetwork, "take_relayed", deaf)
     async with apart() as (ann, ben, cat):
         link = await way_to(ann, ben, cat)
-        way = await relay.open_way(link, ben.id)
+        way = await relay.open_tunnel(link, ben.id)
         sending = asyncio.create_task(way.send(bytes(8 * MIB)))
         await until(lambda: link.sent_bytes >= RELAY_WINDOW_BYTES)
         await asyncio.sleep(0.1)
@@ -119,12 +119,12 @@ async def test_a_node_that_reads_nothing_costs_its_relay_one_window(monkeypatch)
         sending.cancel()
         await asyncio.gather(sending, return_exceptions=True)
         with pytest.raises(PeerUnreachable, match="no TLS handshake within"):
-            await join_through(await relay.open_way(link, ben.id), ann, ben, timeout_s=0.05)
+            await join_through(await relay.open_tunnel(link, ben.id), ann, ben, timeout_s=0.05)
 
 
 async def test_a_joining_node_cannot_use_a_relay():
     async with apart() as (ann, ben, cat):
-        way = await relay.open_way(await way_to(ann, ben, cat), ben.id)
+        way = await relay.open_tunnel(await way_to(ann, ben, cat), ben.id)
         with pytest.raises(PeerUnreachable, match="after the handshake"):
             await join_through(way, ann, ben, timeout_s=30)
 
@@ -134,7 +134,7 @@ async def test_a_relay_uses_only_direct_links_to_nodes_that_support_relaying(mon
     async with apart() as (ann, ben, cat):
         link = await way_to(ann, ben, cat)
         with pytest.raises(PeerUnreachable, match="too old for relaying"):
-            await relay.open_way(link, ben.id)
+            await relay.open_tunnel(link, ben.id)
         await asyncio.sleep(0.1)
         assert ben.id not in ann.mesh.alive()
         assert Relay(ann.id.digest) not in ben.answers.started

@@ -161,7 +161,7 @@ async def before_a_heartbeat(monkeypatch: pytest.MonkeyPatch) -> int:
     """How many bytes of a chunk are ahead of a heartbeat on a link between nodes, when the line takes no more."""
     wired = Wired(encrypted=True)
     await wired.settle()
-    wired.wire.send_urgently()
+    wired.wire.set_low_latency()
     write = wired.transport.write
 
     def fill(data: bytes | memoryview) -> None:
@@ -191,7 +191,7 @@ async def test_a_heartbeat_waits_for_little_data(monkeypatch):
 
 
 async def test_without_small_buffers_a_heartbeat_waits_for_a_chunk(monkeypatch):
-    monkeypatch.setattr(dial, "AHEAD_BYTES", MIB)
+    monkeypatch.setattr(dial, "PEER_BUFFER_BYTES", MIB)
     assert await before_a_heartbeat(monkeypatch) >= MIB
 
 

@@ -16,11 +16,11 @@ def land(incoming: Incoming, payload: bytes, *, last: bool = False, step: int = 
     incoming.begin_frame(len(payload), last=last)
     told = False
     while payload:
-        room = incoming.lend(len(payload))
+        room = incoming.receive_buffer(len(payload))
         size = min(len(room), len(payload), step)
         room[:size] = payload[:size]
         payload = payload[size:]
-        told = incoming.landed(size) or told
+        told = incoming.received(size) or told
     return incoming.end_frame() or told
 
 
@@ -28,8 +28,8 @@ def test_a_part_of_a_frame_can_be_read():
     incoming = Incoming(1000)
     incoming.begin_frame(10, last=False)
     assert not incoming.readable
-    incoming.lend(10)[:4] = b"abcd"
-    incoming.landed(4)
+    incoming.receive_buffer(10)[:4] = b"abcd"
+    incoming.received(4)
     assert incoming.readable
     assert incoming.take(100) == b"abcd"
 
@@ -84,13 +84,13 @@ def test_reads_of_any_sizes_return_the_same_bytes(seed):
 def test_a_buffer_offered_within_a_frame_receives_its_rest_directly():
     incoming = Incoming(1000)
     incoming.begin_frame(8, last=False)
-    incoming.lend(8)[:3] = b"abc"
-    incoming.landed(3)
+    incoming.receive_buffer(8)[:3] = b"abc"
+    incoming.received(3)
     target = bytearray(8)
     incoming.offer(memoryview(target))
-    incoming.lend(5)[:5] = b"defgh"
+    incoming.receive_buffer(5)[:5] = b"defgh"
     assert target == b"abcdefgh"
-    assert incoming.landed(5)
+    assert incoming.received(5)
 
 
 def test_a_withdrawn_buffer_is_not_written():

@@ -20,10 +20,10 @@ from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.budget import Bandwidth
 from dfs_core.replication.chunks.inventory import Inventory
 from dfs_core.replication.chunks.manager import ChunkManager
-from dfs_core.replication.chunks.pins import answer
+from dfs_core.replication.chunks.pins import approve_locally
 from dfs_core.replication.chunks.verify import AddressLocks, reread
 from dfs_core.replication.log.members import MemberList, known_members
-from dfs_core.replication.workers.resync import Mover, PendingCopies, Rebalance, Resync, Surplus
+from dfs_core.replication.workers.resync import ChunkMover, PendingCopies, Rebalance, Resync, SurplusCopies
 from dfs_core.server.api.dispatch import handlers_of
 from dfs_core.server.peer_api import CopiesApi, addresses_in
 from dfs_core.store.base import ChunkStore
@@ -61,35 +61,35 @@ class RepairNode:
             peers=self.peers,
             layout=lambda: self.members.layout,
             fence=make_fence(self.store)[0],
-            damaged=lambda node, address, text: None,
-            missed=self.owed.owe,
+            on_damaged=lambda node, address, text: None,
+            on_missing=self.owed.add,
         )
-        self.surplus = Surplus(
+        self.surplus = SurplusCopies(
             context(node=node, peers=self.peers, members=self.members, clock=cluster.clock),
             store=self.store,
             locks=locks,
             newest=lambda: self.newest,
-            owe=self._owe,
+            report_missing=self._owe,
             referenced=self._referenced,
             chunks=self.chunks,
         )
         self.mover = self.mover_over(self.store)
-        self.resync = Resync(owed=self.owed, mover=self.mover, members=self.members)
-        self.rebalance = Rebalance(owed=self.owed, mover=self.mover, surplus=self.surplus, members=self.members)
+        self.resync = Resync(pending=self.owed, mover=self.mover, members=self.members)
+        self.rebalance = Rebalance(pending=self.owed, mover=self.mover, surplus=self.surplus, members=self.members)
         self.api = CopiesApi(
             context(node=node, members=self.members),
             store=self.store,
             inventory=Inventory(b"n" * 16),
             locks=locks,
-            owed=self.owed,
+            pending_copies=self.owed,
             release=self.surplus.release,
-            damaged_here=self.damaged_here,
+            report_damage=self.damaged_here,
             fence=self._fence,
             hurry=AsyncMock(),
         )
 
-    def mover_over(self, store: ChunkStore) -> Mover:
-        return Mover(
+    def mover_over(self, store: ChunkStore) -> ChunkMover:
+        return ChunkMover(
             context(node=self.node, peers=self.peers, members=self.members),
             store=store,
             chunks=self.chunks,
@@ -100,14 +100,14 @@ class RepairNode:
 
     async def answer(self, request: Message) -> Message:
         if isinstance(request, AskRelied):  # as the node answers it that deletes chunks of failed stores
-            return ReliedTold(bytes(await answer(self.chunks, request)))
+            return ReliedTold(bytes(await approve_locally(self.chunks, request)))
         exchange = FakeExchange(request)
         await handlers_of(self.api)[type(request)](exchange)
         return exchange.answer
 
     def _owe(self, address: Address, holder: NodeId, copies: int) -> None:
         self.owed_to.append((address, holder))
-        self.owed.owe(address, holder, copies)
+        self.owed.add(address, holder, copies)
 
     async def _referenced(self, addresses: Sequence[Address]) -> list[bool]:
         return [self.referenced] * len(addresses)

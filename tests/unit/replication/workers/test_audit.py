@@ -9,7 +9,7 @@ from dfs_core.encoding.peer_messages import AskBucket, AskInventory, OweChunks, 
 from dfs_core.errors import NotLeader, PeerUnreachable
 from dfs_core.limits import OWE_CHUNKS_MAX
 from dfs_core.model.health import RepairAdvice
-from dfs_core.model.ids import BUCKET_COUNT
+from dfs_core.model.ids import PARTITION_COUNT
 from dfs_core.replication.workers import audit
 from dfs_core.replication.workers.audit import AGAIN_S, AWAIT_S, LATE_S, REPEAT_S, RETRY_S, SETTLE_S, RepairProgress
 
@@ -30,9 +30,15 @@ async def world():
 async def test_without_differences_each_node_gets_only_one_small_request_a_second(world):
     await world.rest(5)
     totals = world.audit.totals()
-    assert (totals.chunks, totals.found, totals.under, totals.left, totals.uncounted_buckets) == (50, {3: 50}, 0, 0, 0)
+    assert (totals.chunks, totals.by_copies, totals.under_chunks, totals.left, totals.uncounted_partitions) == (
+        50,
+        {3: 50},
+        0,
+        0,
+        0,
+    )
     assert {type(request) for request in world.asked} == {AskInventory}
-    assert world.audit.short() == {} and world.audit.unknown(10) == []
+    assert world.audit.under_replicated() == {} and world.audit.orphans(10) == []
     world.asked.clear()
     questions = world.catalog.questions
     await world.rest(10)
@@ -48,12 +54,12 @@ async def test_a_missing_copy_is_reported_to_the_node_that_lacks_it_and_again_if
     await world.store(77, lacking=[lacking])
     await world.rest(SETTLE_S + 2)
     assert world.shelves[lacking].owed == [world.address(77)]
-    assert world.audit.totals().under == 0  # it may belong to an upload and be waiting for a deferred fsync
+    assert world.audit.totals().under_chunks == 0  # it may belong to an upload and be waiting for a deferred fsync
     await world.rest(max(LATE_S, AGAIN_S))
     assert world.shelves[lacking].owed == [world.address(77)] * 2
-    assert world.audit.short() == {world.address(77).digest: 2}
+    assert world.audit.under_replicated() == {world.address(77).digest: 2}
     totals = world.audit.totals()
-    assert (totals.under, totals.left, totals.left_bytes) == (1, 1, 10)
+    assert (totals.under_chunks, totals.left, totals.left_bytes) == (1, 1, 10)
 
 
 async def test_the_last_copies_of_an_upload_do_not_count_as_missing_while_they_are_fsynced(world):
@@ -62,13 +68,13 @@ async def test_the_last_copies_of_an_upload_do_not_count_as_missing_while_they_a
     await world.store(77, lacking=[late])
     for _ in range(int(LATE_S) - 2):
         await world.rest(1)
-        assert world.audit.totals().found == {3: 50}
+        assert world.audit.totals().by_copies == {3: 50}
     await world.put(late, world.address(77))
     await world.rest(SETTLE_S + 1)
-    assert world.audit.totals().found == {3: 51}
+    assert world.audit.totals().by_copies == {3: 51}
     await world.store(78, lacking=world.placed(78)[1:])  # a single copy is a danger
     await world.rest(SETTLE_S + 1)
-    assert world.audit.totals().found == {3: 51, 1: 1}
+    assert world.audit.totals().by_copies == {3: 51, 1: 1}
 
 
 async def test_a_copy_that_a_returning_node_lacks_counts_as_missing_immediately(world):
@@ -79,7 +85,7 @@ async def test_a_copy_that_a_returning_node_lacks_counts_as_missing_immediately(
     await world.store(77, lacking=[away])
     world.down.clear()
     await world.rest(SETTLE_S + 1)
-    assert world.audit.short() == {world.address(77).digest: 2}
+    assert world.audit.under_replicated() == {world.address(77).digest: 2}
 
 
 async def test_a_surplus_copy_that_returns_is_released_again(world):
@@ -103,8 +109,8 @@ async def test_the_copies_of_a_lost_node_are_replaced_once_it_is_out(world):
     for down, found in (({lost}, {3: 50 - away, 2: away}), (set(), {3: 50})):
         world.down = down
         await world.rest(5)
-        assert world.audit.totals().found == found
-        assert (lost in world.audit.counting()) == (not down)
+        assert world.audit.totals().by_copies == found
+        assert (lost in world.audit.counted_nodes()) == (not down)
     assert not any(shelf.owed for shelf in world.shelves.values())
 
     await world.store(*range(100, 110))  # their last copies may be on the way, but not to a node that is out
@@ -117,9 +123,9 @@ async def test_the_copies_of_a_lost_node_are_replaced_once_it_is_out(world):
     owed = [(node, address) for node in others for address in world.shelves[node].owed]
     assert {address for _, address in owed} == held
     assert world.audit.totals().left == len(owed) == len(held)
-    assert [address for address, _ in world.audit.unknown(10)] == [world.address(999)]
+    assert [address for address, _ in world.audit.orphans(10)] == [world.address(999)]
     lists = {request.bucket for request in world.asked if isinstance(request, AskBucket)}
-    assert lists == {world.address(999).bucket}, "the others are known without asking"
+    assert lists == {world.address(999).partition}, "the others are known without asking"
 
     for node, address in owed[::2]:
         await world.put(node, address)
@@ -128,7 +134,7 @@ async def test_the_copies_of_a_lost_node_are_replaced_once_it_is_out(world):
     for node, address in owed:
         await world.put(node, address)
     await world.rest(2)
-    assert (world.audit.totals().left, world.audit.totals().found) == (0, {3: 60})
+    assert (world.audit.totals().left, world.audit.totals().by_copies) == (0, {3: 60})
 
 
 async def test_a_surplus_copy_is_released_and_an_orphan_only_reported(world):
@@ -142,9 +148,9 @@ async def test_a_surplus_copy_is_released_and_an_orphan_only_reported(world):
     shelf.behind = False
     await world.rest(RETRY_S + 1)
     assert shelf.released == [world.address(0)]
-    assert world.audit.unknown(10) == world.audit.unknown(1) == [(world.address(999), 10)]
+    assert world.audit.orphans(10) == world.audit.orphans(1) == [(world.address(999), 10)]
     totals = world.audit.totals()
-    assert (totals.surplus, totals.unknown_chunks, totals.unknown_bytes) == (1, 1, 10)
+    assert (totals.surplus, totals.orphan_chunks, totals.orphan_bytes) == (1, 1, 10)
 
 
 async def test_a_draining_node_is_emptied_with_visible_progress(world):
@@ -155,7 +161,7 @@ async def test_a_draining_node_is_emptied_with_visible_progress(world):
     await world.rest()
     at_first = len(world.shelves[node].bare.chunks) - 1
     assert world.audit.held_by(node) == at_first > 0
-    assert world.audit.totals().under == 0, "its copies still count"
+    assert world.audit.totals().under_chunks == 0, "its copies still count"
     assert world.shelves[node].released == []
     for other in world.nodes[:3]:
         for address in list(world.shelves[other].owed):
@@ -195,7 +201,7 @@ async def test_only_the_leader_audits_and_a_new_one_starts_again(world):
     assert world.asked == []
     world.leads, world.term = True, 4
     await world.rest()
-    assert world.audit.totals().found == {3: 50}
+    assert world.audit.totals().by_copies == {3: 50}
     assert sum(isinstance(request, AskInventory) and request.nonce == b"" for request in world.asked) == 3
 
 
@@ -204,14 +210,14 @@ async def test_a_restarted_node_is_waited_for_briefly_while_it_counts_and_notifi
     held = world.restart(node)
     world.shelves[node].bare.chunks = held
     await world.rest(AWAIT_S - 1)
-    assert world.audit.totals().uncounted_buckets == BUCKET_COUNT
+    assert world.audit.totals().uncounted_partitions == PARTITION_COUNT
     await world.rest(3)
-    assert world.audit.totals().uncounted_buckets == 0
-    assert world.audit.totals().found == {3: 50 - len(held), 2: len(held)}
+    assert world.audit.totals().uncounted_partitions == 0
+    assert world.audit.totals().by_copies == {3: 50 - len(held), 2: len(held)}
     assert world.shelves[node].owed == []
     await world.shelves[node].count()
     await world.rest(4)
-    assert world.audit.totals().found == {3: 50}
+    assert world.audit.totals().by_copies == {3: 50}
 
     world.restart(node)
     await world.shelves[node].count()
@@ -250,18 +256,18 @@ async def test_details_are_limited_in_number_but_counts_are_complete(world, monk
     for node in world.nodes[1:]:
         world.shelves[node].bare.chunks.clear()
         await world.shelves[node].count()
-        for bucket in range(BUCKET_COUNT):
+        for bucket in range(PARTITION_COUNT):
             await world.shelves[node].inventory.count(world.shelves[node].bare, bucket)
     await world.rest(3)
     totals = world.audit.totals()
-    assert totals.under == 50
-    assert 20 <= len(world.audit.short()) <= 30
+    assert totals.under_chunks == 50
+    assert 20 <= len(world.audit.under_replicated()) <= 30
     assert len(world.audit.lost()) == 10, "those without any copy have room of their own"
     for number in MANY:
         for node in world.placed(number):
             await world.put(node, world.address(number))
     await world.rest(5)
-    assert world.audit.totals().found == {3: 50} and world.audit.short() == {}
+    assert world.audit.totals().by_copies == {3: 50} and world.audit.under_replicated() == {}
 
 
 async def test_lists_are_requested_in_several_steps(world, monkeypatch):
@@ -272,9 +278,9 @@ async def test_lists_are_requested_in_several_steps(world, monkeypatch):
     world.asked.clear()
     await world.rest(SETTLE_S + 2)
     assert sum(isinstance(request, AskBucket) for request in world.asked) == 10
-    assert len(world.audit.unknown(100)) == 10
-    first = world.audit.unknown(4)
-    assert first + world.audit.unknown(100, first[-1][0]) == world.audit.unknown(100)
+    assert len(world.audit.orphans(100)) == 10
+    first = world.audit.orphans(4)
+    assert first + world.audit.orphans(100, first[-1][0]) == world.audit.orphans(100)
 
 
 OTHER = node_id(2)
@@ -284,7 +290,7 @@ CHUNKS = [bytes([number]) * 32 for number in range(10)]
 async def owe(desk, node=OTHER, revision=7):
     """What is said when the node lacks two chunks."""
     desk.told.clear()
-    await desk.notices.tell([RepairAdvice(owed={node: [(CHUNKS[1], 2), (CHUNKS[2], 1)]})], revision)
+    await desk.notices.send([RepairAdvice(to_fetch={node: [(CHUNKS[1], 2), (CHUNKS[2], 1)]})], revision)
     return list(desk.told)
 
 
@@ -308,14 +314,14 @@ async def test_reminders_become_rarer_but_never_stop(desk):
 
 
 async def test_the_time_of_the_next_reminder_is_known(desk):
-    lacks = RepairAdvice(owed={OTHER: [(CHUNKS[1], 2)]})
-    extra = RepairAdvice(released={OTHER: [(CHUNKS[2], 0)]})
-    await desk.notices.tell([lacks], 7)
+    lacks = RepairAdvice(to_fetch={OTHER: [(CHUNKS[1], 2)]})
+    extra = RepairAdvice(to_release={OTHER: [(CHUNKS[2], 0)]})
+    await desk.notices.send([lacks], 7)
     desk.clock.advance(3.0)
-    await desk.notices.tell([extra], 7)
-    assert (desk.notices.again_s(lacks), desk.notices.again_s(extra)) == (AGAIN_S - 3.0, AGAIN_S)
+    await desk.notices.send([extra], 7)
+    assert (desk.notices.next_repeat_s(lacks), desk.notices.next_repeat_s(extra)) == (AGAIN_S - 3.0, AGAIN_S)
     desk.clock.advance(AGAIN_S)
-    assert (desk.notices.again_s(lacks), desk.notices.again_s(RepairAdvice())) == (0.0, AGAIN_S)
+    assert (desk.notices.next_repeat_s(lacks), desk.notices.next_repeat_s(RepairAdvice())) == (0.0, AGAIN_S)
 
 
 @pytest.mark.parametrize("change", ["restarted", "another layout", "forgotten"])
@@ -326,7 +332,7 @@ async def test_a_task_is_repeated_if_it_may_be_lost_or_has_changed(desk, change)
         desk.restart(OTHER)
         await desk.reports.pull([OTHER])
     elif change == "forgotten":
-        desk.notices.forget()
+        desk.notices.clear()
     assert await owe(desk, revision=8 if change == "another layout" else 7)
 
 
@@ -338,10 +344,10 @@ async def test_a_task_without_an_answer_is_sent_again_next_time(desk):
 
 
 async def test_a_notice_names_the_target_copies_and_a_changed_target_is_sent_immediately(desk):
-    desk.notices.chooses_copies = lambda: True
+    desk.notices.has_folder_copies = lambda: True
     for copies in (2, 2, 1):
-        buckets = [RepairAdvice(released={OTHER: [each]}) for each in ((CHUNKS[0], copies), (CHUNKS[1], 0))]
-        await desk.notices.tell(buckets, 7)
+        buckets = [RepairAdvice(to_release={OTHER: [each]}) for each in ((CHUNKS[0], copies), (CHUNKS[1], 0))]
+        await desk.notices.send(buckets, 7)
     both = b"".join(CHUNKS[:2])
     assert desk.told == [
         (OTHER, ReleaseChunks(both, 7, copies=b"\x02\x00")),
@@ -351,8 +357,8 @@ async def test_a_notice_names_the_target_copies_and_a_changed_target_is_sent_imm
 
 async def test_a_message_contains_a_limited_number_of_tasks(desk):
     many = [number.to_bytes(32, "big") for number in range(OWE_CHUNKS_MAX + 1)]
-    await desk.notices.tell([RepairAdvice(owed={OTHER: [(address, 300) for address in many]})], 7)
-    await desk.notices.tell([RepairAdvice(released={OTHER: [(address, 0) for address in many]})], 7)
+    await desk.notices.send([RepairAdvice(to_fetch={OTHER: [(address, 300) for address in many]})], 7)
+    await desk.notices.send([RepairAdvice(to_release={OTHER: [(address, 0) for address in many]})], 7)
     assert [type(message) for _, message in desk.told] == [OweChunks] * 2 + [ReleaseChunks] * 2
 
 

@@ -12,7 +12,7 @@ import apsw
 import msgspec
 import pytest
 
-from dfs_core.catalog.query import ClusterFacts, GenerationFacts, KeptSnapshot
+from dfs_core.catalog.query import ClusterInfo, GenerationRecord, KeptSnapshot
 from dfs_core.catalog.snapshot import check_snapshot
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.recovery import SnapshotPointer, open_root, seal_root
@@ -20,19 +20,19 @@ from dfs_core.encoding.commands import AnyCommand, DropSnapshot, Outcome
 from dfs_core.encoding.peer_messages import MembersKnown
 from dfs_core.errors import ChunkNotFound, InvalidInput, SealBroken
 from dfs_core.limits import PAGE_CHUNKS_MAX, SNAPSHOTS_KEPT
-from dfs_core.model.health import SealedCatalog
+from dfs_core.model.health import LatestSnapshot
 from dfs_core.model.ids import Address, ClusterId, NodeId
 from dfs_core.replication.log.members import MemberList
 from dfs_core.replication.workers.catalog_snapshots import (
     FIRST_AFTER_MS,
     GROUP,
     STEP_S,
-    SnapshotUpkeep,
+    SnapshotWorker,
     combine,
     fetch_snapshot,
     group_size,
     open_snapshot_root,
-    pause_ms,
+    snapshot_interval_ms,
 )
 from dfs_core.server import Node, NodeConfig
 from dfs_core.server.cluster_init import init
@@ -53,7 +53,7 @@ async def node(tmp_path):
 
 async def taken(node):
     assert await node.full.consensus.catch_up(leader_wait_s=10.0)
-    return await node.full.recovery.upkeep.maker.take()
+    return await node.full.recovery.snapshot_worker.maker.take()
 
 
 async def root_of(node, kept):
@@ -159,19 +159,19 @@ class Bench:
         records = [record(1), record(2, "vault"), record(3, "vault"), record(4, "operator")]
         self.members = MemberList(MembersKnown(1, 3, records))
         self.clock = ManualClock()
-        self.upkeep = SnapshotUpkeep(
+        self.upkeep = SnapshotWorker(
             context(cluster=CLUSTER, consensus=self, catalog=self, members=self.members, clock=self.clock, token=bytes),
             identity=ME,
             maker=self,
-            book=self,
+            pointers=self,
             known=lambda node: self.newest_of.get(node, 0),
         )
 
     def cluster(self):
-        return ClusterFacts(CLUSTER.digest, FULL.digest, 1, 3, 1 << 20, self.settings, self.log_ms)
+        return ClusterInfo(CLUSTER.digest, FULL.digest, 1, 3, 1 << 20, self.settings, self.log_ms)
 
     def generation(self, at=math.inf):
-        return GenerationFacts(int(self.recovered_at < at))
+        return GenerationRecord(int(self.recovered_at < at))
 
     def secret_epochs(self):
         return self.epochs
@@ -211,7 +211,7 @@ async def test_the_first_file_is_in_a_snapshot_within_a_minute():
     bench.clock.advance(60.0 - 2 * STEP_S)  # no entry tells that time has passed
     assert await bench.upkeep.step()
     assert not await bench.upkeep.step()
-    bench.log_ms += pause_ms(0)
+    bench.log_ms += snapshot_interval_ms(0)
     assert await bench.upkeep.step(), "a second one: the root of one is a single chunk"
     assert [each.number for each in bench.kept] == [1, 2]
 
@@ -220,36 +220,36 @@ async def test_a_cluster_without_files_gets_two_snapshots_soon_and_then_one_a_da
     bench = Bench()
     bench.log_ms = FIRST_AFTER_MS
     assert await bench.upkeep.step()
-    bench.log_ms += pause_ms(0)
+    bench.log_ms += snapshot_interval_ms(0)
     assert await bench.upkeep.step()
     bench.log_ms += DAY_MS - 1
     assert not await bench.upkeep.step()
     bench.log_ms += 1
     assert await bench.upkeep.step()
     assert [each.number for each in bench.kept] == [1, 2, 3]
-    assert bench.upkeep.figures.done == 3
+    assert bench.upkeep.stats.done == 3
 
 
 @pytest.mark.parametrize("taken_here", [True, False])
 async def test_the_interval_between_snapshots_depends_on_the_cost_of_the_last(taken_here):
-    bench = Bench(kept=[snapshot(1), snapshot(2)], versions=[5, 6], log_ms=pause_ms(0))
+    bench = Bench(kept=[snapshot(1), snapshot(2)], versions=[5, 6], log_ms=snapshot_interval_ms(0))
     if taken_here:
         await bench.upkeep.step()
     else:
         bench.kept.append(snapshot(3, bench.log_ms))
-    bench.log_ms += pause_ms(0)
+    bench.log_ms += snapshot_interval_ms(0)
     assert not await bench.upkeep.step(), "nothing was stored"
     bench.versions.append(31)
     assert await bench.upkeep.step()
     bench.versions.append(55)
     assert not await bench.upkeep.step(), "not again at once"
-    bench.log_ms += pause_ms(0)
+    bench.log_ms += snapshot_interval_ms(0)
     assert await bench.upkeep.step()
 
 
 def test_a_large_snapshot_is_replaced_later_and_one_that_lacks_many_files_earlier():
-    assert [pause_ms(size) // MINUTE_MS for size in (0, 1 << 20, 10 << 20, 100 << 20)] == [1, 4, 42, 426]
-    pauses = [pause_ms(16 << 20, changed, 4_000) // MINUTE_MS for changed in (0, 40, 2_000, 3_000, 4_000)]
+    assert [snapshot_interval_ms(size) // MINUTE_MS for size in (0, 1 << 20, 10 << 20, 100 << 20)] == [1, 4, 42, 426]
+    pauses = [snapshot_interval_ms(16 << 20, changed, 4_000) // MINUTE_MS for changed in (0, 40, 2_000, 3_000, 4_000)]
     assert pauses == [68, 66, 17, 4, 4]
 
 
@@ -296,12 +296,12 @@ async def test_the_oldest_snapshot_is_kept_while_a_node_that_is_not_out_lacks_a_
 
 async def test_the_time_that_the_vaults_can_restore_is_reported():
     bench = Bench(kept=[snapshot(1, 1_000), snapshot(2, 61_000)], versions=[5, 21, 22], log_ms=71_000)
-    await bench.upkeep.update_sealed()
-    assert bench.upkeep.sealed == SealedCatalog(0, 0, 7), "no vault leads to one"
+    await bench.upkeep.update_latest()
+    assert bench.upkeep.latest == LatestSnapshot(0, 0, 7), "no vault leads to one"
     bench.newest_of = {FULL: 2, VAULT: 1}
     wall_ms = int(bench.clock.wall() * 1000)
-    await bench.upkeep.update_sealed()
-    assert bench.upkeep.sealed == SealedCatalog(wall_ms - 70_000, 2, 7)
+    await bench.upkeep.update_latest()
+    assert bench.upkeep.latest == LatestSnapshot(wall_ms - 70_000, 2, 7)
     bench.newest_of[VAULT] = 2
-    await bench.upkeep.update_sealed()
-    assert bench.upkeep.sealed == SealedCatalog(wall_ms - 10_000, 2, 7)
+    await bench.upkeep.update_latest()
+    assert bench.upkeep.latest == LatestSnapshot(wall_ms - 10_000, 2, 7)

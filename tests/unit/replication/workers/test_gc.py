@@ -23,11 +23,11 @@ from dfs_core.encoding.commands import (
 from dfs_core.errors import NoMajority, StoreError
 from dfs_core.limits import CHUNK_BYTES_MIN, EXPIRE_VERSIONS_MAX, SEALED_BYTES_MAX
 from dfs_core.model.ids import FOLDER_PART, Address
-from dfs_core.model.layout import LEVEL
+from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.raft_types import COMMAND, LogEntry
 from dfs_core.replication.files.writer import BytesSource
 from dfs_core.replication.workers import gc, orphans
-from dfs_core.replication.workers.gc import STORING_MS, Expiry, GcWorker
+from dfs_core.replication.workers.gc import STORING_MS, ExpiryWorker, GcWorker
 from dfs_core.replication.workers.orphans import OrphanTracker
 from dfs_core.store.node_state import NodeState
 from tests.support.clock import ManualClock
@@ -57,13 +57,13 @@ class Bench:
         state = self.states.setdefault(node, NodeState(self._folder / f"{node}.sqlite"))
         self.collect = GcWorker(
             context(consensus=self.log, catalog=self.files.catalog, clock=self.clock, events=self.events),
-            unknown=self.unknown,
-            strays=OrphanTracker(state, self.files.catalog, self.clock),
+            list_orphans=self.unknown,
+            orphans=OrphanTracker(state, self.files.catalog, self.clock),
             slowest=lambda: self.carried_out,
             forbidden=lambda: self.why_not,
         )
         own = context(consensus=self.log, catalog=self.files.catalog, clock=self.clock, token=os.urandom)
-        self.expiry = Expiry(own, self.files.reader)
+        self.expiry = ExpiryWorker(own, self.files.reader)
 
     def unknown(self, limit, after):
         if isinstance(self.log.failure, StoreError):
@@ -88,10 +88,10 @@ class Bench:
 
     async def expire(self):
         """One step; returns how many commands were applied, which is also what the step says of itself."""
-        before = self.expiry.figures.done
+        before = self.expiry.stats.done
         worked = await self.expiry.step()
-        assert worked == (self.expiry.figures.done > before)
-        return self.expiry.figures.done - before
+        assert worked == (self.expiry.stats.done > before)
+        return self.expiry.stats.done - before
 
     def store(self, key, count=1):
         ids = [os.urandom(16) for _ in range(count)]
@@ -124,14 +124,14 @@ async def bench(tmp_path):
 
 
 async def test_an_entry_condemns_a_limited_number_of_chunks(bench, monkeypatch):
-    monkeypatch.setattr(gc, "CONDEMNED_AT_ONCE", 4)
+    monkeypatch.setattr(gc, "CONDEMN_BATCH_CHUNKS", 4)
     await bench.store_and_purge(chunks=10)
     bench.pass_time(DAY)
     while await bench.collect.step():
         pass
     sizes = [len(command.sizes) for command in bench.log.commands if isinstance(command, Condemn)]
     assert sizes == [4, 4, 2]
-    assert bench.collect.figures.done == 10
+    assert bench.collect.stats.done == 10
 
 
 @pytest.mark.parametrize(("grace_ms", "waits_ms"), [(DAY, DAY), (0, STORING_MS)])
@@ -188,7 +188,7 @@ async def test_orphans_are_collected_although_each_day_another_node_starts_and_l
 
 async def test_the_grace_periods_of_all_orphans_run_concurrently_and_referenced_chunks_stay(bench, monkeypatch):
     monkeypatch.setattr(gc, "STEP_ORPHANS", 4)
-    monkeypatch.setattr(gc, "CONDEMNED_AT_ONCE", 3)
+    monkeypatch.setattr(gc, "CONDEMN_BATCH_CHUNKS", 3)
     await bench.files.store("key", os.urandom(CHUNK_BYTES_MIN))
     (stored,) = bench.files.world.stores[bench.files.world.me].chunks
     unknown = [Address.of(b"%d" % number) for number in range(21)]
@@ -235,7 +235,7 @@ async def test_after_an_error_or_while_deleting_is_suspended_chunks_are_condemne
     bench.log.failure, bench.why_not = None, "an operator has not allowed it again"
     assert not await bench.collect.step()
     assert await bench.collect.round() == 0
-    assert bench.collect.figures.detail == bench.why_not
+    assert bench.collect.stats.detail == bench.why_not
     bench.why_not = ""
     assert await bench.collect.step()
 
@@ -383,7 +383,10 @@ async def test_parts_of_an_unfinished_multipart_upload_are_purged(expiring, monk
 
 
 async def test_versions_visible_in_a_versioned_s3_bucket_never_expire(expiring):
-    assert expiring.log.apply(RaiseLevel(os.urandom(16), LEVEL, expiring.files.catalog.layout().revision)).reason == ""
+    assert (
+        expiring.log.apply(RaiseLevel(os.urandom(16), FEATURE_LEVEL, expiring.files.catalog.layout().revision)).reason
+        == ""
+    )
     for bucket in ("box", "other"):
         await expiring.set_folder(bucket, created="1")
         expiring.store(f"{bucket}/k", 4)
@@ -408,7 +411,7 @@ async def test_versions_visible_in_a_versioned_s3_bucket_never_expire(expiring):
 
 
 async def test_a_tombstone_stays_as_long_as_a_locked_version_before_it(expiring):
-    expiring.log.apply(RaiseLevel(os.urandom(16), LEVEL, expiring.files.catalog.layout().revision))
+    expiring.log.apply(RaiseLevel(os.urandom(16), FEATURE_LEVEL, expiring.files.catalog.layout().revision))
     expiring.store("a", 3)
     (locked,) = expiring.numbers("a")[1:2]
     lock = LockVersion(os.urandom(16), "a", locked, "compliance", 1, 3 * MINUTE, -1)

@@ -8,19 +8,19 @@ from typing import Any
 
 import pytest
 
-from dfs_core.catalog.query import ClusterFacts
+from dfs_core.catalog.query import ClusterInfo
 from dfs_core.catalog.settings import SETTINGS
 from dfs_core.encoding.commands import AnyCommand, Outcome, PlaceOnVaults, RaiseLevel, SetMember
 from dfs_core.encoding.peer_messages import NodeReport, Silence
 from dfs_core.errors import NoMajority, Refused
 from dfs_core.limits import GIB
 from dfs_core.model.ids import NodeId
-from dfs_core.model.layout import KEEPS_ON_VAULTS, LEVEL, Layout
+from dfs_core.model.layout import FEATURE_LEVEL, LEVEL_VAULT_COPIES, Layout
 from dfs_core.model.liveness import HELD_FACTOR
 from dfs_core.model.member import Member, State
-from dfs_core.replication.log.feature_level import POLL_S, REPORT_WAIT_S, Levels
+from dfs_core.replication.log.feature_level import POLL_S, REPORT_WAIT_S, FeatureLevels
 from dfs_core.replication.log.members import MemberList, known_members
-from dfs_core.replication.workers.feature_level import LevelUpkeep, copies_on_vaults
+from dfs_core.replication.workers.feature_level import FeatureLevelWorker, copies_on_vaults
 from dfs_core.replication.workers.mark_out import MarkOutWorker
 from tests.support.clock import ManualClock
 from tests.support.context import context
@@ -50,7 +50,7 @@ class Bench:
         self.absence = MarkOutWorker(context(node=node_id(1), consensus=self, catalog=self, peers=self, **known))
 
     def cluster(self):
-        return ClusterFacts(b"c" * 16, node_id(1).digest, 1, 3, 1 << 20, self.settings, 0)
+        return ClusterInfo(b"c" * 16, node_id(1).digest, 1, 3, 1 << 20, self.settings, 0)
 
     def decided(self):
         """The member list of this moment is what the catalog says, one entry later."""
@@ -114,7 +114,7 @@ async def test_a_node_silent_for_the_configured_time_goes_out_and_a_failed_decis
     assert await bench.absence.step()
     assert bench.said() == [(4, "joined", "out")]
     assert not await bench.absence.step(), "once is enough"
-    assert bench.absence.figures.done == 1
+    assert bench.absence.stats.done == 1
 
 
 STAYS: dict[str, Callable[[Bench], object]] = {
@@ -160,7 +160,7 @@ async def test_held_nodes_go_out_one_by_one_and_a_new_leader_waits_again():
     bench.all_tell(n4=long + 1, n5=long)
     assert not await bench.absence.step()
     assert bench.absence.held == (node_id(4), node_id(5))
-    assert (bench.absence.figures.waiting, str(node_id(4))[:12] in bench.absence.figures.detail) == (2, True)
+    assert (bench.absence.stats.waiting, str(node_id(4))[:12] in bench.absence.stats.detail) == (2, True)
     bench.clock.advance(OUT_S - 1)
     assert not await bench.absence.step()
     bench.leads = False
@@ -209,10 +209,10 @@ class LevelBench:
 
     def __post_init__(self):
         self.clock = ManualClock()
-        self.reports: dict[NodeId, Any] = {OTHER: report(LEVEL), VAULT: report(LEVEL)}
+        self.reports: dict[NodeId, Any] = {OTHER: report(FEATURE_LEVEL), VAULT: report(FEATURE_LEVEL)}
         here = context(node=ME, consensus=self, catalog=self, reports=self.reports, token=bytes, clock=self.clock)
-        self.levels = Levels(here)
-        self.worker = LevelUpkeep(here, self.levels)
+        self.levels = FeatureLevels(here)
+        self.worker = FeatureLevelWorker(here, self.levels)
 
     def layout(self):
         return self.layout_now
@@ -242,23 +242,23 @@ async def test_once_every_member_knows_the_level_it_is_raised_and_copies_are_pla
     bench = LevelBench()
     bench.reports[VAULT] = report(0)
     assert not await bench.worker.step()
-    assert VAULT.short in bench.worker.figures.detail
-    bench.reports[VAULT] = report(LEVEL)
+    assert VAULT.short in bench.worker.stats.detail
+    bench.reports[VAULT] = report(FEATURE_LEVEL)
     assert await bench.worker.step()
-    assert bench.worker.figures.detail == ""
+    assert bench.worker.stats.detail == ""
     assert await bench.worker.step()
-    assert bench.proposed == [RaiseLevel(bytes(16), KEEPS_ON_VAULTS, 7), PlaceOnVaults(bytes(16), 2)]
+    assert bench.proposed == [RaiseLevel(bytes(16), LEVEL_VAULT_COPIES, 7), PlaceOnVaults(bytes(16), 2)]
     bench.layout_now = Layout(8, bench.layout_now.members, 3, 2)
     assert not await bench.worker.step()
 
 
 async def test_a_node_that_went_back_to_an_older_release_is_named():
-    bench = LevelBench(level_now=LEVEL, layout_now=Layout(8, LevelBench().layout_now.members, 3, 2))
+    bench = LevelBench(level_now=FEATURE_LEVEL, layout_now=Layout(8, LevelBench().layout_now.members, 3, 2))
     bench.reports[VAULT] = report(0)
     del bench.reports[OTHER]
     assert not await bench.worker.step()
-    assert VAULT.short in bench.worker.figures.detail
-    assert OTHER.short not in bench.worker.figures.detail, "it may only be away"
+    assert VAULT.short in bench.worker.stats.detail
+    assert OTHER.short not in bench.worker.stats.detail, "it may only be away"
 
 
 async def test_the_level_is_raised_only_by_the_leader_with_a_vault_and_reports_of_all_nodes():
@@ -270,17 +270,17 @@ async def test_the_level_is_raised_only_by_the_leader_with_a_vault_and_reports_o
 
 async def test_raising_the_level_is_repeated_if_the_members_changed():
     bench = LevelBench(changes=1)
-    await bench.levels.reach(LEVEL)
+    await bench.levels.require(FEATURE_LEVEL)
     assert [command.revision for command in bench.proposed] == [7, 8]
-    await bench.levels.reach(LEVEL)
+    await bench.levels.require(FEATURE_LEVEL)
     assert len(bench.proposed) == 2, "asked once"
 
 
 async def test_a_member_of_an_older_release_is_named_at_once():
     bench = LevelBench()
-    bench.reports[OTHER] = report(LEVEL - 1)
+    bench.reports[OTHER] = report(FEATURE_LEVEL - 1)
     with pytest.raises(Refused, match=OTHER.short) as refused:
-        await bench.levels.reach(LEVEL)
+        await bench.levels.require(FEATURE_LEVEL)
     assert (refused.value.reason, bench.proposed, bench.clock.now()) == ("level", [], 0.0)
 
 
@@ -288,13 +288,13 @@ async def test_a_member_of_an_older_release_is_named_at_once():
 async def test_raising_the_level_waits_briefly_for_a_member_that_has_not_reported(has_just_started):
     bench = LevelBench()
     told = bench.reports.pop(OTHER)
-    reaching = asyncio.create_task(bench.levels.reach(LEVEL))
+    reaching = asyncio.create_task(bench.levels.require(FEATURE_LEVEL))
     await bench.clock.sleeping()
     if has_just_started:
         bench.reports[OTHER] = told
         bench.clock.advance(POLL_S)
         await reaching
-        assert bench.level_now == LEVEL
+        assert bench.level_now == FEATURE_LEVEL
     else:
         bench.clock.advance(REPORT_WAIT_S)
         with pytest.raises(Refused, match=OTHER.short):

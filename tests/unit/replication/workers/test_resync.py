@@ -10,8 +10,8 @@ from dfs_core.errors import ChunkNotFound, PeerError, PeerUnreachable, RemotePro
 from dfs_core.limits import GIB, RESYNC_BACKOFF_S_MAX
 from dfs_core.model.ids import Address
 from dfs_core.replication.workers import resync as resync_module
-from dfs_core.replication.workers.resync import PendingCopies, work_off
-from dfs_core.replication.workers.worker import Runner, WorkerStats
+from dfs_core.replication.workers.resync import PendingCopies, process_items
+from dfs_core.replication.workers.worker import WorkerRunner, WorkerStats
 from dfs_core.store.local_backend import FileChunkStore
 from dfs_core.store.node_state import Item, ResyncQueue
 from tests.support.context import context
@@ -34,7 +34,7 @@ class Bench(Cluster):
         self.start()
 
     def start(self):
-        self.running = asyncio.create_task(Runner(self.me.resync, self.clock, pace=0.0).run())
+        self.running = asyncio.create_task(WorkerRunner(self.me.resync, self.clock, pace=0.0).run())
 
     async def rest(self):
         """Let the worker look at its queue twice more, so that what it was going to do it has done."""
@@ -65,14 +65,14 @@ async def bench(tmp_path, monkeypatch):
 async def test_when_a_node_returns_the_copies_that_need_it_are_made_immediately(bench, source, holder, away):
     await bench.stores[source].put(TEA, b"tea")
     bench.down.add(away)
-    bench.owed.owe(TEA, holder)
+    bench.owed.add(TEA, holder)
     await until(lambda: 1 in bench.lengths)
     await bench.rest()
-    bench.owed.returned(({OTHER, THIRD} - {away}).pop())
+    bench.owed.peer_returned(({OTHER, THIRD} - {away}).pop())
     await bench.rest()
     assert TEA not in bench.stores[holder].chunks, "somebody else is back"
     bench.down.clear()
-    bench.owed.returned(away)
+    bench.owed.peer_returned(away)
     await until(lambda: TEA in bench.stores[holder].chunks)
 
 
@@ -80,7 +80,7 @@ async def test_when_a_node_returns_the_copies_that_need_it_are_made_immediately(
 async def test_a_failed_copy_is_retried_later(bench, failure):
     await bench.stores[ME].put(TEA, b"tea")
     bench.failing[OTHER] = failure
-    bench.owed.owe(TEA, OTHER)
+    bench.owed.add(TEA, OTHER)
     await until(lambda: 1 in bench.lengths)
     await bench.rest()
     bench.failing.clear()
@@ -100,13 +100,13 @@ async def test_tasks_that_a_full_disk_could_not_save_are_retried(bench, monkeypa
     bench.down.update([] if write == "failed" else [THIRD])
     bench.failing[THIRD] = StoreFull("no room there")
     for holder in (OTHER, THIRD):
-        bench.owed.owe(TEA, holder)
+        bench.owed.add(TEA, holder)
     await bench.owed.flush()
     items = await bench.owed.take(8, 0, 2)
     with monkeypatch.context() as patched:
         patched.setattr(ResyncQueue, write, Mock(side_effect=StoreFull("no room")))
         with pytest.raises(StoreFull):
-            await work_off(items, bench.owed, bench.me.mover, WorkerStats())
+            await process_items(items, bench.owed, bench.me.mover, WorkerStats())
     left = await bench.owed.take(8, 0, 2)
     assert (TEA, THIRD) in left
     assert len(left) == (2 if write == "done" else 1)
@@ -114,13 +114,13 @@ async def test_tasks_that_a_full_disk_could_not_save_are_retried(bench, monkeypa
 
 async def test_a_damaged_own_copy_is_quarantined_and_replaced_once_another_one_is_there(bench):
     bench.stores[ME].chunks[TEA] = b"rot"
-    bench.owed.owe(TEA, ME)
+    bench.owed.add(TEA, ME)
     await until(lambda: bench.stores[ME].quarantined == [(TEA, b"rot")])
     await bench.rest()
     assert bench.lengths[-1] == 1, "it is still owed: somebody may come back with it"
     assert TEA not in bench.stores[ME].chunks
     await bench.stores[OTHER].put(TEA, b"tea")
-    bench.owed.returned(OTHER)
+    bench.owed.peer_returned(OTHER)
     await until(lambda: bench.stores[ME].chunks.get(TEA) == b"tea")
 
 
@@ -129,8 +129,8 @@ async def test_a_former_holder_gets_no_copy(bench, state):
     await bench.stores[ME].put(TEA, b"tea")
     bench.change(bench.nodes[OTHER], state=state)
     for _ in range(3):
-        bench.owed.owe(TEA, OTHER)
-        bench.owed.owe(TEA, node_id(9))  # it was never a member
+        bench.owed.add(TEA, OTHER)
+        bench.owed.add(TEA, node_id(9))  # it was never a member
     await until(lambda: 2 in bench.lengths and bench.lengths[-1] == 0)
     assert bench.me.peers.sent == []
 
@@ -142,7 +142,7 @@ async def owe_many(bench, holder, number, size=600):
     for data in contents:
         for node in bench.stores.keys() - {holder}:
             await bench.stores[node].put(Address.of(data), data)
-        bench.owed.owe(Address.of(data), holder, 2)
+        bench.owed.add(Address.of(data), holder, 2)
     bench.start()
     return {Address.of(data): data for data in contents}
 
@@ -153,7 +153,7 @@ async def test_small_chunks_that_this_node_lacks_are_fetched_in_a_batch(bench):
     assert bench.stores[ME].chunks == contents
     assert set(bench.me.restored) == set(contents)
     assert len(bench.me.peers.messages) <= 2, "one to each holder"
-    assert (bench.me.resync.figures.done, bench.me.resync.figures.done_bytes) == (400, 400 * 600)
+    assert (bench.me.resync.stats.done, bench.me.resync.stats.done_bytes) == (400, 400 * 600)
 
 
 @pytest.mark.parametrize(("held", "messages"), [(50, 1), (200, 0)])
@@ -166,7 +166,7 @@ async def test_a_returned_node_is_queried_once_and_gets_its_missing_small_chunks
     assert bench.stores[OTHER].chunks == contents
     assert sum(isinstance(request, AskChunks) for _, request in bench.asked) == 1
     assert len(bench.me.peers.messages) == messages
-    assert bench.me.resync.figures.done_bytes == (200 - held) * 600
+    assert bench.me.resync.stats.done_bytes == (200 - held) * 600
 
 
 @pytest.mark.parametrize(("size", "damaged"), [(300_000, False), (600, True)])
@@ -193,11 +193,11 @@ async def test_a_full_disk_leaves_the_chunks_queued_and_they_are_not_moved_in_va
 
 async def test_chunks_with_all_copies_are_left_to_rebalance(bench):
     await bench.stores[OTHER].put(TEA, b"tea")
-    await bench.owed.owe_here([TEA], bytes([3]))
+    await bench.owed.add_local([TEA], bytes([3]))
     await bench.rest()
     assert bench.lengths[-1] == 1
     assert TEA not in bench.stores[ME].chunks
-    assert bench.me.resync.figures.waiting == 0
+    assert bench.me.resync.stats.waiting == 0
 
 
 async def test_transferred_bytes_are_counted_and_limited(bench):
@@ -205,14 +205,14 @@ async def test_transferred_bytes_are_counted_and_limited(bench):
     chunks = [bytes([number]) * 1000 for number in range(6)]
     for data in chunks:
         await bench.stores[OTHER].put(Address.of(data), data)
-        bench.owed.owe(Address.of(data), ME)
+        bench.owed.add(Address.of(data), ME)
     while len(bench.me.restored) < 6:
         bench.clock.advance(0.05)
         await asyncio.sleep(0.001)
-    await until(lambda: bench.me.resync.figures.done == 6)
-    assert bench.me.resync.figures.done_bytes == 6000
+    await until(lambda: bench.me.resync.stats.done == 6)
+    assert bench.me.resync.stats.done_bytes == 6000
     assert bench.clock.now() >= 4.0, "the first may be a large one, the others wait for their turn"
-    assert "1,000 bytes a second" in bench.me.resync.figures.detail
+    assert "1,000 bytes a second" in bench.me.resync.stats.detail
 
 
 MILK = Address.of(b"milk")
@@ -240,16 +240,16 @@ async def owed(cluster):
 
 
 async def test_tasks_of_the_audit_are_durable_when_they_are_acknowledged(owed):
-    await owed.owe_here([TEA, MILK], bytes([2, 0]))
+    await owed.add_local([TEA, MILK], bytes([2, 0]))
     assert (owed.length(0, 0), owed.length(2, 2)) == (1, 1)
     assert await due(owed) == [(MILK, ME), (TEA, ME)]
-    await owed.owe_here([Address.of(b"many")], bytes([255]))
+    await owed.add_local([Address.of(b"many")], bytes([255]))
     assert owed.length() == 3
 
 
 async def test_no_task_is_lost_on_a_full_disk(owed, monkeypatch):
-    owed.owe(TEA, OTHER)
-    owed.returned(OTHER)
+    owed.add(TEA, OTHER)
+    owed.peer_returned(OTHER)
     with monkeypatch.context() as patched:
         patched.setattr(ResyncQueue, "add_all", Mock(side_effect=StoreFull("no room")))
         with pytest.raises(StoreFull):
@@ -260,28 +260,28 @@ async def test_no_task_is_lost_on_a_full_disk(owed, monkeypatch):
 async def test_the_number_of_unsaved_tasks_is_limited(owed, monkeypatch):
     monkeypatch.setattr(resync_module, "BUFFERED_MAX", 2)
     for number in range(5):
-        owed.owe(Address.of(bytes([number])), OTHER)
+        owed.add(Address.of(bytes([number])), OTHER)
     assert len(await due(owed)) == 2
 
 
 async def test_a_failed_task_waits_unless_a_peer_returned_meanwhile(owed):
     for back, due_again in ((False, []), (True, [(TEA, OTHER)])):
-        owed.owe(TEA, OTHER)
-        owed.hurry()
+        owed.add(TEA, OTHER)
+        owed.retry_now()
         (item,) = await due(owed)
         returns = owed.returns
         if back:
-            owed.returned(OTHER)
+            owed.peer_returned(OTHER)
         await owed.failed(item, "it was down", returns)
         assert await due(owed) == due_again
 
 
 async def test_a_peer_that_returns_while_a_failure_is_saved_is_noticed(owed):
     """Found by seed 29: a flush in between hurried the item before it waited."""
-    owed.owe(TEA, OTHER)
+    owed.add(TEA, OTHER)
     (item,) = await due(owed)
     returns = owed.returns
-    owed.returned(OTHER)
+    owed.peer_returned(OTHER)
     failing = asyncio.ensure_future(owed.failed(item, "it was down", returns))
     await owed.flush()
     await failing
@@ -289,17 +289,17 @@ async def test_a_peer_that_returns_while_a_failure_is_saved_is_noticed(owed):
 
 
 async def test_a_chunk_without_any_copy_is_retried_when_any_peer_returns(owed):
-    owed.owe(TEA, OTHER)
+    owed.add(TEA, OTHER)
     (item,) = await due(owed)
     for sourceless, due_again in ((False, []), (True, [item])):
         await owed.failed(item, "it is on no reachable node", owed.returns, sourceless=sourceless)
         assert await due(owed) == []
-        owed.returned(THIRD)
+        owed.peer_returned(THIRD)
         assert await due(owed) == due_again
 
 
 async def test_after_a_start_all_tasks_are_due(cluster, owed):
-    owed.owe(TEA, OTHER)
+    owed.add(TEA, OTHER)
     (item,) = await due(owed)
     await owed.failed(item, "it is on no reachable node", owed.returns)
     restarted = PendingCopies(
@@ -311,30 +311,30 @@ async def test_after_a_start_all_tasks_are_due(cluster, owed):
 async def test_fetching_for_repair_is_counted_once_and_creates_no_tasks_on_other_nodes(cluster):
     here, other, last = cluster.placed(TEA)
     await last.store.put(TEA, b"tea")
-    assert await here.mover.settle(TEA, here.node) == 3
-    assert await here.mover.settle(TEA, here.node) == 0
+    assert await here.mover.ensure_copy(TEA, here.node) == 3
+    assert await here.mover.ensure_copy(TEA, here.node) == 0
     await here.owed.flush()
     assert (cluster.asked, here.owed.length(), here.store.quarantined) == ([], 0, [])
     assert TEA not in other.store.chunks
-    assert await here.mover.settle(TEA, other.node) == 3
-    assert await here.mover.settle(TEA, other.node) == 0
+    assert await here.mover.ensure_copy(TEA, other.node) == 3
+    assert await here.mover.ensure_copy(TEA, other.node) == 0
 
 
 async def test_a_task_for_a_chunk_that_no_node_has_is_dropped_only_if_it_was_collected(cluster):
     here, other, _ = cluster.placed(TEA)
     with pytest.raises(ChunkNotFound):
-        await here.mover.settle(TEA, here.node)
+        await here.mover.ensure_copy(TEA, here.node)
     here.referenced = False
-    assert await here.mover.settle(TEA, here.node) == 0
-    assert await here.mover.settle(TEA, other.node) == 0
+    assert await here.mover.ensure_copy(TEA, here.node) == 0
+    assert await here.mover.ensure_copy(TEA, other.node) == 0
     await settle()
     await here.owed.flush()
     assert here.owed.length() == 0, "the attempt to fetch it queued it again"
     cluster.down.add(cluster.misplaced(TEA).node)
-    assert await here.mover.settle(TEA, here.node) == 0, "a node that never returns would keep it waiting"
+    assert await here.mover.ensure_copy(TEA, here.node) == 0, "a node that never returns would keep it waiting"
     here.referenced = True
     with pytest.raises(PeerError):
-        await here.mover.settle(TEA, here.node)
+        await here.mover.ensure_copy(TEA, here.node)
 
 
 CHUNKS = [b"chunk %d" % number for number in range(30)]
@@ -360,10 +360,10 @@ async def test_a_chunk_moves_to_its_new_holder_and_then_leaves_its_old_one(settl
     leaving.surplus.release(held, 1)
     assert await leaving.rebalance.step()
     assert sorted(leaving.store.chunks) == held, "the new holders have nothing yet"
-    assert "to delete once" in leaving.rebalance.figures.detail
+    assert "to delete once" in leaving.rebalance.stats.detail
     for node in settled.nodes.values():
         lacking = [one for one in held if node in settled.placed(one) and one not in node.store.chunks]
-        await node.owed.owe_here(lacking, bytes([3] * len(lacking)))
+        await node.owed.add_local(lacking, bytes([3] * len(lacking)))
         while await node.rebalance.step():
             pass
         assert not await node.resync.step(), "nothing was short of copies"
@@ -383,14 +383,14 @@ async def test_tasks_that_are_not_due_are_counted_but_not_started(settled):
     misplaced.surplus.release([address], 1)
     assert await misplaced.rebalance.step()
     assert not await misplaced.rebalance.step()
-    assert misplaced.rebalance.figures.waiting == 1
+    assert misplaced.rebalance.stats.waiting == 1
 
 
 async def test_repair_fsyncs_a_copy_whose_deferred_fsync_was_never_requested(cluster, tmp_path):
     me, *_ = cluster.placed(TEA)
     store = await FileChunkStore.open(tmp_path, packed_bytes=-1)
     await store.put_unsynced(TEA, b"tea")
-    assert await me.mover_over(store).settle(TEA, me.node) == 0
+    assert await me.mover_over(store).ensure_copy(TEA, me.node) == 0
     assert await store.has(TEA), "otherwise the audit would report it as missing indefinitely"
     await store.close()
 
@@ -402,8 +402,8 @@ async def test_repairs_for_an_unreachable_node_do_not_hold_up_other_chunks(clust
     away = others[0].node
     cluster.down.add(away)
     for number in range(1000):
-        me.owed.owe(Address.of(b"%d" % number), away)
-    await me.owed.owe_here([TEA], [2])
+        me.owed.add(Address.of(b"%d" % number), away)
+    await me.owed.add_local([TEA], [2])
     for _ in range(3):
         await me.resync.step()
     assert TEA in me.store.chunks

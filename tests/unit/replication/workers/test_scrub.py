@@ -6,11 +6,11 @@ from unittest.mock import Mock
 import pytest
 
 from dfs_core.errors import StoreError
-from dfs_core.model.ids import BUCKET_COUNT, EMPTY, Address, BucketSum
+from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, PartitionSum
 from dfs_core.replication.workers.scrub import LATE, PAGE, SAVE_S, Scrub
 from dfs_core.store.base import Usage
-from dfs_core.store.deletion_hold import HoldingStore
-from dfs_core.store.deletion_hold_index import HELD_NAME, HeldIndex
+from dfs_core.store.deletion_hold import DeletionHoldStore
+from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex
 from dfs_core.store.memory import MemoryChunkStore
 from tests.support.clock import ManualClock
 from tests.support.context import Heard, context
@@ -42,7 +42,7 @@ class Bench:
         self.state = KeptInMemory()
         self.read: list[Address] = []
         self.damaged: list[Address] = []
-        self.passed: dict[int, BucketSum] = {}
+        self.passed: dict[int, PartitionSum] = {}
         self.events = Heard()
         self.notes = self.events.lines
         for data in CHUNKS:
@@ -67,7 +67,7 @@ class Bench:
         )
 
     def _passed(self, bucket, met, end):
-        self.passed.update({bucket: met, **dict.fromkeys(range(bucket + 1, end), EMPTY)})
+        self.passed.update({bucket: met, **dict.fromkeys(range(bucket + 1, end), EMPTY_SUM)})
 
     async def _damaged_here(self, address, text):
         self.damaged.append(address)
@@ -98,7 +98,7 @@ async def test_a_scrub_is_spread_over_its_period_and_reads_every_chunk_once(benc
 
 
 async def test_a_scrub_reads_the_deletion_hold_of_a_vault(bench, tmp_path):
-    holding = HoldingStore(bench.store, HeldIndex(tmp_path / HELD_NAME), bench.clock)
+    holding = DeletionHoldStore(bench.store, DeletionHoldIndex(tmp_path / HELD_NAME), bench.clock)
     bench.restart(holding)
     held = [Address.of(data) for data in CHUNKS[:20]]
     await holding.delete_many(held)
@@ -130,14 +130,14 @@ async def test_a_requested_scrub_does_not_wait_and_reports_each_partition(bench)
     begun = await bench.scrub.start_now()
     assert (begun.hurried, begun.checked, begun.total) == (True, 0, 200)
     assert await bench.scrub.step()
-    assert (bench.scrub.figures.waiting, (await bench.scrub.status()).checked) == (200 - PAGE, PAGE)
+    assert (bench.scrub.stats.waiting, (await bench.scrub.status()).checked) == (200 - PAGE, PAGE)
     await bench.work()
     status = await bench.scrub.status()
     assert (status.tours, status.hurried, status.last_checked, status.last_damaged) == (1, False, 200, 0)
     assert bench.read[:200] == sorted(bench.store.chunks)
-    expected = dict.fromkeys(range(BUCKET_COUNT), EMPTY)
+    expected = dict.fromkeys(range(PARTITION_COUNT), EMPTY_SUM)
     for address in bench.store.chunks:
-        expected[address.bucket] = expected[address.bucket].plus(address.digest)
+        expected[address.partition] = expected[address.partition].plus(address.digest)
     assert bench.passed == expected
 
 
@@ -210,7 +210,7 @@ async def test_a_failing_disk_stops_the_scrub_but_a_chunk_that_only_root_may_rea
 
 async def test_a_damaged_catalog_raises_an_alarm_until_a_scrub_finds_it_intact(bench):
     wrong = "catalog.sqlite does not hold what its digest says"
-    bench.scrub.follow(Mock(side_effect=[StoreError(wrong), None]))
+    bench.scrub.add_database_check(Mock(side_effect=[StoreError(wrong), None]))
     await bench.scrub.start_now()
     await bench.work()
     (alarm,) = bench.scrub.alarm()

@@ -12,7 +12,7 @@ from dfs_core.limits import RESYNC_BACKOFF_S_MAX, RESYNC_BACKOFF_S_MIN
 from dfs_core.model.ids import Address
 from dfs_core.model.placement import holders
 from dfs_core.replication.workers import resync
-from dfs_core.replication.workers.resync import UNRESPONSIVE_S, Surplus
+from dfs_core.replication.workers.resync import UNRESPONSIVE_S, SurplusCopies
 from dfs_core.server import peer_api
 
 from .repair_world import Cluster, nothing_happens
@@ -200,7 +200,7 @@ def let_catalogs_say(cluster, copies):
         return {TEA: copies()}
 
     for node in cluster.nodes.values():
-        node.chunks.wanted.of = said
+        node.chunks.target_copies.for_chunks = said
 
 
 class Chosen(Bench):
@@ -234,10 +234,10 @@ async def test_an_older_report_deletes_nothing_after_the_number_was_raised(chose
 
 
 async def test_after_the_number_is_lowered_the_remaining_holders_confirm_and_a_pinned_copy_stays(chosen):
-    relied = next(node for node in chosen.cluster.nodes.values() if node is not chosen.me).chunks.relied
-    relied.add("store", [TEA])
+    relied = next(node for node in chosen.cluster.nodes.values() if node is not chosen.me).chunks.pins
+    relied.pin("store", [TEA])
     assert (await chosen.release(), chosen.kept) == ([], True)
-    relied.end("store")
+    relied.unpin("store")
     assert await chosen.release() == [TEA]
     assert all(TEA in holder.store.chunks for holder in chosen.holders)
 
@@ -249,7 +249,7 @@ async def copies_left_when_all_delete_what_is_too_many(folder):
     """
     cluster = Cluster(folder, nodes=3, copies=3)
     let_catalogs_say(cluster, lambda: 1)
-    told: list[Surplus] = []
+    told: list[SurplusCopies] = []
     for node in cluster.nodes.values():
         await node.store.put(TEA, b"tea")
         for copies in (1, 2):
@@ -321,7 +321,7 @@ async def test_retries_become_rarer_and_can_be_hurried(bench):
     assert waits[:4] == [1.0, 2.0, 4.0, 8.0]
     assert waits[-1] == RESYNC_BACKOFF_S_MAX
     assert not bench.surplus.is_due
-    bench.surplus.hurry()
+    bench.surplus.retry_now()
     assert bench.surplus.is_due
     assert bench.surplus.oldest_s == clock.now()
 

@@ -12,8 +12,8 @@ from dfs_core.replication.workers.worker import (
     PACE_MAX,
     REST_S_MAX,
     Hours,
-    Runner,
     WorkerPool,
+    WorkerRunner,
     WorkerStats,
 )
 from tests.support.clock import ManualClock
@@ -34,7 +34,7 @@ class Diligent:
 
     def __init__(self, clock, name="diligent"):
         self.name = name
-        self.figures = WorkerStats()
+        self.stats = WorkerStats()
         self.work: list[float | Exception] = []
         self.stepped = 0
         self._wake, self._clock = asyncio.Event(), clock
@@ -55,7 +55,7 @@ class Diligent:
         if next_one:
             await self._clock.sleep(next_one)
         self.work.pop(0)
-        self.figures.done += 1
+        self.stats.done += 1
         return True
 
     async def wait(self):
@@ -68,7 +68,7 @@ class Bench:
     def __init__(self):
         self.clock = ManualClock()
         self.worker = Diligent(self.clock)
-        self.runner = Runner(self.worker, self.clock, pace=2.0)
+        self.runner = WorkerRunner(self.worker, self.clock, pace=2.0)
         self.running = asyncio.create_task(self.runner.run())
 
     @property
@@ -89,7 +89,7 @@ async def test_a_worker_sleeps_after_a_step_in_proportion_to_its_pace_up_to_a_li
     await bench.clock.sleeping()
     assert bench.state == "busy"
     await pass_time(bench.clock, 3.0)
-    assert (bench.state, bench.worker.figures.done) == ("resting", 1)
+    assert (bench.state, bench.worker.stats.done) == ("resting", 1)
     await pass_time(bench.clock, 5.9)
     assert (bench.state, bench.worker.stepped) == ("resting", 2)
     await pass_time(bench.clock, 0.1)
@@ -104,7 +104,7 @@ async def test_a_worker_with_pace_zero_never_sleeps_but_lets_others_run(bench):
     bench.runner.set_pace(0.0)
     bench.worker.give(*[0.0] * 5)
     await settle()
-    assert (bench.worker.figures.done, bench.state) == (5, "idle")
+    assert (bench.worker.stats.done, bench.state) == (5, "idle")
 
 
 @pytest.mark.parametrize("pace", [-0.1, PACE_MAX + 1, float("nan"), float("inf")])
@@ -120,9 +120,9 @@ async def test_a_paused_worker_finishes_its_step_and_starts_no_other(bench):
     bench.runner.pause()
     assert (bench.state, bench.runner.status().paused) == ("busy", True)
     await pass_time(bench.clock, 3.0)
-    assert (bench.state, bench.worker.figures.done) == ("paused", 1)
+    assert (bench.state, bench.worker.stats.done) == ("paused", 1)
     await pass_time(bench.clock, 1000.0)
-    assert bench.worker.figures.done == 1
+    assert bench.worker.stats.done == 1
     bench.runner.resume()
     await bench.clock.sleeping()
     assert bench.state == "busy"
@@ -138,16 +138,16 @@ async def test_run_now_ends_the_sleep_of_a_worker_but_not_its_pause(bench):
     await bench.clock.sleeping()
     await pass_time(bench.clock, 3.0)
     bench.worker.give(1.0, 1.0)
-    bench.runner.hurry()
+    bench.runner.run_now()
     await settle()
     assert bench.state == "busy"
-    bench.runner.hurry()  # during a step: it does not rest after that
+    bench.runner.run_now()  # during a step: it does not rest after that
     await pass_time(bench.clock, 1.0)
     assert bench.state == "busy"
     bench.runner.pause()
     await pass_time(bench.clock, 1.0)
     stepped = bench.worker.stepped
-    bench.runner.hurry()
+    bench.runner.run_now()
     await settle()
     assert (bench.state, bench.worker.stepped) == ("paused", stepped)
 
@@ -158,16 +158,16 @@ async def test_a_worker_with_hours_works_only_then_unless_a_run_is_requested(ben
     bench.runner.set_pace(0.0)
     bench.worker.give(0.0)
     await settle()
-    assert bench.worker.figures.done == 0
-    bench.runner.hurry()
+    assert bench.worker.stats.done == 0
+    bench.runner.run_now()
     await settle()
-    assert bench.worker.figures.done == 1
+    assert bench.worker.stats.done == 1
     bench.worker.give(0.0)
     for _ in range(9):
         await pass_time(bench.clock, 3600)
-    assert bench.worker.figures.done == 1, "it is 21 h"
+    assert bench.worker.stats.done == 1, "it is 21 h"
     await pass_time(bench.clock, 3601)
-    assert bench.worker.figures.done == 2
+    assert bench.worker.stats.done == 2
 
 
 @pytest.mark.parametrize("text", ["", "6", "6-6", "24-6", "1-25", "a-b", "1-6-7", "-1-6"])
@@ -233,7 +233,7 @@ async def test_changes_are_published_once_and_bursts_together(crew):
     await pass_time(crew.clock, 1.0)
     crew.events.events.clear()
     crew.first.give(*[0.0] * 50)
-    await until(lambda: crew.first.figures.done == 50)
+    await until(lambda: crew.first.stats.done == 50)
     await settle()
     await pass_time(crew.clock, 1.0)
     assert [(event.worker.name, event.worker.done) for event in crew.events.events] == [("first", 50)]
