@@ -1,0 +1,77 @@
+"""Keep names and texts in the vocabulary of docs/glossary.md.
+
+These tests forbid only words and habits that are peculiar to this project, never the terms of the field.
+"""
+
+import ast
+import re
+from pathlib import PurePath
+
+import pytest
+
+from .source_tree import sources, text_of, tracked_files
+
+pytestmark = pytest.mark.xdist_group("source tree")
+
+# Words in -ing that are established nouns, or only look like participles.
+NOUNS = {"blocking", "chunking", "encoding", "forwarding", "keyring", "listing", "recording", "signing", "streaming"}
+NOUNS |= {"finding", "ordering", "setting", "timing"}
+# Exported by `dfs_core.client`, so they cannot be renamed. This list may only shrink.
+RELEASED_PARTICIPLES = {"Connecting", "Excluded", "Found", "Retrieved", "Walked"}
+# The names of messages and of the dashboard's events are recorded, and errors are named for what happened.
+RECORDED_NAMES = ("dfs_core/encoding/", "dfs_core/errors.py", "dfs_tui/cluster/events.py")
+PARTICIPLE = re.compile(r"[a-z]+(ing|ed)|begun|chosen|done|found|given|gone|held|kept|known|lost|made|seen|sent|told")
+
+RETIRED = {  # a pattern, and what to write instead
+    r"uploads? in parts": "multipart upload",
+    r"processor time": "CPU time",
+    r"\bkept the same\b|\bkeeps? (\w+ )?folders? the same\b": "in sync",
+    r"\banew\b": "again",
+    r"\bfor (good|ever)\b": "permanently",
+    r"\b[Aa] (store|retrieve)\b(?! (command|dialog|request))": "an upload, a download, or a chunk store",
+}
+MAY_USE_RETIRED_WORDS = {
+    "tests/architecture/test_vocabulary.py",
+    "dfs_core/server/members/rollback_check.py",  # nodes of older releases match one of its texts
+}
+
+
+def test_no_module_is_named_with_a_bare_participle():
+    stems = {source.path: PurePath(source.path.removesuffix("/__init__.py")).stem for source in sources()}
+    assert [path for path, stem in stems.items() if re.fullmatch("[a-z]+(ing|ed)", stem) and stem not in NOUNS] == []
+
+
+def test_no_class_is_named_with_a_bare_participle():
+    names = {
+        name
+        for source in sources()
+        if not source.path.startswith(RECORDED_NAMES)
+        for name in re.findall(r"^ *class _?([A-Z][a-z]+)\b", source.text, re.MULTILINE)
+    }
+    assert {name for name in names if PARTICIPLE.fullmatch(name.lower()) and name.lower() not in NOUNS} == (
+        RELEASED_PARTICIPLES
+    )
+
+
+@pytest.mark.parametrize(("pattern", "instead"), RETIRED.items(), ids=RETIRED.values())
+def test_no_text_uses_a_retired_phrase(pattern, instead):
+    phrase = re.compile(pattern.replace(" ", r"[\s#]+"))  # also across the end of a line
+    files = [
+        name for name in tracked_files() if not name.endswith((".json", ".svg")) and name not in MAY_USE_RETIRED_WORDS
+    ]
+    found = [f"{name}: {match[0]}" for name in files for match in phrase.finditer(text_of(name) or "")]
+    assert not found, f"write {instead!r}"
+
+
+def test_no_docstring_has_an_exception_name_as_a_sentence():
+    errors = {name for source in sources() for name in re.findall(r"^ *raise (?:\w+\.)?([A-Z]\w+)", source.text, re.M)}
+    name = f"(?:{'|'.join(errors | {'OSError', 'DfsError'})})"
+    bare = re.compile(rf"(?:^|[.?]\s+){name}(?:, {name})*(?:\.\s|\.$|: )")
+    documented = (ast.Module, ast.ClassDef, ast.FunctionDef, ast.AsyncFunctionDef)
+    wrong = [
+        f"{source.path}: {match[0].strip('. ')}"
+        for source in sources()
+        for node in source.nodes
+        if isinstance(node, documented) and (match := bare.search(ast.get_docstring(node) or ""))
+    ]
+    assert not wrong, 'write "Raises X if …"'
