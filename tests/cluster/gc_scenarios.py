@@ -1,6 +1,4 @@
-"""Scenarios of garbage collection in virtual time: commits are held back, and verdicts come when the test wants
-them.
-"""
+"""Scripted garbage collection races in virtual time: the test delays commits and decides when chunks are condemned."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -16,90 +14,96 @@ from dfs_core.replication.files.version_operations import KeyRemover
 from dfs_core.replication.files.writer import BytesSource, UploadRequest
 from tests.simulation.cluster import NodeDied, SimCluster, SimNode
 from tests.simulation.gc_simulation import ChunkLost
-from tests.simulation.scenarios import play
+from tests.simulation.scenarios import run_scenario
 from tests.support.memory_folder import memory_folder
 
 CONTENT = Random(1).randbytes(3 * CHUNK_BYTES_MIN)
 OTHER = Random(2).randbytes(2 * CHUNK_BYTES_MIN)
 
-PATIENCE_S = 600.0  # virtual seconds; without a limit a condition that never holds would loop for ever
+TIMEOUT_S = 600.0  # virtual seconds; without a limit, a condition that never holds would hang the test
 
 
-class Sleeping:
-    """Holds back proposals of one kind on this node until it is woken. `asleep` is set when one arrived."""
+class ProposalGate:
+    """Blocks a node's proposals of the type `kind` until `release` is set. `reached` is set when one is blocked."""
 
-    def __init__(self, place: SimNode, kind: type[AnyCommand]) -> None:
-        self.asleep, self.awake = asyncio.Event(), asyncio.Event()
-        log = place.ready.full.consensus
+    def __init__(self, node: SimNode, kind: type[AnyCommand]) -> None:
+        self.reached, self.release = asyncio.Event(), asyncio.Event()
+        log = node.ready.full.consensus
         propose = log.propose
 
         async def propose_later(command: AnyCommand) -> Outcome:
             if isinstance(command, kind):
-                self.asleep.set()
-                await self.awake.wait()
+                self.reached.set()
+                await self.release.wait()
             return await propose(command)
 
         log.propose = propose_later
 
 
-class Moments:
-    """A cluster whose collect workers are paused; the test condemns chunks itself."""
+class RaceSteps:
+    """Steps for scripting races on a simulated cluster: store, purge, condemn, delay deletions and count copies.
+
+    `run_race` pauses the GC workers, so that chunks are condemned only when the test calls `condemn`.
+    """
 
     def __init__(self, cluster: SimCluster) -> None:
         self.cluster = cluster
         self.addresses: dict[bytes, set[Address]] = {}
 
-    async def store(self, place: SimNode, key: str, content: bytes, *, min_copies: int = 0) -> FileStored:
+    async def store(self, node: SimNode, key: str, content: bytes, *, min_copies: int = 0) -> FileStored:
         version = VersionId(self.cluster.random.randbytes(16))
         request = UploadRequest(key, version, len(content), 0, 0o644, min_copies=min_copies)
-        writer = place.ready.full.writer
-        return await self.cluster.ask(place, writer.store(request, BytesSource(content), lambda *_: None))
+        writer = node.ready.full.writer
+        return await self.cluster.ask(node, writer.store(request, BytesSource(content), lambda *_: None))
 
-    async def purge(self, place: SimNode, key: str) -> None:
-        full = place.ready.full
+    async def purge(self, node: SimNode, key: str) -> None:
+        full = node.ready.full
         remover = KeyRemover(full.context, full.writer)
-        await self.cluster.ask(place, remover.remove([key], purge=True))
+        await self.cluster.ask(node, remover.remove([key], purge=True))
 
-    async def condemn(self, place: SimNode) -> int:
-        """Condemn all unreferenced chunks; returns the index of the verdict."""
-        full = place.ready.full
-        while await self.cluster.ask(place, full.gc.worker.round()):
+    async def condemn(self, node: SimNode) -> int:
+        """Condemn all unreferenced chunks, and return the log index of the last deletion record."""
+        full = node.ready.full
+        while await self.cluster.ask(node, full.gc.worker.round()):
             pass
         return full.applier.condemned_at
 
-    async def carried_out(self, index: int, *places: SimNode) -> None:
-        """Return when these nodes have executed the verdict."""
+    async def until_deleted(self, index: int, *nodes: SimNode) -> None:
+        """Wait until `nodes` have carried out the deletion records up to `index`."""
         await self.cluster.until(
-            lambda: all(place.ready.chunk_service.fence.up_to >= index for place in places),
-            "the verdict is executed",
+            lambda: all(node.ready.chunk_service.fence.up_to >= index for node in nodes),
+            "the deletion record is carried out",
             30.0,
         )
 
-    def hold_up_deletes(self, place: SimNode) -> asyncio.Event:
-        """The node deletes nothing until the returned event is set."""
-        delete, go_on = place.store.delete, asyncio.Event()
+    def block_deletes(self, node: SimNode) -> asyncio.Event:
+        """Block chunk deletions on `node` until the returned event is set."""
+        delete, unblock = node.store.delete, asyncio.Event()
 
         async def held(address: Address) -> bool:
-            await go_on.wait()
+            await unblock.wait()
             return await delete(address)
 
-        place.store.delete = held
-        return go_on
+        node.store.delete = held
+        return unblock
 
-    def copies(self, content: bytes, *places: SimNode) -> int:
-        """How many of these nodes have all chunks of a content that `learn` has seen, as the cluster sees it."""
-        return sum(self.addresses[content] <= set(place.stored) for place in places)
+    def copies(self, content: bytes, *nodes: SimNode) -> int:
+        """Return how many of `nodes` have all chunks of `content`, ignoring chunks in a deletion hold.
 
-    async def learn(self, place: SimNode, *contents: bytes) -> None:
+        The addresses of `content` must have been recorded, usually by `learn`.
+        """
+        return sum(self.addresses[content] <= set(node.stored) for node in nodes)
+
+    async def learn(self, node: SimNode, *contents: bytes) -> None:
         """Store each content once to record its addresses."""
         for content in contents:
-            before = set(place.store.chunks)
-            await self.store(place, f"learn {len(self.addresses)}", content)
-            self.addresses[content] = set(place.store.chunks) - before
+            before = set(node.store.chunks)
+            await self.store(node, f"learn {len(self.addresses)}", content)
+            self.addresses[content] = set(node.store.chunks) - before
 
 
 async def retried(work):
-    """The result of `work`, repeated until it succeeds: a leader may have died just before."""
+    """Call `work` until it succeeds and return its result. It can fail for a while after a leader has died."""
     for _ in range(60):
         try:
             return await work()
@@ -108,117 +112,117 @@ async def retried(work):
     return await work()
 
 
-def moments(work: Callable[[Moments], Awaitable[None]], *, vaults: int = 0, copies: int = 3) -> None:
-    """Run `work` in a cluster of three full nodes where CONTENT and OTHER are purged and not condemned yet."""
+def run_race(work: Callable[[RaceSteps], Awaitable[None]], *, vaults: int = 0, copies: int = 3) -> None:
+    """Run `work` on a cluster of three full nodes in which CONTENT and OTHER are purged but not yet condemned."""
 
-    async def story(cluster: SimCluster) -> None:
-        def is_level() -> bool:
-            return len({place.ready.full.consensus.applied_index for place in cluster.full_nodes}) == 1
+    async def scenario(cluster: SimCluster) -> None:
+        def all_caught_up() -> bool:
+            return len({node.ready.full.consensus.applied_index for node in cluster.full_nodes}) == 1
 
-        at = Moments(cluster)
-        await cluster.pause("collect")
-        await at.learn(cluster.nodes[0], CONTENT, OTHER)
-        await cluster.until(is_level, "all nodes have applied the same entries", 30.0)
+        steps = RaceSteps(cluster)
+        await cluster.pause_worker("collect")
+        await steps.learn(cluster.nodes[0], CONTENT, OTHER)
+        await cluster.until(all_caught_up, "all nodes have applied the same entries", 30.0)
         for key in ("learn 0", "learn 1"):
-            await at.purge(cluster.nodes[0], key)
-        await cluster.until(is_level, "all nodes know the purged chunks", 30.0)
-        async with asyncio.timeout(PATIENCE_S):
-            await work(at)
+            await steps.purge(cluster.nodes[0], key)
+        await cluster.until(all_caught_up, "all nodes know the purged chunks", 30.0)
+        async with asyncio.timeout(TIMEOUT_S):
+            await work(steps)
 
     with memory_folder() as folder:
-        play(7, folder, story, vaults=vaults, copies=copies, settings={"grace_ms": 0})
+        run_scenario(7, folder, scenario, vaults=vaults, copies=copies, settings={"grace_ms": 0})
 
 
-# -- plays: with every safeguard in its place nothing happens, without one what was acknowledged is nowhere any more
+# -- scenarios: each passes with all safeguards, and loses an acknowledged file without one of them
 
 
-def check_kept(at: Moments, *places: SimNode) -> None:
-    """Raises ChunkLost when none of these nodes has the acknowledged content."""
-    if not at.copies(CONTENT, *places):
+def check_kept(steps: RaceSteps, *nodes: SimNode) -> None:
+    """Raise ChunkLost if none of `nodes` has the acknowledged content."""
+    if not steps.copies(CONTENT, *nodes):
         raise ChunkLost("acknowledged, but no copy is left")
 
 
-def play_a_commit_while_its_condemnation_is_on_its_way() -> None:
-    """A store refers to the chunks after the leader chose them and before its verdict is applied."""
+def commit_between_selection_and_condemn() -> None:
+    """Commit an upload that reuses chunks after the GC worker has selected them, but before they are condemned."""
 
-    async def work(at: Moments) -> None:
-        first, second, third = at.cluster.nodes
-        collector = Sleeping(second, Condemn)  # after it chose the chunks
+    async def work(steps: RaceSteps) -> None:
+        first, second, third = steps.cluster.nodes
+        collector = ProposalGate(second, Condemn)  # blocks after the worker has selected the chunks
         worker, applier = second.ready.full.gc.worker, second.ready.full.applier
-        condemning = asyncio.create_task(at.cluster.ask(second, worker.round()))
-        await collector.asleep.wait()
-        stored = await at.store(first, "key", CONTENT)
+        condemning = asyncio.create_task(steps.cluster.ask(second, worker.round()))
+        await collector.reached.wait()
+        stored = await steps.store(first, "key", CONTENT)
         assert stored.new_chunks == 0, "the purged chunks still existed"
-        collector.awake.set()
+        collector.release.set()
         await condemning
-        await at.carried_out(applier.condemned_at, first, second, third)
-        check_kept(at, first, second, third)
+        await steps.until_deleted(applier.condemned_at, first, second, third)
+        check_kept(steps, first, second, third)
 
-    moments(work)
+    run_race(work)
 
 
-def play_a_verdict_that_is_carried_out_while_a_coordinator_sleeps() -> None:
-    """The verdict is executed between the answers of the holders and the commit that counts on them."""
+def delete_between_confirmation_and_commit() -> None:
+    """Delete chunks after their holders have confirmed them to an upload, but before the upload commits."""
 
-    async def work(at: Moments) -> None:
-        first, second, third = at.cluster.nodes
-        coordinator = Sleeping(first, Commit)
-        store = asyncio.create_task(at.store(first, "key", CONTENT))
-        await coordinator.asleep.wait()
-        index = await at.condemn(second)
-        await at.carried_out(index, first, second, third)
-        coordinator.awake.set()
-        with suppress(ChunksCondemned):  # the store was not acknowledged
+    async def work(steps: RaceSteps) -> None:
+        first, second, third = steps.cluster.nodes
+        coordinator = ProposalGate(first, Commit)
+        store = asyncio.create_task(steps.store(first, "key", CONTENT))
+        await coordinator.reached.wait()
+        index = await steps.condemn(second)
+        await steps.until_deleted(index, first, second, third)
+        coordinator.release.set()
+        with suppress(ChunksCondemned):  # the upload was not acknowledged
             await store
-            check_kept(at, first, second, third)
+            check_kept(steps, first, second, third)
 
-    moments(work)
+    run_race(work)
 
 
-def play_holders_that_have_verdicts_to_carry_out_still() -> None:
-    """A store counts on old copies that are about to be deleted."""
+def upload_while_deletions_are_pending() -> None:
+    """Upload content whose old copies are condemned, but not yet deleted by their holders."""
 
-    async def work(at: Moments) -> None:
-        first, second, third = at.cluster.nodes
-        stuck = [at.hold_up_deletes(place) for place in (second, third)]
-        index = await at.condemn(first)
-        await at.carried_out(index, first)
+    async def work(steps: RaceSteps) -> None:
+        first, second, third = steps.cluster.nodes
+        stuck = [steps.block_deletes(node) for node in (second, third)]
+        index = await steps.condemn(first)
+        await steps.until_deleted(index, first)
         first.store.set_capacity(0)  # the coordinator stores no copy itself
-        with suppress(NotEnoughCopies):  # the store was not acknowledged
-            await at.store(first, "key", CONTENT)
+        with suppress(NotEnoughCopies):  # the upload was not acknowledged
+            await steps.store(first, "key", CONTENT)
             for each in stuck:
                 each.set()
-            await at.carried_out(index, second, third)
-            check_kept(at, first, second, third)
+            await steps.until_deleted(index, second, third)
+            check_kept(steps, first, second, third)
         for each in stuck:
             each.set()
 
-    moments(work)
+    run_race(work)
 
 
-def play_a_coordinator_that_sleeps_while_its_holders_restart() -> None:
-    """Both holders of a store's chunks restart before its commit; they had executed an older verdict on these chunks.
+def restart_holders_before_commit() -> None:
+    """Restart both holders of an upload's chunks before its commit. They must not repeat an older deletion of them.
 
-    Raises ChunkLost when the acknowledged content has no copy.
+    Raises ChunkLost if no copy of the acknowledged content is left.
     """
 
-    async def work(at: Moments) -> None:
-        first, second, third = at.cluster.nodes
-        index = await at.condemn(first)
-        await at.carried_out(index, first, second, third)
+    async def work(steps: RaceSteps) -> None:
+        first, second, third = steps.cluster.nodes
+        index = await steps.condemn(first)
+        await steps.until_deleted(index, first, second, third)
         first.store.set_capacity(0)  # the coordinator stores no copy itself
-        coordinator = Sleeping(first, Commit)
-        store = asyncio.create_task(at.store(first, "key", CONTENT))
-        await coordinator.asleep.wait()
-        assert at.copies(CONTENT, second, third) == 2, "a store waits for that many copies before its commit"
-        for place in (second, third):
-            await at.cluster.kill(place, silently=False)
-            await at.cluster.start(place)
-            await place.ready.chunk_service.worker_pool.set("collect", "pause")
-        await at.carried_out(index, second, third)
-        coordinator.awake.set()
+        coordinator = ProposalGate(first, Commit)
+        store = asyncio.create_task(steps.store(first, "key", CONTENT))
+        await coordinator.reached.wait()
+        assert steps.copies(CONTENT, second, third) == 2, "an upload reaches its write quorum before it commits"
+        for node in (second, third):
+            await steps.cluster.kill(node, silently=False)
+            await steps.cluster.start(node)
+            await node.ready.chunk_service.worker_pool.set("collect", "pause")
+        await steps.until_deleted(index, second, third)
+        coordinator.release.set()
         await store
-        check_kept(at, first, second, third)
-        assert await at.cluster.ask(third, third.ready.retrieve("key")) == CONTENT
+        check_kept(steps, first, second, third)
+        assert await steps.cluster.ask(third, third.ready.retrieve("key")) == CONTENT
 
-    moments(work)
+    run_race(work)

@@ -1,7 +1,7 @@
-"""Each sentence of `dfs_core/advice.py` in the state that it is for: it is said there, and whoever does what it says
-has at least as many copies of everything afterwards as before, and no worse health.
+"""Test that every piece of advice in `dfs_core/advice.py` appears in its situation and is safe to follow.
 
-Nodes are real, and commands are typed as the sentence has them. What people do without dfs is at the end.
+After following it, every chunk must have at least as many copies as before, and health must be no worse. The nodes are
+real, and the commands are run exactly as the advice prints them. Advice that is followed outside dfs is at the end.
 """
 
 import asyncio
@@ -57,8 +57,8 @@ from tests.world import World, answer_when
 
 FILES = {f"file {number}": Random(number).randbytes(200_000) for number in range(3)}
 TABLE = {name: each for name, each in vars(advice).items() if isinstance(each, Advice)}
-PATIENCE_S = 60.0
-SOONER = {
+TIMEOUT_S = 60.0
+SHORTER_INTERVALS = {
     "cli.commands.cluster.POLL_S": 0.2,
     "cli.commands.cluster.REPORT_DELAY_S": 1.0,
     "replication.log.feature_level.REPORT_WAIT_S": 1.0,
@@ -68,48 +68,48 @@ SOONER = {
     "server.maintenance.health.SILENT_S": 2.0,
     "server.maintenance.vault_hold.CHECK_INTERVAL_S": 0.2,
 }
-pytestmark = pytest.mark.timeout(400)  # a busy machine may need much of it several times
+pytestmark = pytest.mark.timeout(400)  # on a busy machine, several waits may each be long
 _covered: set[Advice] = set()
-_heard: set[Advice] = set()
+_seen: set[Advice] = set()
 
 
-def state_of(*sentences: Advice):
-    """A test that brings about the state of these sentences, hears all of them, and follows them."""
-    _covered.update(sentences)
+def covers(*pieces: Advice):
+    """Declare that a test covers these pieces of advice. The test fails unless it sees each of them."""
+    _covered.update(pieces)
 
     def marked(test):
         @wraps(test)
         async def checked(*args, **kwargs) -> None:
-            _heard.clear()
+            _seen.clear()
             await test(*args, **kwargs)
-            assert set(sentences) <= _heard, "it was not said"
+            assert set(pieces) <= _seen, "the test did not see all of its advice"
 
         return checked
 
     return marked
 
 
-def test_every_sentence_has_a_state_in_which_somebody_follows_it():
+def test_every_piece_of_advice_is_covered_by_a_test():
     assert [name for name, each in TABLE.items() if each not in _covered] == []
 
 
 @pytest.fixture(autouse=True)
-def look_often(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nodes look at everything five times as often as usual: these tests would mostly wait for that."""
+def poll_often(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make nodes poll five times as often as usual. These tests would otherwise spend most of their time waiting."""
     sleep = SystemClock.sleep
     monkeypatch.setattr(SystemClock, "sleep", lambda clock, seconds: sleep(clock, seconds / 5))
-    for name, seconds in SOONER.items():
+    for name, seconds in SHORTER_INTERVALS.items():
         monkeypatch.setattr(f"dfs_core.{name}", seconds)
 
 
 def copies(world: World) -> Counter[Address]:
-    """How many nodes have each chunk, whether they run or not."""
+    """Return the number of nodes that have each chunk, including stopped nodes."""
     return Counter(address for store in world.chunks.values() for address in store.chunks)
 
 
 @asynccontextmanager
-async def costs_nothing(world: World) -> AsyncGenerator[None]:
-    """Meanwhile somebody follows advice."""
+async def loses_no_copies(world: World) -> AsyncGenerator[None]:
+    """Assert that the block leaves no chunk with fewer copies, and that health returns to at least its old state."""
     before, state = copies(world), world.node.health.state
     yield
     await until(world, lambda: STATES.index(world.node.health.state) <= STATES.index(state))
@@ -117,439 +117,448 @@ async def costs_nothing(world: World) -> AsyncGenerator[None]:
 
 
 async def until(world: World, reached: Callable[[], bool]) -> None:
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not reached():
             await asyncio.sleep(0.05)
 
 
-async def says(world: World, words: str, *verb: str, node: Node | None = None) -> str:
-    """Wait until a command says this, by default `health`. `words`: a regular expression. Returns what it matches."""
-    said, pause_s = "", 0.05
+async def until_output(world: World, pattern: str, *command: str, node: Node | None = None) -> str:
+    """Repeat `command` (default: `health`) until its output matches the regular expression `pattern`.
+
+    Returns the matching text.
+    """
+    output, pause_s = "", 0.05
     try:
-        async with asyncio.timeout(PATIENCE_S):
-            while not (found := re.search(words, said)):
+        async with asyncio.timeout(TIMEOUT_S):
+            while not (found := re.search(pattern, output)):
                 await asyncio.sleep(pause_s)
-                pause_s = min(1.5 * pause_s, 0.5)  # a command takes more processor time than the nodes meanwhile
-                _, said = await world.run(*(verb or ("health",)), node=node)
+                pause_s = min(1.5 * pause_s, 0.5)  # back off: a command uses more CPU time than the nodes
+                _, output = await world.run(*(command or ("health",)), node=node)
     except TimeoutError:
-        raise AssertionError(f"{verb} never says {words!r}, but\n{said}") from None
+        raise AssertionError(f"{command} never printed {pattern!r}; its last output was\n{output}") from None
     return found[0]
 
 
 def pattern_of(step: Advice, **names: object) -> re.Pattern[str]:
-    """The sentence with these names, and with any others."""
+    """Return a pattern for the advice `step`. Placeholders that are not given in `names` match any word."""
     any_name = dict.fromkeys(re.findall(r"{(\w+)}", step.template), "NAME")
     return re.compile(re.escape(step(**any_name | names)).replace("NAME", r"[^' ]+"))
 
 
-async def advises(world: World, step: Advice, *verb: str, at: Node | None = None, **names: object) -> list[str]:
-    """Wait until a command, typed `at` a node, gives this advice. Returns the commands in it."""
-    said = await says(world, pattern_of(step, **names).pattern, *verb, node=at)
-    _heard.add(step)
-    return re.findall(r"'(dfs-core [^']+)'", said)
+async def until_advice(world: World, step: Advice, *command: str, at: Node | None = None, **names: object) -> list[str]:
+    """Wait until `command`, run on the node `at`, prints the advice `step`. Return the commands that it suggests."""
+    output = await until_output(world, pattern_of(step, **names).pattern, *command, node=at)
+    _seen.add(step)
+    return re.findall(r"'(dfs-core [^']+)'", output)
 
 
-async def types(world: World, command: str, *more: str, node: Node | None = None, **where: Any) -> str:
-    """Type a command as it was advised. Returns what it prints."""
-    said = "Preview the change again"
-    while "Preview the change again" in said:  # the cluster has changed its layout meanwhile
-        code, said = await world.run(*shlex.split(command)[1:], *more, node=node, **where)
-    assert code == 0, said
-    return said
+async def run_command(world: World, command: str, *more: str, node: Node | None = None, **where: Any) -> str:
+    """Run a command line as the advice printed it, assert that it succeeds, and return its output."""
+    output = "Preview the change again"
+    while "Preview the change again" in output:  # the layout changed in the meantime
+        code, output = await world.run(*shlex.split(command)[1:], *more, node=node, **where)
+    assert code == 0, output
+    return output
 
 
-async def refuses(world: World, step: Advice, folder: str) -> list[str]:
-    """The node in this folder does not start and gives this advice. Returns the commands in it."""
+async def refuses_to_start(world: World, step: Advice, folder: str) -> list[str]:
+    """Assert that the node in `folder` refuses to start with the advice `step`. Return the suggested commands."""
     with pytest.raises(StoreError) as refused:
         await world.start(folder)
-    said = pattern_of(step).search(str(refused.value))
-    assert said, refused.value
-    _heard.add(step)
-    return re.findall(r"'(dfs-core [^']+)'", said[0])
+    output = pattern_of(step).search(str(refused.value))
+    assert output, refused.value
+    _seen.add(step)
+    return re.findall(r"'(dfs-core [^']+)'", output[0])
 
 
-def line_of(invitation: str) -> str:
+def token_of(invitation: str) -> str:
     return next(word for word in invitation.split() if word.startswith("dfs1-"))
 
 
-async def joins(world: World, invitation: str) -> Node:
+async def join_and_start(world: World, invitation: str) -> Node:
     name = f"n{len(world.chunks) + 1}"
-    await types(world, f"dfs-core join {line_of(invitation)} --capacity 1G --listen 127.0.0.1:0", folder=name)
+    await run_command(world, f"dfs-core join {token_of(invitation)} --capacity 1G --listen 127.0.0.1:0", folder=name)
     return await world.start(name)
 
 
-async def home(world: World) -> tuple[Node, Node]:
-    """Two machines and a witness, with some files; the second machine counts as gone a second after its end."""
+async def two_nodes_and_a_witness(world: World) -> tuple[Node, Node]:
+    """Set up two full nodes and a witness with some files. Return the second full node and the witness.
+
+    A node is marked out one second after it stops.
+    """
     other, witness = await world.join("full"), await world.join("witness")
     for setting in ("copies 2", "out_ms 1000"):
-        await types(world, f"dfs-core settings {setting}")
-    await says(world, "3 of 3 voters up", "status")
+        await run_command(world, f"dfs-core settings {setting}")
+    await until_output(world, "3 of 3 voters up", "status")
     for name, data in FILES.items():
         await world.put(name, data=data)
-    await says(world, "HEALTHY")
+    await until_output(world, "HEALTHY")
     return other, witness
 
 
-@state_of(advice.ADD_WITNESS)
+@covers(advice.ADD_WITNESS)
 async def test_two_machines_get_a_witness_which_knows_that_it_votes(own_world):
     await own_world.join("full")
-    (invite,) = await advises(own_world, advice.ADD_WITNESS, "doctor")
-    witness = await joins(own_world, await types(own_world, invite))
-    await says(own_world, "3 of 3 voters up", "status")
-    await says(own_world, r" witness +up ", "peers")
+    (invite,) = await until_advice(own_world, advice.ADD_WITNESS, "doctor")
+    witness = await join_and_start(own_world, await run_command(own_world, invite))
+    await until_output(own_world, "3 of 3 voters up", "status")
+    await until_output(own_world, r" witness +up ", "peers")
     for node in own_world.nodes.values():
         assert "nothing can be stored while" not in (await own_world.run("doctor", node=node))[1], node is witness
 
 
-@state_of(advice.START, advice.REPLACE)
+@covers(advice.START, advice.REPLACE)
 @pytest.mark.parametrize("comes_back", [True, False])
 async def test_a_machine_that_is_off_is_started_or_replaced(own_world, comes_back):
-    """It takes some seconds until a machine counts as gone."""
-    other, _ = await home(own_world)
+    """It takes a few seconds until a stopped node is marked out."""
+    other, _ = await two_nodes_and_a_witness(own_world)
     assert set(copies(own_world).values()) == {2}
-    async with costs_nothing(own_world):
+    async with loses_no_copies(own_world):
         await own_world.end(other)
-        await says(own_world, "1 node stores chunks")
-        for verb in ("health", "doctor", "status"):
-            await advises(own_world, advice.START, verb)
-            said = (await own_world.run(verb))[1]
-            assert "settings copies" not in said and "made up for" not in said
-        await says(own_world, "of files, with 1 of 2 copies", "status")
-        (invite,) = await advises(own_world, advice.REPLACE)
+        await until_output(own_world, "1 node stores chunks")
+        for command in ("health", "doctor", "status"):
+            await until_advice(own_world, advice.START, command)
+            output = (await own_world.run(command))[1]
+            assert "settings copies" not in output and "made up for" not in output
+        await until_output(own_world, "of files, with 1 of 2 copies", "status")
+        (invite,) = await until_advice(own_world, advice.REPLACE)
         if comes_back:
             await own_world.start("n2")
         else:
-            await joins(own_world, await types(own_world, invite))
-        await says(own_world, "HEALTHY")
+            await join_and_start(own_world, await run_command(own_world, invite))
+        await until_output(own_world, "HEALTHY")
 
 
-@state_of(advice.ADD_OR_FEWER, advice.ADD_TWO, advice.ADD_VAULT, advice.KEEP_SHEET, advice.LET_VOTE, advice.MORE_COPIES)
+@covers(advice.ADD_OR_FEWER, advice.ADD_TWO, advice.ADD_VAULT, advice.KEEP_SHEET, advice.LET_VOTE, advice.MORE_COPIES)
 async def test_a_single_node_grows_as_it_is_advised(own_world):
     await own_world.put("a", data=FILES["file 1"])
-    (fewer,) = await advises(own_world, advice.ADD_OR_FEWER)
-    async with costs_nothing(own_world):
-        await types(own_world, fewer)
-        await says(own_world, "HEALTHY")
-    for command in await advises(own_world, advice.KEEP_SHEET, "doctor"):
-        await types(own_world, command)
-    await says(own_world, "the sheet is in a safe place", "doctor")
-    (invite,) = await advises(own_world, advice.ADD_TWO, "doctor")
-    async with costs_nothing(own_world):
-        await joins(own_world, await types(own_world, invite))
-        (more,) = await advises(own_world, advice.MORE_COPIES, "doctor", copies=2)
-        await types(own_world, more)
+    (fewer,) = await until_advice(own_world, advice.ADD_OR_FEWER)
+    async with loses_no_copies(own_world):
+        await run_command(own_world, fewer)
+        await until_output(own_world, "HEALTHY")
+    for command in await until_advice(own_world, advice.KEEP_SHEET, "doctor"):
+        await run_command(own_world, command)
+    await until_output(own_world, "the sheet is in a safe place", "doctor")
+    (invite,) = await until_advice(own_world, advice.ADD_TWO, "doctor")
+    async with loses_no_copies(own_world):
+        await join_and_start(own_world, await run_command(own_world, invite))
+        (more,) = await until_advice(own_world, advice.MORE_COPIES, "doctor", copies=2)
+        await run_command(own_world, more)
         await until(own_world, lambda: set(copies(own_world).values()) == {2})
-    (invite,) = await advises(own_world, advice.ADD_VAULT, "status")
-    async with costs_nothing(own_world):
-        await joins(own_world, await types(own_world, invite))
-        (let_vote,) = await advises(own_world, advice.LET_VOTE, "doctor")
-        await types(own_world, let_vote)
-        await says(own_world, "3 of 3 voters up", "status")
+    (invite,) = await until_advice(own_world, advice.ADD_VAULT, "status")
+    async with loses_no_copies(own_world):
+        await join_and_start(own_world, await run_command(own_world, invite))
+        (let_vote,) = await until_advice(own_world, advice.LET_VOTE, "doctor")
+        await run_command(own_world, let_vote)
+        await until_output(own_world, "3 of 3 voters up", "status")
 
 
-@state_of(advice.LET_ANOTHER_VOTE, advice.SEE_STATUS)
+@covers(advice.LET_ANOTHER_VOTE, advice.SEE_STATUS)
 async def test_a_witness_that_lost_its_votes_is_replaced(own_world):
-    _, witness = await home(own_world)
+    _, witness = await two_nodes_and_a_witness(own_world)
     await own_world.end(witness)
     for path in (own_world.place / "n3").glob("witness.sqlite*"):
         path.unlink()
     witness = await own_world.start("n3")
-    await own_world.put("later", data=FILES["file 2"])  # there is something that it does not follow
-    async with costs_nothing(own_world):
-        (status,) = await advises(own_world, advice.SEE_STATUS)
-        commands = await advises(own_world, advice.LET_ANOTHER_VOTE, *shlex.split(status)[1:], at=witness)
-        await types(own_world, commands[0])
-        await joins(own_world, await types(own_world, commands[1]))
-        await says(own_world, "3 of 3 voters up", "status")
-        await says(own_world, "HEALTHY")
+    await own_world.put("later", data=FILES["file 2"])  # a log entry that the witness does not follow
+    async with loses_no_copies(own_world):
+        (status,) = await until_advice(own_world, advice.SEE_STATUS)
+        commands = await until_advice(own_world, advice.LET_ANOTHER_VOTE, *shlex.split(status)[1:], at=witness)
+        await run_command(own_world, commands[0])
+        await join_and_start(own_world, await run_command(own_world, commands[1]))
+        await until_output(own_world, "3 of 3 voters up", "status")
+        await until_output(own_world, "HEALTHY")
 
 
-@state_of(advice.FORCE, advice.FORCE_AGAIN, advice.LIFT, advice.MOVE_AWAY, advice.SEE_HEALTH)
-async def test_a_machine_goes_on_alone_if_the_other_one_is_lost(own_world):
+@covers(advice.FORCE, advice.FORCE_AGAIN, advice.LIFT, advice.MOVE_AWAY, advice.SEE_HEALTH)
+async def test_a_node_continues_alone_if_the_other_one_is_lost(own_world):
     lost = await own_world.join("full")
-    await types(own_world, "dfs-core settings copies 2")
+    await run_command(own_world, "dfs-core settings copies 2")
     await own_world.put("a", data=FILES["file 1"])
-    await says(own_world, "HEALTHY")
+    await until_output(own_world, "HEALTHY")
     before = copies(own_world)
     del own_world.chunks[lost.node_id]
     await own_world.end(lost)
-    (health,) = await advises(own_world, advice.SEE_HEALTH, "stat", "b")
-    (force,) = await advises(own_world, advice.FORCE, *shlex.split(health)[1:])
+    (health,) = await until_advice(own_world, advice.SEE_HEALTH, "stat", "b")
+    (force,) = await until_advice(own_world, advice.FORCE, *shlex.split(health)[1:])
     async with own_world.stopped():
-        _, said = await own_world.run(*shlex.split(force)[1:], folder="n1")
-        name = re.search(r"--destroyed \S+", said)
-        assert name, said
+        _, output = await own_world.run(*shlex.split(force)[1:], folder="n1")
+        name = re.search(r"--destroyed \S+", output)
+        assert name, output
         unfinished = own_world.place / "n1" / db_repair.NEXT_LOG_NAME
         unfinished.touch()
-        again = await refuses(own_world, advice.FORCE_AGAIN, "n1")
+        again = await refuses_to_start(own_world, advice.FORCE_AGAIN, "n1")
         assert again == [force]
-        await types(own_world, force, *name[0].split(), folder="n1")
-    (lift,) = await advises(own_world, advice.LIFT, "status")
-    assert own_world.key("a") in await types(own_world, "dfs-core ls")
-    await types(own_world, lift)
+        await run_command(own_world, force, *name[0].split(), folder="n1")
+    (lift,) = await until_advice(own_world, advice.LIFT, "status")
+    assert own_world.key("a") in await run_command(own_world, "dfs-core ls")
+    await run_command(own_world, lift)
     assert set(before) <= set(copies(own_world)), "nothing else was lost"
     settings = own_world.place / "n2/node.toml"
     address = own_world.node.ready_line["listen"]
     settings.write_text(re.sub(r"(?m)^bootstrap.*$", f'bootstrap = ["{address}"]', settings.read_text()))
     old = await own_world.start("n2")
-    await advises(own_world, advice.MOVE_AWAY, "status", at=old)
+    await until_advice(own_world, advice.MOVE_AWAY, "status", at=old)
     await old.stop()
 
 
-@state_of(advice.REJOIN_AS_NEW_NODE, advice.RESTORE_SECRETS, advice.GET_NEW_INVITATION)
+@covers(advice.REJOIN_AS_NEW_NODE, advice.RESTORE_SECRETS, advice.GET_NEW_INVITATION)
 async def test_a_machine_whose_files_are_damaged_gets_them_back_or_joins_again(own_world):
     for _ in range(2):
         await own_world.join("full")
     await own_world.put("a", data=FILES["file 1"])
-    await says(own_world, "HEALTHY")
+    await until_output(own_world, "HEALTHY")
     other = next(node for node, folder in own_world.folders.items() if folder == "n2")
     await own_world.end(own_world.nodes[other])
     folder = own_world.place / "n2"
     for path in (folder / "secrets").iterdir():
         path.unlink()
-    show, restore = await refuses(own_world, advice.RESTORE_SECRETS, "n2")
+    show, restore = await refuses_to_start(own_world, advice.RESTORE_SECRETS, "n2")
     sheet = own_world.place / "sheet.txt"
-    sheet.write_text(await types(own_world, show))
-    await types(own_world, restore.replace("SHEET", str(sheet)))
+    sheet.write_text(await run_command(own_world, show))
+    await run_command(own_world, restore.replace("SHEET", str(sheet)))
     await own_world.end(await own_world.start("n2"))
     (folder / "identity" / IDENTITY_NAME).write_text("damaged")
-    async with costs_nothing(own_world):
-        invite, _, remove, _ = await refuses(own_world, advice.REJOIN_AS_NEW_NODE, "n2")
-        invitation = await types(own_world, invite)
-        await joins(own_world, invitation)
-        join = ("join", line_of(invitation)[:-9], "--data-dir", str(own_world.place / "x"))
-        (invite,) = await advises(own_world, advice.GET_NEW_INVITATION, *join)
-        await joins(own_world, await types(own_world, invite))
-        await types(own_world, remove, other.short)
-        await says(own_world, "HEALTHY")
+    async with loses_no_copies(own_world):
+        invite, _, remove, _ = await refuses_to_start(own_world, advice.REJOIN_AS_NEW_NODE, "n2")
+        invitation = await run_command(own_world, invite)
+        await join_and_start(own_world, invitation)
+        join = ("join", token_of(invitation)[:-9], "--data-dir", str(own_world.place / "x"))
+        (invite,) = await until_advice(own_world, advice.GET_NEW_INVITATION, *join)
+        await join_and_start(own_world, await run_command(own_world, invite))
+        await run_command(own_world, remove, other.short)
+        await until_output(own_world, "HEALTHY")
 
 
-@state_of(advice.MAKE_NODE, advice.START_NODE)
-async def test_without_a_node_one_is_made_and_started(own_world):
-    code, said = await own_world.run("status", folder="new")
-    assert code == 13 and pattern_of(advice.MAKE_NODE).search(said), said
-    _heard.add(advice.MAKE_NODE)
-    init, join = re.findall(r"'(dfs-core (?:init|join))'", said)
-    await types(own_world, init, "--listen", "127.0.0.1:0", "--capacity", "1G", folder="new")
-    code, said = await own_world.run("status", folder="new")
-    assert code == 13 and advice.START_NODE(command="node") in said, said
-    _heard.add(advice.START_NODE)
+@covers(advice.MAKE_NODE, advice.START_NODE)
+async def test_without_a_node_one_is_created_and_started(own_world):
+    code, output = await own_world.run("status", folder="new")
+    assert code == 13 and pattern_of(advice.MAKE_NODE).search(output), output
+    _seen.add(advice.MAKE_NODE)
+    init, join = re.findall(r"'(dfs-core (?:init|join))'", output)
+    await run_command(own_world, init, "--listen", "127.0.0.1:0", "--capacity", "1G", folder="new")
+    code, output = await own_world.run("status", folder="new")
+    assert code == 13 and advice.START_NODE(command="node") in output, output
+    _seen.add(advice.START_NODE)
     new = await own_world.start("new")
-    await says(own_world, "HEALTHY", "status", node=new)
+    await until_output(own_world, "HEALTHY", "status", node=new)
     assert join in (await own_world.run("status", folder="none"))[1]
 
 
-@state_of(advice.ALLOW_OFFLINE)
-async def test_one_of_three_voters_that_often_goes_is_replaced_by_a_witness(own_world, monkeypatch):
+@covers(advice.ALLOW_OFFLINE)
+async def test_one_of_three_voters_that_is_often_offline_is_replaced_by_a_witness(own_world, monkeypatch):
     others = [await own_world.join("full") for _ in range(2)]
-    await says(own_world, "3 of 3 voters up", "status")
+    await until_output(own_world, "3 of 3 voters up", "status")
     monkeypatch.setattr(ReturnGrace, "is_often_offline", lambda self, node: node == others[0].node_id)
     async with own_world.stopped():
         pass
-    await says(own_world, "3 of 3 voters up", "status")
-    (invite,) = await advises(own_world, advice.ADD_WITNESS, "doctor")
-    (let_go,) = await advises(own_world, advice.ALLOW_OFFLINE, "doctor")
-    await joins(own_world, await types(own_world, invite))
-    await types(own_world, let_go)
+    await until_output(own_world, "3 of 3 voters up", "status")
+    (invite,) = await until_advice(own_world, advice.ADD_WITNESS, "doctor")
+    (allow_offline,) = await until_advice(own_world, advice.ALLOW_OFFLINE, "doctor")
+    await join_and_start(own_world, await run_command(own_world, invite))
+    await run_command(own_world, allow_offline)
     await until(own_world, lambda: others[0].node_id not in own_world.node.voters and len(own_world.node.voters) == 3)
     await own_world.end(others[1])
     await own_world.run("store", str(own_world.place / "n1/node.toml"), "--key", "k", "--min-copies", "1")
-    assert "k" in await types(own_world, "dfs-core ls")
+    assert "k" in await run_command(own_world, "dfs-core ls")
 
 
-@state_of(advice.ALLOW, advice.FOLLOW_HEALTH)
-async def test_a_store_succeeds_when_the_other_node_is_back(own_world, monkeypatch):
+@covers(advice.ALLOW, advice.FOLLOW_HEALTH)
+async def test_an_upload_succeeds_when_the_other_node_is_back(own_world, monkeypatch):
     monkeypatch.setattr(manager, "RECONNECT_WAIT_S", 0.5)
     vault = await own_world.join("vault")
-    await types(own_world, "dfs-core settings copies 2")
-    await types(own_world, f"dfs-core peers ban {vault.node_id.short} --for 1h")
+    await run_command(own_world, "dfs-core settings copies 2")
+    await run_command(own_world, f"dfs-core peers ban {vault.node_id.short} --for 1h")
     source = own_world.place / "file"
     source.write_bytes(FILES["file 1"])
-    (heal,) = await advises(own_world, advice.FOLLOW_HEALTH, "store", str(source), "--key", "k")
-    await advises(own_world, advice.START, *shlex.split(heal)[1:])
-    (allow,) = await advises(own_world, advice.ALLOW, "status")
-    await types(own_world, allow)
-    await says(own_world, "HEALTHY")
-    await types(own_world, f"dfs-core store {source} --key k")
+    (heal,) = await until_advice(own_world, advice.FOLLOW_HEALTH, "store", str(source), "--key", "k")
+    await until_advice(own_world, advice.START, *shlex.split(heal)[1:])
+    (allow,) = await until_advice(own_world, advice.ALLOW, "status")
+    await run_command(own_world, allow)
+    await until_output(own_world, "HEALTHY")
+    await run_command(own_world, f"dfs-core store {source} --key k")
 
 
-@state_of(advice.START)
-async def test_a_machine_that_joined_is_started_before_all_can_do_something_new(own_world):
-    invitation = await types(own_world, "dfs-core invite")
-    await types(own_world, f"dfs-core join {line_of(invitation)} --capacity 1G --listen 127.0.0.1:0", folder="n2")
-    await advises(own_world, advice.START, "invite", "--role", "witness")
+@covers(advice.START)
+async def test_a_joined_node_must_start_before_the_feature_level_can_rise(own_world):
+    invitation = await run_command(own_world, "dfs-core invite")
+    await run_command(
+        own_world, f"dfs-core join {token_of(invitation)} --capacity 1G --listen 127.0.0.1:0", folder="n2"
+    )
+    await until_advice(own_world, advice.START, "invite", "--role", "witness")
     await own_world.start("n2")
     await until(own_world, lambda: len(own_world.node.full.context.reports) == 1)
-    await types(own_world, "dfs-core invite --role witness")
+    await run_command(own_world, "dfs-core invite --role witness")
 
 
-@state_of(advice.RESUME)
-async def test_a_paused_worker_goes_on(own_world):
-    await types(own_world, "dfs-core workers pause resync")
-    (resume,) = await advises(own_world, advice.RESUME, "status")
-    await types(own_world, resume)
+@covers(advice.RESUME)
+async def test_a_paused_worker_is_resumed(own_world):
+    await run_command(own_world, "dfs-core workers pause resync")
+    (resume,) = await until_advice(own_world, advice.RESUME, "status")
+    await run_command(own_world, resume)
     assert "paused" not in (await own_world.run("status"))[1]
 
 
-@state_of(advice.FIND_DISK, advice.RESTORE_LOST, advice.SEE_HEALTH_ITEMS)
+@covers(advice.FIND_DISK, advice.RESTORE_LOST, advice.SEE_HEALTH_ITEMS)
 async def test_a_removed_disk_is_connected_again(own_world):
-    await types(own_world, "dfs-core settings copies 1")
+    await run_command(own_world, "dfs-core settings copies 1")
     await own_world.put("a", data=FILES["file 1"])
-    await says(own_world, "HEALTHY")
+    await until_output(own_world, "HEALTHY")
     store = own_world.chunks[own_world.node.node_id]
     disk = dict(store.chunks)
     store.chunks.clear()
     await own_world.run("verify", own_world.key("a"))
-    (lost,) = await advises(own_world, advice.FIND_DISK)
+    (lost,) = await until_advice(own_world, advice.FIND_DISK)
     assert own_world.key("a") in (await own_world.run(*shlex.split(lost)[1:]))[1]
-    await advises(own_world, advice.RESTORE_LOST, *shlex.split(lost)[1:])
-    (items,) = await advises(own_world, advice.SEE_HEALTH_ITEMS, "doctor")
+    await until_advice(own_world, advice.RESTORE_LOST, *shlex.split(lost)[1:])
+    (items,) = await until_advice(own_world, advice.SEE_HEALTH_ITEMS, "doctor")
     assert own_world.key("a") in (await own_world.run(*shlex.split(items)[1:]))[1]
     store.chunks.update(disk)
     async with own_world.stopped():
         pass
-    await says(own_world, "HEALTHY")
+    await until_output(own_world, "HEALTHY")
 
 
-@state_of(advice.ADD)
+@covers(advice.ADD)
 async def test_a_node_that_leaves_is_replaced_first(own_world):
-    other, _ = await home(own_world)
-    await types(own_world, f"dfs-core drain {other.node_id.short} --no-wait")
-    async with costs_nothing(own_world):
-        (invite,) = await advises(own_world, advice.ADD)
-        await joins(own_world, await types(own_world, invite))
-        await says(own_world, "HEALTHY")
+    other, _ = await two_nodes_and_a_witness(own_world)
+    await run_command(own_world, f"dfs-core drain {other.node_id.short} --no-wait")
+    async with loses_no_copies(own_world):
+        (invite,) = await until_advice(own_world, advice.ADD)
+        await join_and_start(own_world, await run_command(own_world, invite))
+        await until_output(own_world, "HEALTHY")
 
 
-@state_of(advice.DRAIN, advice.FORCE_REMOVE, advice.RETRY_SOON)
-async def test_a_node_with_the_only_copies_is_emptied_before_it_is_removed(own_world):
+@covers(advice.DRAIN, advice.FORCE_REMOVE, advice.RETRY_SOON)
+async def test_a_node_with_the_only_copies_is_drained_before_it_is_removed(own_world):
     other = await own_world.join("full")
     witness = await own_world.join("witness")
-    await types(own_world, "dfs-core settings copies 1")
-    await says(own_world, "3 of 3 voters up", "status")
-    for number in range(9):  # some of them are there
+    await run_command(own_world, "dfs-core settings copies 1")
+    await until_output(own_world, "3 of 3 voters up", "status")
+    for number in range(9):  # so that some land on the other node
         await own_world.put(f"{number}", data=Random(number).randbytes(100_000))
-    await says(own_world, "HEALTHY")
+    await until_output(own_world, "HEALTHY")
     remove = ("remove", other.node_id.short)
     with patch.object(own_world.node.full.audit.audit, "only_on", side_effect=NotLeader):
-        await advises(own_world, advice.RETRY_SOON, *remove)
+        await until_advice(own_world, advice.RETRY_SOON, *remove)
     before = copies(own_world)
     await own_world.end(other)
-    await advises(own_world, advice.START, *remove)
-    await advises(own_world, advice.FORCE_REMOVE, *remove)
+    await until_advice(own_world, advice.START, *remove)
+    await until_advice(own_world, advice.FORCE_REMOVE, *remove)
     other = await own_world.start("n2")
-    async with costs_nothing(own_world):
-        (drain,) = await advises(own_world, advice.DRAIN, *remove)
-        await types(own_world, drain)
-    references = own_world.node.full.catalog.references([address.digest for address in before])  # snapshots come and go
+    async with loses_no_copies(own_world):
+        (drain,) = await until_advice(own_world, advice.DRAIN, *remove)
+        await run_command(own_world, drain)
+    # Old snapshots may be gone
+    references = own_world.node.full.catalog.references([address.digest for address in before])
     needed = {address for address in before if references[address.digest]}
     assert needed
     assert set(own_world.chunks[own_world.node.node_id].chunks) >= needed
-    await types(own_world, shlex.join(("dfs-core", *remove)))
+    await run_command(own_world, shlex.join(("dfs-core", *remove)))
     await own_world.end(witness)
 
 
-@state_of(advice.ALLOW_OFFLINE)
-async def test_a_machine_that_often_goes_keeps_its_copies(own_world, monkeypatch):
-    other, _ = await home(own_world)
+@covers(advice.ALLOW_OFFLINE)
+async def test_a_machine_that_is_often_offline_keeps_its_copies(own_world, monkeypatch):
+    other, _ = await two_nodes_and_a_witness(own_world)
     monkeypatch.setattr(ReturnGrace, "is_often_offline", lambda self, node: node == other.node_id)
     async with own_world.stopped():
         pass
-    async with costs_nothing(own_world):
-        (let_go,) = await advises(own_world, advice.ALLOW_OFFLINE, "doctor")
-        await types(own_world, let_go)
+    async with loses_no_copies(own_world):
+        (allow_offline,) = await until_advice(own_world, advice.ALLOW_OFFLINE, "doctor")
+        await run_command(own_world, allow_offline)
         await asyncio.sleep(1)
-        await says(own_world, "HEALTHY")
+        await until_output(own_world, "HEALTHY")
 
 
-@state_of(advice.RESTORE)
+@covers(advice.RESTORE)
 async def test_without_full_nodes_a_new_machine_restores_what_the_vaults_have(own_world):
     vault = await own_world.join("vault")
-    await types(own_world, "dfs-core settings copies 2")
+    await run_command(own_world, "dfs-core settings copies 2")
     await own_world.put("a", data=FILES["file 1"])
-    await types(own_world, "dfs-core recovery snapshot")
-    await says(own_world, "yes, everything as of", "status")
+    await run_command(own_world, "dfs-core recovery snapshot")
+    await until_output(own_world, "yes, everything as of", "status")
     sheet = own_world.place / "sheet.txt"
-    await types(own_world, f"dfs-core recovery export {sheet}")
+    await run_command(own_world, f"dfs-core recovery export {sheet}")
     address = vault.ready_line["listen"]
     async with own_world.stopped():
-        (restore,) = await advises(own_world, advice.RESTORE, at=vault)
+        (restore,) = await until_advice(own_world, advice.RESTORE, at=vault)
         where = ("--from", str(address), "--listen", "127.0.0.1:0")
-        await types(own_world, restore, str(sheet), *where, folder="new")
+        await run_command(own_world, restore, str(sheet), *where, folder="new")
         new = await own_world.start("new")
         assert own_world.key("a") in (await own_world.run("ls", node=new))[1]
         assert await new.retrieve(own_world.key("a")) == FILES["file 1"]
 
 
-def put_back(world: World, folder: str) -> None:
-    """The disk of a stopped node is as it was when `copy` was made."""
+def roll_back(world: World, folder: str) -> None:
+    """Replace the data directory `folder` of a stopped node with the backup in the directory "copy"."""
     shutil.rmtree(world.place / folder)
     shutil.copytree(world.place / "copy", world.place / folder)
 
 
 async def refused(world: World, monkeypatch: pytest.MonkeyPatch) -> Node:
-    """The second node, whose disk was set back, so that the others refuse it."""
-    monkeypatch.setattr(start_counter, "stamp_of", lambda _: None)  # as with the image of a disk
+    """Roll back the disk of the second node, so that the others refuse it. Return the restarted node."""
+    monkeypatch.setattr(start_counter, "stamp_of", lambda _: None)  # a disk image cannot be recognized as a copy
     other = next(node for node in world.nodes.values() if node is not world.node)
     folder = world.folders[other.node_id]
     await world.end(other)
     shutil.copytree(world.place / folder, world.place / "copy")
     other = await world.start(folder)
-    await says(world, "HEALTHY")
+    await until_output(world, "HEALTHY")
     await world.put("later", data=FILES["file 2"])
-    await asyncio.sleep(0.6)  # the others hear how far its log is
+    await asyncio.sleep(0.6)  # let the others learn where its log ends
     await world.end(other)
-    put_back(world, folder)
+    roll_back(world, folder)
     return await world.start(folder)
 
 
-@state_of(advice.FORCE_FIRST, advice.FORCE_NOW)
-async def test_of_two_machines_one_goes_on_without_the_other_that_is_refused(own_world, monkeypatch):
+@covers(advice.FORCE_FIRST, advice.FORCE_NOW)
+async def test_one_of_two_nodes_continues_alone_if_the_other_is_refused(own_world, monkeypatch):
     await own_world.join("full")
-    await types(own_world, "dfs-core settings copies 2")
+    await run_command(own_world, "dfs-core settings copies 2")
     await own_world.put("a", data=FILES["file 1"])
     other = await refused(own_world, monkeypatch)
     before = copies(own_world)
-    force, invite, _ = await advises(own_world, advice.FORCE_FIRST, "status", at=other)
-    (same,) = await advises(own_world, advice.FORCE_NOW)
+    force, invite, _ = await until_advice(own_world, advice.FORCE_FIRST, "status", at=other)
+    (same,) = await until_advice(own_world, advice.FORCE_NOW)
     assert force.startswith(same)
     await own_world.end(other)
     async with own_world.stopped():
-        await types(own_world, force, folder="n1")
-    await joins(own_world, await types(own_world, invite))
-    await says(own_world, "HEALTHY")
+        await run_command(own_world, force, folder="n1")
+    await join_and_start(own_world, await run_command(own_world, invite))
+    await until_output(own_world, "HEALTHY")
     assert not before - copies(own_world)
 
 
-@state_of(advice.REJOIN)
+@covers(advice.REJOIN)
 async def test_a_machine_that_is_refused_joins_again(own_world, monkeypatch):
     for _ in range(2):
         await own_world.join("full")
     await own_world.put("a", data=FILES["file 1"])
-    await says(own_world, "HEALTHY")
+    await until_output(own_world, "HEALTHY")
     other = await refused(own_world, monkeypatch)
-    async with costs_nothing(own_world):
-        invite, _, remove = await advises(own_world, advice.REJOIN, "status", at=other)
+    async with loses_no_copies(own_world):
+        invite, _, remove = await until_advice(own_world, advice.REJOIN, "status", at=other)
         await own_world.end(other)
-        await joins(own_world, await types(own_world, invite))
-        await says(own_world, "4 nodes", "status")
-        await types(own_world, remove)
-        await says(own_world, "HEALTHY")
+        await join_and_start(own_world, await run_command(own_world, invite))
+        await until_output(own_world, "4 nodes", "status")
+        await run_command(own_world, remove)
+        await until_output(own_world, "HEALTHY")
 
 
-@state_of(advice.AWAIT_LEADER, advice.FREE_DISK, advice.UPGRADE, advice.FREE_SPACE)
-async def test_a_node_goes_on_when_the_cause_has_ended(own_world, monkeypatch):
+@covers(advice.AWAIT_LEADER, advice.FREE_DISK, advice.UPGRADE, advice.FREE_SPACE)
+async def test_a_node_recovers_when_a_temporary_problem_ends(own_world, monkeypatch):
     other = await own_world.join("full")
     with monkeypatch.context() as patch:
         patch.setattr(Consensus, "leader", None)
-        await advises(own_world, advice.AWAIT_LEADER)
+        await until_advice(own_world, advice.AWAIT_LEADER)
     with monkeypatch.context() as patch:
-        patch.setattr(status, "FEATURE_LEVEL", 0)  # of the other node, which runs an older dfs
-        await says(own_world, "2 of 2 voters up", "status")
+        patch.setattr(status, "FEATURE_LEVEL", 0)  # as if the other node ran an older dfs
+        await until_output(own_world, "2 of 2 voters up", "status")
         await asyncio.sleep(0.6)
-        await advises(own_world, advice.UPGRADE, "invite", "--role", "witness")
+        await until_advice(own_world, advice.UPGRADE, "invite", "--role", "witness")
     await asyncio.sleep(0.6)
-    await types(own_world, "dfs-core invite --role witness")
+    await run_command(own_world, "dfs-core invite --role witness")
     save, is_full = LogStore.save, True
 
     def saved(self: LogStore, *args: Any) -> None:
@@ -559,79 +568,79 @@ async def test_a_node_goes_on_when_the_cause_has_ended(own_world, monkeypatch):
 
     monkeypatch.setattr(LogStore, "save", saved)
     storing = asyncio.create_task(own_world.run("settings", "copies", "2"))
-    await advises(own_world, advice.FREE_DISK)
+    await until_advice(own_world, advice.FREE_DISK)
     is_full = False
     await storing
     await own_world.put("a", data=FILES["file 1"])
     store = own_world.chunks[other.node_id]
     store.set_capacity(1)
-    await advises(own_world, advice.FREE_SPACE)
+    await until_advice(own_world, advice.FREE_SPACE)
     store.set_capacity(GIB)
-    await says(own_world, "HEALTHY")
+    await until_output(own_world, "HEALTHY")
 
 
-@state_of(advice.HOLD, advice.FIT_CAPACITY, advice.SEE_HELD)
-async def test_a_vault_holds_what_the_cluster_orders_away(own_world, monkeypatch):
+@covers(advice.HOLD, advice.FIT_CAPACITY, advice.SEE_HELD)
+async def test_a_vault_is_advised_about_its_deletion_hold_and_capacity(own_world, monkeypatch):
     vault = await own_world.join("vault")
     await own_world.end(vault)
     settings = own_world.place / "n2/node.toml"
     without = settings.read_text()
     settings.write_text(without + 'hold = "off"\n')
     vault = await own_world.start("n2")
-    said = await says(own_world, r'set hold = "30d" in \S+/node.toml', "doctor", node=vault)
-    _heard.add(advice.HOLD)
+    output = await until_output(own_world, r'set hold = "30d" in \S+/node.toml', "doctor", node=vault)
+    _seen.add(advice.HOLD)
     await own_world.end(vault)
-    assert said.endswith(str(settings))
+    assert output.endswith(str(settings))
     settings.write_text(without + 'hold = "30d"\n')
     vault = await own_world.start("n2")
-    await says(own_world, "can be restored for 30 d", "doctor", node=vault)
-    await says(own_world, "2 nodes", "status")
-    await types(own_world, f"dfs-core layout set {vault.node_id.short} --capacity 3G")
-    (fit,) = await advises(own_world, advice.FIT_CAPACITY, "status", at=vault)
-    await types(own_world, fit)
+    await until_output(own_world, "can be restored for 30 d", "doctor", node=vault)
+    await until_output(own_world, "2 nodes", "status")
+    await run_command(own_world, f"dfs-core layout set {vault.node_id.short} --capacity 3G")
+    (fit,) = await until_advice(own_world, advice.FIT_CAPACITY, "status", at=vault)
+    await run_command(own_world, fit)
     await answer_when(vault.status, lambda status: "the layout expects" not in str(status.alarms))
     with monkeypatch.context() as patch:
         full = Usage(1, 1, 2, 0, held_chunks=1, held_bytes=1)
         patch.setattr(DeletionHoldStore, "usage", AsyncMock(return_value=full))
-        invite, held = await advises(own_world, advice.SEE_HELD, "status", at=vault)
-    await types(own_world, held, node=vault)
-    await joins(own_world, await types(own_world, invite))
+        invite, held = await until_advice(own_world, advice.SEE_HELD, "status", at=vault)
+    await run_command(own_world, held, node=vault)
+    await join_and_start(own_world, await run_command(own_world, invite))
 
 
-@state_of(advice.WRITABLE)
-async def test_a_folder_is_synchronised_when_the_home_can_be_written(own_world):
+@covers(advice.WRITABLE)
+async def test_a_folder_is_synced_once_the_home_directory_is_writable(own_world):
     folder, home = own_world.place / "tree", own_world.place / "home"
     folder.mkdir()
     home.write_text("in the way")
     sync = ("sync", str(folder), "k", "--both", "--delete")
-    await advises(own_world, advice.WRITABLE, *sync)
+    await until_advice(own_world, advice.WRITABLE, *sync)
     home.unlink()
     assert "come back" not in (await own_world.run(*sync))[1]
 
 
-@state_of(advice.GET_CERTIFICATE, advice.MAKE_KEY)
-async def test_the_dashboard_says_how_to_get_in(own_world):
+@covers(advice.GET_CERTIFICATE, advice.MAKE_KEY)
+async def test_the_dashboard_explains_how_to_get_access(own_world):
     refused = view_of(
         events.SourceOpened("nas", can_run_nodes=False, attached="nas:1"),
         events.LinkLost("nas", "refused", 12.0, denied=True),
     )
-    said = "\n".join(map(text_of, lost(refused, 1.0))) + "\n".join(map(text_of, access_empty(())))
-    assert advice.GET_CERTIFICATE()[1:] in said and advice.MAKE_KEY() in said
-    _heard.update((advice.GET_CERTIFICATE, advice.MAKE_KEY))
-    invitation = await types(own_world, "dfs-core invite --role operator")
-    await types(own_world, f"dfs-core join {line_of(invitation)}", folder="laptop")
+    output = "\n".join(map(text_of, lost(refused, 1.0))) + "\n".join(map(text_of, access_empty(())))
+    assert advice.GET_CERTIFICATE()[1:] in output and advice.MAKE_KEY() in output
+    _seen.update((advice.GET_CERTIFICATE, advice.MAKE_KEY))
+    invitation = await run_command(own_world, "dfs-core invite --role operator")
+    await run_command(own_world, f"dfs-core join {token_of(invitation)}", folder="laptop")
     where = ("--connect", str(own_world.node.ready_line["listen"]))
-    assert "full, ready" in await types(own_world, "dfs-core status", *where)
-    await types(own_world, "dfs-core access create NAME")
-    assert "NAME" in await types(own_world, "dfs-core access list")
+    assert "full, ready" in await run_command(own_world, "dfs-core status", *where)
+    await run_command(own_world, "dfs-core access create NAME")
+    assert "NAME" in await run_command(own_world, "dfs-core access list")
 
 
-# -- what people do without dfs: it is said in its state
+# -- advice that is followed outside dfs: only check that it appears in its situation
 
 
-def with_member(world: World, **facts: object) -> Any:
+def with_member(world: World, **fields: object) -> Any:
     member = MemberExamined("cd" * 32, "attic", asked=True)
-    return patch.dict(world.answers, {ExamineCluster: ClusterExamined([replace(member, **facts)])})
+    return patch.dict(world.answers, {ExamineCluster: ClusterExamined([replace(member, **fields)])})
 
 
 FAILED = ServiceState("dfs.service", "/etc", installed=True, state="failed")
@@ -642,7 +651,9 @@ ON_MACHINES: dict[Advice, Callable[[World, NodeStatus], Any]] = {
     advice.INSTALL_SERVICE: lambda *_: patch("dfs_core.local.service.services_of", return_value=[]),
     advice.USE_DYNAMIC_DNS: lambda world, _: with_member(world, forwarded="203.0.113.7:7420"),
     advice.OPEN_PORT: lambda world, _: with_member(world, no_way_back="refused"),
-    advice.REPLACE_DISK: lambda world, told: patch.dict(world.answers, {GetStatus: replace(told, damaged=1)}),
+    advice.REPLACE_DISK: lambda world, node_status: patch.dict(
+        world.answers, {GetStatus: replace(node_status, damaged=1)}
+    ),
     advice.RUN_AS: lambda *_: patch.object(mounts, "mount_of", side_effect=PermissionError),
     advice.SEE_FOLDERS: lambda *_: patch(
         "dfs_core.client.sync_service.config.load_folders", return_value=[SyncedFolder("1", "/srv/letters", "letters")]
@@ -653,33 +664,33 @@ ON_MACHINES: dict[Advice, Callable[[World, NodeStatus], Any]] = {
 }
 
 
-@state_of(*ON_MACHINES)
+@covers(*ON_MACHINES)
 async def test_doctor_says_what_is_wrong_with_the_machine(own_world):
-    told = await own_world.client.status()
-    for sentence, cause in ON_MACHINES.items():
-        with cause(own_world, told):
-            await advises(own_world, sentence, "doctor", user="the user who runs the node")
+    node_status = await own_world.client.status()
+    for piece, cause in ON_MACHINES.items():
+        with cause(own_world, node_status):
+            await until_advice(own_world, piece, "doctor", user="the user who runs the node")
 
 
-@state_of(advice.STOP_AS)
-async def test_nodes_of_a_local_cluster_are_stopped_by_who_started_them(own_world):
+@covers(advice.STOP_AS)
+async def test_nodes_of_a_local_cluster_must_be_stopped_by_the_user_who_started_them(own_world):
     root = own_world.place / "local"
     root.mkdir()
     record = NodeRecord("n1", 3000, pid=os.getpid(), mark=process.start_mark(os.getpid()) or "")
     state.save(root, ClusterRecord(made=1, nodes=(record,)))
     down = ("local", "down", "--root", str(root))
     with patch.object(process, "send_signal", side_effect=PermissionError):
-        (again,) = await advises(own_world, advice.STOP_AS, *down)
+        (again,) = await until_advice(own_world, advice.STOP_AS, *down)
     assert shlex.split(again)[1:] == list(down)
 
 
-@state_of(advice.REMOVE_PASSWORD)
-async def test_a_key_gets_rid_of_its_password(own_world):
+@covers(advice.REMOVE_PASSWORD)
+async def test_the_password_is_removed_from_a_tls_key(own_world):
     certificate, locked = self_signed(own_world.place), own_world.place / "locked.pem"
     openssl = ("openssl", "pkey", "-in", str(certificate), "-aes256", "-passout", "pass:x", "-out", str(locked))
     await asyncio.to_thread(subprocess.run, openssl, check=True)
     serve = ("serve", "s3", "--listen", "127.0.0.1:0", "--certificate", str(certificate), "--key", str(locked))
-    await advises(own_world, advice.REMOVE_PASSWORD, *serve)
+    await until_advice(own_world, advice.REMOVE_PASSWORD, *serve)
     command = advice.REMOVE_PASSWORD(key=locked).split("'")[1]
     typed = [*shlex.split(command), "-passin", "pass:x"]
     await asyncio.to_thread(subprocess.run, typed, cwd=own_world.place, check=True)

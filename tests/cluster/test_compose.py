@@ -1,4 +1,4 @@
-"""A node dies while it composes a version: afterwards the whole version is there, or nothing of it."""
+"""Composing a version is atomic: if the node dies midway, either the whole version exists or none of it."""
 
 import asyncio
 import contextlib
@@ -13,39 +13,39 @@ from dfs_core.replication.files import version_operations
 from dfs_core.replication.files.version_operations import KeyRemover
 from dfs_core.replication.files.writer import UploadRequest
 from tests.simulation.cluster import NodeDied, SimCluster, SimNode
-from tests.simulation.scenarios import play
+from tests.simulation.scenarios import run_scenario
 
 SIZES = (70_000, 3, 131_072, 200_001, 5_000, 65_536, 90_000, 66_000)
 SILENCE_MS = 60_000
 
 
-async def compose(place: SimNode, version_id: VersionId) -> None:
-    """As a client has it done."""
-    full = place.ready.full
+async def compose(node: SimNode, version_id: VersionId) -> None:
+    """Compose the key "whole" from the uploaded parts, as a client request would."""
+    full = node.ready.full
     sources = await full.lookup.find_all([(f"‛uploads/1/{number}", 0) for number in range(len(SIZES))])
     request = UploadRequest("whole", version_id, sum(SIZES), 0, 0o644, attributes=lambda: (("a", "b"),))
     await full.copier.compose(request, sources, lambda *_: None)
 
 
 async def killed_while_composing(cluster: SimCluster, seed: int) -> str:
-    """Kill the composing node after a moment and check all that must hold then.
+    """Kill the composing node after a random delay, and check that the version is complete or absent.
 
-    Returns "stored", "not stored", or "given up" if an upload was left, which the other nodes had to give up.
+    Returns "stored", "not stored", or "given up" if it left an unfinished upload that the other nodes had to expire.
     """
-    chances = Random(f"composing {seed}")
-    contents = [chances.randbytes(size) for size in SIZES]
-    composing, other, third = chances.sample(cluster.nodes, 3)
+    rng = Random(f"composing {seed}")
+    contents = [rng.randbytes(size) for size in SIZES]
+    composing, other, third = rng.sample(cluster.nodes, 3)
     for number, content in enumerate(contents):
         await cluster.ask(other, other.ready.store(f"‛uploads/1/{number}", content))
     await cluster.ask(composing, composing.ready.full.levels.require(LEVEL_S3))
-    version_id = VersionId(chances.randbytes(VersionId.size))
+    version_id = VersionId(rng.randbytes(VersionId.size))
     work = asyncio.create_task(cluster.ask(composing, compose(composing, version_id)))
-    await asyncio.sleep(chances.uniform(0.0, 0.9))  # composing takes about 0.6 virtual seconds
-    await cluster.kill(composing, silently=chances.random() < 0.5)
+    await asyncio.sleep(rng.uniform(0.0, 0.9))  # composing takes about 0.6 virtual seconds
+    await cluster.kill(composing, silently=rng.random() < 0.5)
     with contextlib.suppress(NodeDied):
         await work
     await cluster.until(lambda: other.ready.full.consensus.leader not in (None, composing.node_id), "a leader", 30.0)
-    settling = other.ready.full.consensus.settle(version_id.digest, chances.randbytes(16))
+    settling = other.ready.full.consensus.settle(version_id.digest, rng.randbytes(16))
     stored = not (await cluster.ask(other, settling)).reason
     left = bool(other.ready.full.catalog.uploads())
     await cluster.start(composing)
@@ -53,14 +53,14 @@ async def killed_while_composing(cluster: SimCluster, seed: int) -> str:
     keys = await cluster.ask(other, remover.keys_below("‛uploads/1", purge=True))
     await cluster.ask(other, remover.remove(keys, purge=True))
     await cluster.until(
-        lambda: all(not place.ready.full.catalog.uploads() for place in cluster.nodes), "no upload is left", 300.0
+        lambda: all(not node.ready.full.catalog.uploads() for node in cluster.nodes), "no upload is left", 300.0
     )
-    for place in (composing, other, third):
+    for node in (composing, other, third):
         if stored:
-            assert await cluster.ask(place, place.ready.retrieve("whole")) == b"".join(contents)
+            assert await cluster.ask(node, node.ready.retrieve("whole")) == b"".join(contents)
         else:
             with pytest.raises(KeyNotFound):
-                await cluster.ask(place, place.ready.retrieve("whole"))
+                await cluster.ask(node, node.ready.retrieve("whole"))
     counts = other.ready.full.catalog.counts()
     assert (counts.keys, counts.versions, counts.chunks > 0) == (stored, stored, stored)
     return "stored" if stored else "given up" if left else "not stored"
@@ -69,11 +69,11 @@ async def killed_while_composing(cluster: SimCluster, seed: int) -> str:
 def test_a_version_is_composed_completely_or_not_at_all(tmp_path, monkeypatch):
     monkeypatch.setattr(version_operations, "REFER_BATCH_PAGES", 2)
 
-    async def story(cluster: SimCluster) -> str:
-        await cluster.pause("snapshot")  # whose chunks would be counted
+    async def scenario(cluster: SimCluster) -> str:
+        await cluster.pause_worker("snapshot")  # snapshot chunks would distort the counts
         outcome = await killed_while_composing(cluster, seed)
         await cluster.until(
-            lambda: len({place.ready.full.applier.digest for place in cluster.nodes}) == 1,
+            lambda: len({node.ready.full.applier.digest for node in cluster.nodes}) == 1,
             "all catalogs are equal",
             30.0,
         )
@@ -81,5 +81,5 @@ def test_a_version_is_composed_completely_or_not_at_all(tmp_path, monkeypatch):
 
     outcomes = []
     for seed in (1, 2, 8):
-        outcomes.append(play(seed, tmp_path / str(seed), story, settings={"upload_silence_ms": SILENCE_MS}))
-    assert set(outcomes) == {"stored", "not stored", "given up"}, "choose other seeds, with other moments of the crash"
+        outcomes.append(run_scenario(seed, tmp_path / str(seed), scenario, settings={"upload_silence_ms": SILENCE_MS}))
+    assert set(outcomes) == {"stored", "not stored", "given up"}, "choose seeds that crash the node at other times"

@@ -1,4 +1,4 @@
-"""Folders with a number of copies of their own: a copy that is one too many goes, unless somebody counts on it."""
+"""Per-folder numbers of copies: a surplus copy is deleted, unless an upload or a new setting needs it."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -11,100 +11,103 @@ from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import Address
 from dfs_core.model.layout import LEVEL_FOLDER_COPIES
 from dfs_core.replication.workers import resync
-from tests.cluster.gc_scenarios import Moments, Sleeping, moments
+from tests.cluster.gc_scenarios import ProposalGate, RaceSteps, run_race
 from tests.simulation.gc_simulation import ChunkLost, run
 
 NEW = Random(4).randbytes(2 * CHUNK_BYTES_MIN)
-Play = Callable[[Moments], Awaitable[None]]
+Race = Callable[[RaceSteps], Awaitable[None]]
 
 
-async def choose(at: Moments, path: str, copies: int) -> None:
-    """Return when all references are counted for the new number."""
-    full = at.cluster.nodes[0].ready.full
-    await at.cluster.ask(at.cluster.nodes[0], full.levels.require(LEVEL_FOLDER_COPIES))
-    command = SetCopies(at.cluster.random.randbytes(16), path, copies)
-    await at.cluster.ask(at.cluster.nodes[0], full.consensus.propose(command))
-    await at.cluster.until(lambda: not full.catalog.is_recounting(), "all references are counted", 30.0)
+async def set_copies(steps: RaceSteps, path: str, copies: int) -> None:
+    """Set the target number of copies for `path`, and wait until the catalog has recounted its references."""
+    full = steps.cluster.nodes[0].ready.full
+    await steps.cluster.ask(steps.cluster.nodes[0], full.levels.require(LEVEL_FOLDER_COPIES))
+    command = SetCopies(steps.cluster.random.randbytes(16), path, copies)
+    await steps.cluster.ask(steps.cluster.nodes[0], full.consensus.propose(command))
+    await steps.cluster.until(lambda: not full.catalog.is_recounting(), "all references are counted", 30.0)
 
 
-async def with_two_surplus_copies(at: Moments) -> None:
-    """A folder that wants one copy has three. Two nodes know that theirs is too many, and do not delete it yet."""
-    for place in at.cluster.nodes:
-        await place.ready.chunk_service.worker_pool.set("rebalance", "pause")
-    catalog = at.cluster.nodes[0].ready.full.catalog
-    await at.store(at.cluster.nodes[0], "one/key", NEW)
+async def with_two_surplus_copies(steps: RaceSteps) -> None:
+    """Store a file with three copies and set its folder to one copy, with rebalancing paused.
+
+    On return, two nodes know that their copies are surplus, but have not deleted them.
+    """
+    for node in steps.cluster.nodes:
+        await node.ready.chunk_service.worker_pool.set("rebalance", "pause")
+    catalog = steps.cluster.nodes[0].ready.full.catalog
+    await steps.store(steps.cluster.nodes[0], "one/key", NEW)
     version = catalog.current("one/key")
     assert version is not None
-    at.addresses[NEW] = {Address(address) for address, _ in catalog.chunks_of(version.version_id)}
-    await at.cluster.until(lambda: at.copies(NEW, *at.cluster.nodes) == 3, "all copies are made", 30.0)
-    await choose(at, "one", 1)
-    chunks = len(at.addresses[NEW])
-    known = [place.ready.chunk_service.surplus for place in at.cluster.nodes]
-    await at.cluster.until(lambda: sum(each.length for each in known) == 2 * chunks, "two nodes know it", 60.0)
+    steps.addresses[NEW] = {Address(address) for address, _ in catalog.chunks_of(version.version_id)}
+    await steps.cluster.until(lambda: steps.copies(NEW, *steps.cluster.nodes) == 3, "all copies are made", 30.0)
+    await set_copies(steps, "one", 1)
+    chunks = len(steps.addresses[NEW])
+    known = [node.ready.chunk_service.surplus for node in steps.cluster.nodes]
+    await steps.cluster.until(lambda: sum(each.length for each in known) == 2 * chunks, "two nodes have surplus", 60.0)
 
 
-async def let_them_go(at: Moments, least: int = 1) -> None:
-    """There are never fewer copies meanwhile."""
-    for place in at.cluster.nodes:
-        await place.ready.chunk_service.worker_pool.set("rebalance", "resume")
+async def resume_rebalancing(steps: RaceSteps, least: int = 1) -> None:
+    """Resume rebalancing, and check for ten seconds that each chunk keeps at least `least` copies."""
+    for node in steps.cluster.nodes:
+        await node.ready.chunk_service.worker_pool.set("rebalance", "resume")
     for _ in range(100):
-        check_copies(at, least)
+        check_copies(steps, least)
         await asyncio.sleep(0.1)
 
 
-def check_copies(at: Moments, least: int) -> None:
-    for address in at.addresses[NEW]:
-        copies = sum(address in place.stored for place in at.cluster.nodes)
+def check_copies(steps: RaceSteps, least: int) -> None:
+    for address in steps.addresses[NEW]:
+        copies = sum(address in node.stored for node in steps.cluster.nodes)
         if copies < least:
-            raise ChunkLost(f"{copies} copies, and {least} were promised")
+            raise ChunkLost(f"{copies} copies, but {least} are required")
 
 
-async def play_a_store_that_counts_on_a_surplus_copy(at: Moments) -> None:
-    """It is of a folder that wants three copies, and waits for two. It has found them before they were to go."""
-    await with_two_surplus_copies(at)
-    coordinator = Sleeping(at.cluster.nodes[0], Commit)
-    store = asyncio.create_task(at.store(at.cluster.nodes[0], "key", NEW))
-    await coordinator.asleep.wait()
-    await let_them_go(at)
-    coordinator.awake.set()
+async def upload_that_reuses_a_surplus_copy(steps: RaceSteps) -> None:
+    """Upload to a key with three copies (write quorum 2), reusing surplus copies just before they would be deleted."""
+    await with_two_surplus_copies(steps)
+    coordinator = ProposalGate(steps.cluster.nodes[0], Commit)
+    store = asyncio.create_task(steps.store(steps.cluster.nodes[0], "key", NEW))
+    await coordinator.reached.wait()
+    await resume_rebalancing(steps)
+    coordinator.release.set()
     assert (await store).new_chunks == 0
-    check_copies(at, 2)
+    check_copies(steps, 2)
 
 
-async def play_a_number_that_is_raised_again(at: Moments) -> None:
-    """The nodes were told of the smaller number."""
-    await with_two_surplus_copies(at)
-    await choose(at, "one", 3)
-    await let_them_go(at, least=3)
+async def raise_the_number_again(steps: RaceSteps) -> None:
+    """Raise the number of copies again after the nodes have found their copies to be surplus."""
+    await with_two_surplus_copies(steps)
+    await set_copies(steps, "one", 3)
+    await resume_rebalancing(steps, least=3)
 
 
-async def play_nothing(at: Moments) -> None:
-    """The surplus copies are deleted."""
-    await with_two_surplus_copies(at)
-    await let_them_go(at)
-    assert at.copies(NEW, *at.cluster.nodes) <= 1
+async def delete_surplus_copies(steps: RaceSteps) -> None:
+    """Check that surplus copies are deleted if nothing needs them."""
+    await with_two_surplus_copies(steps)
+    await resume_rebalancing(steps)
+    assert steps.copies(NEW, *steps.cluster.nodes) <= 1
 
 
-def test_a_surplus_copy_goes_if_nobody_needs_it():
-    moments(play_nothing)
+def test_a_surplus_copy_is_deleted_if_nothing_needs_it():
+    run_race(delete_surplus_copies)
 
 
 @pytest.mark.parametrize("seed", [5, 501])
-def test_stores_have_the_copies_that_they_waited_for_whatever_else_happens(seed):
-    """Equal contents in files that want one copy and in others that want two, while nodes crash and chunks go.
+def test_uploads_keep_their_write_quorum_under_random_faults(seed):
+    """Files with one copy and files with two share their contents, while nodes crash and chunks are deleted.
 
-    Each takes a second of processor time. The first one fails without asking all full nodes, the second one if the log
-    accepts older answers of holders (`catalog/folder_copies.py`, `had_smaller_quorum`).
+    Each seed takes a second of CPU time. The first fails if a deletion is not approved by all full nodes. The second
+    fails if the log accepts outdated responses from holders (`had_smaller_quorum` in `catalog/folder_copies.py`).
     """
     run(seed, single=3)
 
 
-@pytest.mark.parametrize("play", [play_a_store_that_counts_on_a_surplus_copy, play_a_number_that_is_raised_again])
-def test_without_asking_all_full_nodes_a_needed_copy_goes(play, monkeypatch):
-    async def nobody_asked(_: object, request: resync.AskRelied, **__: object) -> list[bool]:
+@pytest.mark.parametrize("race", [upload_that_reuses_a_surplus_copy, raise_the_number_again])
+def test_without_approval_by_all_full_nodes_a_needed_copy_is_deleted(race, monkeypatch):
+    async def approve_everything(_: object, request: resync.AskRelied, **__: object) -> list[bool]:
         return [True] * len(request.copies)
 
-    moments(play)
-    monkeypatch.setattr(resync, "approve_on_all_nodes", nobody_asked)
+    run_race(race)
+    monkeypatch.setattr(resync, "approve_on_all_nodes", approve_everything)
     with pytest.raises(ChunkLost):
-        moments(play)
+        run_race(race)

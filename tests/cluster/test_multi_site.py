@@ -1,4 +1,6 @@
-"""Machines in several homes: routers that let nobody in, and slow lines that should carry everything once."""
+"""Clusters that span several sites: routers that block incoming connections, and slow links that should carry data only
+once.
+"""
 
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -16,111 +18,118 @@ from dfs_core.replication.log import leader_transfer
 from dfs_core.replication.log.forwarding import EntryForwarder
 from dfs_core.transport import mesh
 from tests.simulation.cluster import SimCluster, SimNode
-from tests.simulation.scenarios import play
+from tests.simulation.scenarios import run_scenario
 
-Story = Callable[[SimCluster, SimNode, SimNode, SimNode], Awaitable[None]]
+Scenario = Callable[[SimCluster, SimNode, SimNode, SimNode], Awaitable[None]]
 
 
-def homes(folder: Path, story: Story) -> None:
-    """Play a story of three nodes: rented, home (which leads) and friend."""
+def run_with_blocked_sites(folder: Path, scenario: Scenario) -> None:
+    """Run `scenario` on three nodes: rented, home (the leader) and friend. Home and friend cannot connect directly."""
 
     async def work(cluster: SimCluster) -> None:
         rented, home, friend = cluster.nodes
-        leader = next(place for place in cluster.nodes if place.ready.full.consensus.leads)
+        leader = next(node for node in cluster.nodes if node.ready.full.consensus.leads)
         if leader is not home:
-            await cluster.ask(leader, hand_over(leader, home))
+            await cluster.ask(leader, transfer_leadership(leader, home))
             await cluster.until(lambda: leads(home), "home leads", 10.0)
         for one, other in ((home, friend), (friend, home)):
             cluster.network.cut(one.node_id, other.node_id)
         cluster.network.break_links(home.node_id, friend.node_id)
-        await story(cluster, rented, home, friend)
+        await scenario(cluster, rented, home, friend)
 
-    play(2, folder, work)
+    run_scenario(2, folder, work)
 
 
-async def hand_over(leader: SimNode, to: SimNode) -> None:
+async def transfer_leadership(leader: SimNode, to: SimNode) -> None:
     leader.ready.full.consensus.transfer_leadership(to.node_id)
 
 
-def leads(place: SimNode) -> bool:
-    return place.ready.full.consensus.leads
+def leads(node: SimNode) -> bool:
+    return node.ready.full.consensus.leads
 
 
-def via(place: SimNode, other: SimNode) -> object:
-    return place.ready.context.peers.status(other.node_id).via
+def via(node: SimNode, other: SimNode) -> object:
+    return node.ready.context.peers.status(other.node_id).via
 
 
 async def store_from_both(cluster: SimCluster, rented: SimNode, home: SimNode, friend: SimNode) -> None:
     await cluster.until(lambda: via(friend, home) == rented.node_id, "friend reaches home through rented", 20.0)
     assert leads(home)
-    for number, place in enumerate((friend, home)):
-        await cluster.ask(place, place.ready.store(f"key {number}", b"tea" * 50_000))
+    for number, node in enumerate((friend, home)):
+        await cluster.ask(node, node.ready.store(f"key {number}", b"tea" * 50_000))
     assert await cluster.ask(home, home.ready.retrieve("key 0")) == b"tea" * 50_000
     cluster.network.heal()
     await cluster.until(lambda: via(home, friend) is via(friend, home) is None, "direct", 2 * mesh.DIRECT_RETRY_S)
     await cluster.ask(friend, friend.ready.store("key 2", b"tea"))
 
 
-def test_a_home_that_the_leader_cannot_reach_stores_through_a_relay_until_the_direct_way_works(tmp_path):
-    homes(tmp_path, store_from_both)
+def test_a_site_that_the_leader_cannot_reach_uses_a_relay_until_a_direct_link_works(tmp_path):
+    run_with_blocked_sites(tmp_path, store_from_both)
 
 
-def test_without_relays_a_home_that_the_leader_cannot_reach_stores_nothing(tmp_path, monkeypatch):
+def test_without_relays_a_site_that_the_leader_cannot_reach_stores_nothing(tmp_path, monkeypatch):
     monkeypatch.setattr(mesh, "supports_relay", lambda link: False)
 
-    async def story(cluster: SimCluster, rented: SimNode, home: SimNode, friend: SimNode) -> None:
+    async def scenario(cluster: SimCluster, rented: SimNode, home: SimNode, friend: SimNode) -> None:
         await cluster.until(lambda: not leads(home) or friend.ready.full.consensus.leader is None, "cut off", 20.0)
         assert leads(home)
         with pytest.raises((NoMajority, OutcomeUnknown)):
             await cluster.ask(friend, friend.ready.store("key", b"tea"))
 
-    homes(tmp_path, story)
+    run_with_blocked_sites(tmp_path, scenario)
 
 
 @pytest.fixture
-def soon_better(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A leader is replaced by a better one after a few seconds."""
+def fast_leader_transfer(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make a leader transfer leadership to a better connected node after only a few seconds."""
     monkeypatch.setattr(leader_transfer, "BETTER_FOR_S", 4.0)
 
 
-@pytest.mark.usefixtures("soon_better")
-def test_the_node_that_reaches_all_leads_after_a_while(tmp_path):
-    async def story(cluster: SimCluster, rented: SimNode, home: SimNode, friend: SimNode) -> None:
+@pytest.mark.usefixtures("fast_leader_transfer")
+def test_leadership_moves_to_the_node_that_reaches_all_others(tmp_path):
+    async def scenario(cluster: SimCluster, rented: SimNode, home: SimNode, friend: SimNode) -> None:
         await cluster.until(lambda: leads(rented), "rented leads", 4 * leader_transfer.BETTER_FOR_S)
 
-    homes(tmp_path, story)
+    run_with_blocked_sites(tmp_path, scenario)
 
 
-@pytest.mark.usefixtures("soon_better")
-def test_without_the_choice_of_a_leader_it_stays_where_a_relay_is_needed(tmp_path, monkeypatch):
+@pytest.mark.usefixtures("fast_leader_transfer")
+def test_without_leadership_transfer_a_leader_that_needs_a_relay_stays(tmp_path, monkeypatch):
     monkeypatch.setattr(leader_transfer.LeaderTransfer, "check", lambda self: None)
 
-    async def story(cluster: SimCluster, rented: SimNode, home: SimNode, friend: SimNode) -> None:
+    async def scenario(cluster: SimCluster, rented: SimNode, home: SimNode, friend: SimNode) -> None:
         await home.clock.sleep(4 * leader_transfer.BETTER_FOR_S)
         assert leads(home)
 
-    homes(tmp_path, story)
+    run_with_blocked_sites(tmp_path, scenario)
 
 
-def far_apart(folder: Path, *, witness: bool, story: Callable[[SimCluster, SimNode], Awaitable[None]]) -> None:
-    """Play a story of three members in three homes, one of which may be a witness, and the leader."""
+def run_with_distant_sites(
+    folder: Path, *, witness: bool, scenario: Callable[[SimCluster, SimNode], Awaitable[None]]
+) -> None:
+    """Run `scenario` on three members with high latency between them, one of which may be a witness.
+
+    The scenario is called with the cluster and its leader.
+    """
 
     async def work(cluster: SimCluster) -> None:
         for one in cluster.nodes:
             for other in cluster.nodes:
                 cluster.network.slow_down(one.node_id, other.node_id, 0.02)
-        leader = next(place for place in cluster.full_nodes if leads(place))
+        leader = next(node for node in cluster.full_nodes if leads(node))
         peers = leader.ready.context.peers
-        others = [place.node_id for place in cluster.nodes if place is not leader]
-        await cluster.until(lambda: all(peers.distance_s(node) > FAR_S for node in others), "distances are known", 60.0)
-        await story(cluster, leader)
+        others = [node.node_id for node in cluster.nodes if node is not leader]
+        await cluster.until(
+            lambda: all(peers.distance_s(node_id) > FAR_S for node_id in others), "latencies are known", 60.0
+        )
+        await scenario(cluster, leader)
 
-    play(3, folder, work, nodes=3 - witness, witness=witness, copies=2)
+    run_scenario(3, folder, work, nodes=3 - witness, witness=witness, copies=2)
 
 
 async def times_sent(cluster: SimCluster, leader: SimNode) -> float:
-    """How often the bytes of some new small files left the leader until all members had them."""
-    links = [leader.ready.context.peers.link(place.node_id) for place in cluster.nodes if place is not leader]
+    """Store a batch of small files, and return the bytes that the leader sent as a multiple of their size."""
+    links = [leader.ready.context.peers.link(node.node_id) for node in cluster.nodes if node is not leader]
     before = sum(link.wire.sent_bytes for link in links if link)
     contents = [memoryview(bytearray(Random(number).randbytes(3000))) for number in range(40)]
     ids = [VersionId(cluster.random.randbytes(VersionId.size)) for _ in contents]
@@ -135,20 +144,20 @@ async def times_sent(cluster: SimCluster, leader: SimNode) -> float:
 
 
 @pytest.mark.parametrize("witness", [False, True])
-def test_small_files_leave_the_leader_once_for_all_far_members(tmp_path, witness):
-    async def story(cluster: SimCluster, leader: SimNode) -> None:
+def test_small_files_leave_the_leader_once_for_all_distant_members(tmp_path, witness):
+    async def scenario(cluster: SimCluster, leader: SimNode) -> None:
         assert await times_sent(cluster, leader) < 1.5
-        one, other = (place.node_id for place in cluster.nodes if place is not leader)
+        one, other = (node.node_id for node in cluster.nodes if node is not leader)
         cluster.network.part([one], [other])
-        assert await times_sent(cluster, leader) > 1.9, "what got lost between the others comes from the leader"
+        assert await times_sent(cluster, leader) > 1.9, "the leader resends what could not be forwarded"
 
-    far_apart(tmp_path, witness=witness, story=story)
+    run_with_distant_sites(tmp_path, witness=witness, scenario=scenario)
 
 
-def test_without_passing_on_small_files_leave_the_leader_once_for_each_far_member(tmp_path, monkeypatch):
+def test_without_forwarding_small_files_leave_the_leader_once_for_each_distant_member(tmp_path, monkeypatch):
     monkeypatch.setattr(EntryForwarder, "chain", lambda self, nodes: ())
 
-    async def story(cluster: SimCluster, leader: SimNode) -> None:
+    async def scenario(cluster: SimCluster, leader: SimNode) -> None:
         assert await times_sent(cluster, leader) > 1.9
 
-    far_apart(tmp_path, witness=False, story=story)
+    run_with_distant_sites(tmp_path, witness=False, scenario=scenario)

@@ -1,9 +1,9 @@
-"""Remove one rule from the Raft core; the simulation must have a seed that then breaks a guarantee.
+"""Remove one rule at a time from the Raft core, and check that a recorded seed then breaks a guarantee.
 
-A rule without such a seed is unproven: useless or untested. Each ablation is a subclass that omits exactly one rule.
-The seed in `ablation_seeds.json` was found by a search (`make ablation`). The meaning of a seed changes with the core
-and the simulation: if a recorded seed no longer breaks anything, its test fails and a new seed must be searched. Rules
-that matter only in a particular situation have a scenario in `test_raft_scenarios.py`.
+A rule without such a seed is either useless or untested. Each ablation is a subclass that omits exactly one rule; its
+docstring is the rule's key in `ablation_seeds.json`. The seeds there were found by `make ablation`. A change to the
+core or the simulation changes what a seed does: if a recorded seed no longer breaks anything, its test fails and the
+search must be repeated. Rules that matter only in a particular situation have a scenario in `test_raft_scenarios.py`.
 """
 
 import re
@@ -34,22 +34,22 @@ _LOST = "leader completeness|state-machine safety|acknowledged .* was replaced|w
 _STALE = "misses the command acknowledged"
 
 
-def early(ready: Ready, kinds: type[RaftMessage]) -> Ready:
-    """The same work, with messages of these kinds sent before the data behind them is durable."""
+def send_early(ready: Ready, kinds: type[RaftMessage]) -> Ready:
+    """Return `ready` with the messages of type `kinds` moved, so that they are sent before its writes are durable."""
     now = tuple(one for one in ready.messages_after if isinstance(one.message, kinds))
     later = tuple(one for one in ready.messages_after if not isinstance(one.message, kinds))
     return replace(ready, messages_now=ready.messages_now + now, messages_after=later)
 
 
 class VotesForAnyLog(Raft):
-    """Without: a vote only for a log that is at least as complete."""
+    """Without: a node votes only for a candidate whose log is at least as up to date."""
 
     def _log_is_enough(self, request: RequestVote) -> bool:
         return True
 
 
 class VotesTwice(Raft):
-    """Without: one vote a term."""
+    """Without: a node votes at most once per term."""
 
     def _request_vote(self, sender: bytes, request: RequestVote, now: float) -> None:
         if not request.pre_vote and request.term == self.term and self.role is Role.FOLLOWER:
@@ -58,14 +58,14 @@ class VotesTwice(Raft):
 
 
 class AnswersAppendsBeforeTheyAreDurable(Raft):
-    """Without: an entry is durable before it is accepted."""
+    """Without: a follower acknowledges an entry only after it is durable."""
 
     def ready(self) -> Ready:
-        return early(super().ready(), AppendAnswer)
+        return send_early(super().ready(), AppendAnswer)
 
 
 class CountsItsOwnEntriesBeforeTheyAreDurable(Raft):
-    """Without: a leader counts itself from when its entry is durable."""
+    """Without: a leader counts its own copy of an entry only after it is durable."""
 
     def _commit(self, lead: LeaderState, now: float) -> None:
         log, durable_index = self._log, self._log.durable_index
@@ -76,8 +76,8 @@ class CountsItsOwnEntriesBeforeTheyAreDurable(Raft):
             log.durable_index = durable_index
 
 
-class CountsLateWritesOfEntriesCutOff(Raft):
-    """Without: a write that finishes after its entries were cut off does not make the new ones durable."""
+class CountsLateWritesOfTruncatedEntries(Raft):
+    """Without: a write that finishes after its entries were truncated does not mark their replacements durable."""
 
     def _take_entries(self, entries: Sequence[LogEntry]) -> None:
         writes = self._log._writes.copy()
@@ -85,8 +85,8 @@ class CountsLateWritesOfEntriesCutOff(Raft):
         self._log._writes = writes
 
 
-class CutsOffWhatAnOldMessageDoesNotHave(Raft):
-    """Without: entries that are here already stay, with what follows them."""
+class TruncatesOnAnOldMessage(Raft):
+    """Without: a follower does not truncate its log at entries that it already has."""
 
     def _take_entries(self, entries: Sequence[LogEntry]) -> None:
         if entries and self._commit_index < entries[0].index <= self._log.last_index:
@@ -96,7 +96,7 @@ class CutsOffWhatAnOldMessageDoesNotHave(Raft):
 
 
 class AcceptsMoreThanItWasSent(Raft):
-    """Without: an answer accepts only what its message vouched for, not all that is in the log."""
+    """Without: a follower acknowledges only up to the end of the leader's message, not its whole log."""
 
     def _answer(self, to: bytes, message: RaftMessage) -> None:
         if isinstance(message, AppendAnswer) and message.accepted:
@@ -109,8 +109,8 @@ class AcceptsMoreThanItWasSent(Raft):
         super()._append_answer(sender, answer, now)
 
 
-class TakesTheCommitIndexForEntriesOfItsOwn(Raft):
-    """Without: a follower knows as committed only what the same message vouched for."""
+class CommitsUnverifiedEntries(Raft):
+    """Without: a follower advances its commit index only up to the end of the leader's message."""
 
     def _append_entries(self, sender: bytes, message: AppendEntries, now: float) -> None:
         super()._append_entries(sender, message, now)
@@ -118,8 +118,8 @@ class TakesTheCommitIndexForEntriesOfItsOwn(Raft):
             self._commit_index = max(self._commit_index, min(message.commit_index, self._log.last_index))
 
 
-class AppendsBehindAnything(Raft):
-    """Without: an entry fits only behind the entry that its leader has before it."""
+class SkipsTheConsistencyCheck(Raft):
+    """Without: a follower appends entries only if the preceding entry matches the leader's."""
 
     def _previous_matches(self, message: AppendEntries) -> bool:
         return message.previous_index <= self._log.last_index
@@ -148,7 +148,7 @@ class ReadsBeforeItsTermIsSettled(Raft):
             self._lead.first_index = 0
 
 
-class StaysAwayWhenBeingRemoved(Raft):
+class NeverCampaignsWhileBeingRemoved(Raft):
     """Without: a voter that is being removed campaigns until that is committed."""
 
     def _may_campaign(self) -> bool:
@@ -161,52 +161,52 @@ class _LogThatForgets(RaftLog):
         return self._run_terms[-1] if self._run_terms else 0
 
 
-class ForgetsTheTermOfWhatWasCutOff(Raft):
-    """Without: a log whose entries were all cut off knows the term of the last one."""
+class ForgetsTheTermOfCompactedEntries(Raft):
+    """Without: a fully compacted log remembers the term of its last entry."""
 
     def compact(self, index: int) -> None:
         super().compact(index)
         self._log.__class__ = _LogThatForgets
 
 
-class VotesWithoutWhatItHasLost(Raft):
-    """Without: a node that has lost entries helps nobody to lead who may lack them."""
+class VotesDespiteLostEntries(Raft):
+    """Without: a node that has lost entries does not vote for a candidate that may lack them."""
 
     def _may_lead(self, log_end: tuple[int, int]) -> bool:
         return True
 
 
-class BelievesItsOldTerm(Raft):
-    """Without: a node that has lost entries goes on in a later term than those of all whom it meets."""
+class ReusesItsOldTerm(Raft):
+    """Without: a node that has lost entries moves to a later term than that of every peer it meets."""
 
     def _skip_term(self, term: int, now: float) -> None:
         pass
 
 
-# Each rule, and the errors that count as its absence: any other error may be a consequence or a fault of the ablation.
+# The errors that show the absence of each rule. Any other error may be a side effect or a bug in the ablation.
 RULES: dict[type[Raft], str] = {
     VotesForAnyLog: "leader completeness",
     VotesTwice: "election safety",
     AnswersAppendsBeforeTheyAreDurable: _LOST,
     CountsItsOwnEntriesBeforeTheyAreDurable: _LOST,
-    CountsLateWritesOfEntriesCutOff: "handed out before it was durable|" + _LOST,
-    CutsOffWhatAnOldMessageDoesNotHave: _LOST,
+    CountsLateWritesOfTruncatedEntries: "applied before it was durable|" + _LOST,
+    TruncatesOnAnOldMessage: _LOST,
     AcceptsMoreThanItWasSent: _LOST,
-    TakesTheCommitIndexForEntriesOfItsOwn: "state-machine safety|committed entry",
-    AppendsBehindAnything: "log matching",
+    CommitsUnverifiedEntries: "state-machine safety|committed entry",
+    SkipsTheConsistencyCheck: "log matching",
     ConfirmsReadsWithoutARound: _STALE,
     BelievesVotersOfAnyTerm: _STALE,
     ReadsBeforeItsTermIsSettled: _STALE,
-    StaysAwayWhenBeingRemoved: "no progress",
-    ForgetsTheTermOfWhatWasCutOff: "leader completeness",
-    VotesWithoutWhatItHasLost: _LOST,
-    BelievesItsOldTerm: f"no progress|{_LOST}",
+    NeverCampaignsWhileBeingRemoved: "no progress",
+    ForgetsTheTermOfCompactedEntries: "leader completeness",
+    VotesDespiteLostEntries: _LOST,
+    ReusesItsOldTerm: f"no progress|{_LOST}",
 }
-DAMAGED = (VotesWithoutWhatItHasLost, BelievesItsOldTerm)  # rules about logs that lose entries
+DAMAGED = (VotesDespiteLostEntries, ReusesItsOldTerm)  # rules that matter only if a log loses entries
 
 
 def rule_of(raft: type[Raft]) -> str:
-    """The omitted rule, read from the docstring. Recorded seeds are stored under this text."""
+    """Return the omitted rule, taken from the docstring of `raft`. It is the key of the recorded seeds."""
     assert raft.__doc__ is not None
     return raft.__doc__.removeprefix("Without: ").removesuffix(".")
 
@@ -215,8 +215,8 @@ BY_RULE = {rule_of(raft): raft for raft in RULES}
 NAMES = tuple(BY_RULE)
 
 
-def broken(seed: int, raft: type[Raft], *, damages: bool) -> str:
-    """The guarantee that this core breaks with this seed; empty if it breaks none."""
+def violation(seed: int, raft: type[Raft], *, damages: bool) -> str:
+    """Run `seed` with the core `raft`, and return the message of the violation, or "" if there is none."""
     try:
         run(seed, raft=raft, damages=damages)
     except AssertionError as error:  # RaftViolation, or an assertion of the core
@@ -225,11 +225,11 @@ def broken(seed: int, raft: type[Raft], *, damages: bool) -> str:
 
 
 def found_by(rule: str, seed: int) -> bool:
-    """Whether this seed needs the rule: the run fails without it and succeeds with it."""
+    """Return whether `seed` fails without `rule` and passes with it."""
     raft = BY_RULE[rule]
     damages = raft in DAMAGED
-    found = re.search(RULES[raft], broken(seed, raft, damages=damages))
-    return found is not None and not broken(seed, Raft, damages=damages)
+    found = re.search(RULES[raft], violation(seed, raft, damages=damages))
+    return found is not None and not violation(seed, Raft, damages=damages)
 
 
 def test_every_rule_has_a_seed():
@@ -241,14 +241,14 @@ def test_a_guarantee_breaks_without_the_rule(rule):
     (seed,) = seeds(RAFT)[rule]
     raft = BY_RULE[rule]
     damages = raft in DAMAGED
-    assert not broken(seed, Raft, damages=damages), f"seed {seed} breaks the whole core"
-    assert re.search(RULES[raft], broken(seed, raft, damages=damages)), (
+    assert not violation(seed, Raft, damages=damages), f"seed {seed} fails with the unmodified core"
+    assert re.search(RULES[raft], violation(seed, raft, damages=damages)), (
         f"seed {seed} no longer needs the rule: find another with `make ablation`"
     )
 
 
-def test_a_log_truncated_beyond_the_synced_catalog_cannot_be_replayed():
-    """The node truncates its log only up to what the catalog has on disk."""
+def test_a_log_compacted_beyond_the_durable_catalog_cannot_be_replayed():
+    """A node may compact its log only up to the index that the catalog has on disk."""
     run(UNSYNCED_SEED)
     with pytest.raises(AssertionError, match="was applied"):
-        run(UNSYNCED_SEED, cuts_unsynced=True)
+        run(UNSYNCED_SEED, compacts_unsynced=True)

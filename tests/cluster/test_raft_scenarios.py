@@ -1,6 +1,6 @@
-"""Situations that random runs rarely reach, played step by step: safe with a rule, broken without it.
+"""Scripted Raft scenarios for situations that random runs rarely reach.
 
-Each test plays the same steps, first with the core and then with the core without one rule.
+Most tests run the same steps twice: with the real core, which is safe, and with a core that lacks one rule.
 """
 
 from collections.abc import Callable, Sequence
@@ -26,9 +26,9 @@ from dfs_core.model.raft_types import (
 from tests.simulation.cluster import SimCluster
 from tests.simulation.raft_cluster import RaftCluster, RaftViolation, SimNode, node_id
 from tests.simulation.raft_table import SETTINGS, RaftTable
-from tests.simulation.scenarios import play, store
+from tests.simulation.scenarios import run_scenario, store
 
-from .test_raft_ablation import ConfirmsReadsWithoutARound, StaysAwayWhenBeingRemoved, early
+from .test_raft_ablation import ConfirmsReadsWithoutARound, NeverCampaignsWhileBeingRemoved, send_early
 
 ONE_ENTRY_EACH = replace(SETTINGS, entries_bytes_max=1)
 
@@ -41,19 +41,19 @@ def change(table: RaftTable, leader: int, configuration: Configuration) -> None:
     table.act(leader, lambda raft, now: raft.change_configuration(configuration, now))
 
 
-# -- a vote binds only once it is durable
+# -- a vote counts only once it is durable
 
 
 class AnswersVotesBeforeTheyAreDurable(Raft):
     def ready(self) -> Ready:
-        return early(super().ready(), VoteAnswer)
+        return send_early(super().ready(), VoteAnswer)
 
 
 def play_a_voter_that_forgets(raft: type[Raft]) -> RaftTable:
     table = RaftTable(raft=raft)
     table.time_out(1)
-    table.deliver(to=2)  # request for a vote
-    table.deliver(to=1)  # the vote
+    table.deliver(to=2)  # the pre-vote request
+    table.deliver(to=1)  # the pre-vote
     table.deliver(to=2, kind=RequestVote, write=False)  # the vote is not durable
     table.deliver(to=1, kind=VoteAnswer)  # the vote must not be counted
     table.restart(2)
@@ -90,7 +90,7 @@ def play_a_candidate_that_forgets(raft: type[Raft]) -> RaftTable:
     return table
 
 
-def test_an_own_vote_counted_before_it_is_durable_makes_two_leaders():
+def test_a_candidate_that_counts_its_vote_before_it_is_durable_makes_two_leaders():
     assert [*play_a_candidate_that_forgets(Raft).checks.leaders.values()] == [node_id(3)]
     with pytest.raises(RaftViolation, match="election safety"):
         play_a_candidate_that_forgets(CountsItsOwnVoteBeforeItIsDurable)
@@ -111,20 +111,20 @@ def play_figure_8(raft: type[Raft]) -> RaftTable:
     logs = {1: [1, 2], 2: [1, 2], 3: [1], 4: [1], 5: [1, 3]}
     table = RaftTable(5, raft=raft, settings=ONE_ENTRY_EACH, terms=logs)
     table.time_out(1)
-    for _ in range(2):  # pre-votes, then votes; its term is behind that of S5, which hears nothing
+    for _ in range(2):  # pre-votes, then votes; S5 receives nothing
         table.deliver(to=2)
         table.deliver(to=3)
         table.deliver(to=1)
     if table.core(1).role is not Role.LEADER:
         raise AssertionError("S1 does not lead")
-    table.drop(to=2)  # the entry that opens its term is lost
+    table.drop(to=2)  # the first entry of its term is lost
     table.deliver(to=3)
     table.deliver(to=1)  # S3 does not have entry 2
     table.deliver(to=3)  # S3 receives it
     table.deliver(sender=3, to=1)
     table.drop(to=3)
     table.beat(1)
-    table.deliver(to=2)  # an empty message; S2 answers that it has entry 2
+    table.deliver(to=2)  # a heartbeat; S2 responds that it has entry 2
     table.deliver(sender=2, to=1)
     assert table.terms(3) == [1, 2]
     table.mail.clear()
@@ -149,7 +149,7 @@ class ChangesVotersBeforeItsTermIsSettled(Raft):
 
 
 def play_two_leaders_that_change_voters(raft: type[Raft]) -> RaftTable:
-    """The error in single-server changes that Ongaro reported to the raft-dev list in July 2015."""
+    """Reproduce the bug in single-server changes that Ongaro reported to the raft-dev list in July 2015."""
     table = RaftTable(4, 1, raft=raft)
     table.elect(1)
     change(table, 1, members([1, 2, 3, 4], [5]))
@@ -203,18 +203,18 @@ def test_two_changes_at_once_lose_a_committed_entry():
         play_two_changes_at_once(ChangesVotersTwiceAtOnce)
 
 
-class KeepsConfigurationsThatWereCutOff(Raft):
+class KeepsTruncatedConfigurations(Raft):
     def _take_entries(self, entries: Sequence[LogEntry]) -> None:
         kept = list(self._membership._history)
         super()._take_entries(entries)
         self._membership._history = kept
 
 
-def play_a_change_that_is_cut_off(raft: type[Raft]) -> RaftTable:
+def play_a_change_that_is_truncated(raft: type[Raft]) -> RaftTable:
     table = RaftTable(3, raft=raft)
     table.elect(1)
     table.settle()
-    change(table, 1, members([1, 2]))  # received by nobody
+    change(table, 1, members([1, 2]))  # no other node receives it
     table.mail.clear()
     table.elect(2, among=[2, 3])
     table.propose(2, b"new")
@@ -230,13 +230,13 @@ def play_a_change_that_is_cut_off(raft: type[Raft]) -> RaftTable:
 
 def test_keeping_a_truncated_configuration_loses_a_committed_entry():
     with pytest.raises(InvalidInput, match="one at a time"):
-        play_a_change_that_is_cut_off(Raft)
+        play_a_change_that_is_truncated(Raft)
     with pytest.raises(RaftViolation, match="leader completeness"):
-        play_a_change_that_is_cut_off(KeepsConfigurationsThatWereCutOff)
+        play_a_change_that_is_truncated(KeepsTruncatedConfigurations)
 
 
 def play_a_removal_that_is_not_committed(raft: type[Raft]) -> RaftTable:
-    """One of two voters removes itself, and its entry is lost: neither can lead without the vote of the other."""
+    """One of two voters removes itself, but the entry is not replicated. Neither can lead without the other's vote."""
     table = RaftTable(2, raft=raft)
     table.elect(2)
     table.settle()
@@ -254,7 +254,7 @@ def test_a_voter_to_be_removed_that_never_leads_blocks_the_others():
     table = play_a_removal_that_is_not_committed(Raft)
     assert table.core(1).role is Role.LEADER
     assert table.core(1).configuration == members([1])
-    table = play_a_removal_that_is_not_committed(StaysAwayWhenBeingRemoved)
+    table = play_a_removal_that_is_not_committed(NeverCampaignsWhileBeingRemoved)
     assert [table.core(number).leader for number in (1, 2)] == [None, None]
 
 
@@ -281,12 +281,12 @@ def test_a_read_without_a_heartbeat_round_is_stale():
     assert table.seats[1].reads[7] < index
 
 
-def test_a_voter_that_has_lost_its_vote_does_not_say_that_a_leader_still_leads():
+def test_a_voter_that_has_lost_its_log_does_not_confirm_reads():
     table, index = play_a_read_at_a_leader_that_was_left_behind(Raft)
     seat = table.seats[3]
     seat.applied.clear()
     seat.disk.applied = 0
-    seat.disk.lose_entries(0, seat.founding, terms=100)
+    seat.disk.lose_entries(0, seat.initial_configuration, terms=100)
     table.restart(3)
     leader, voter = table.core(1), table.core(3)
     assert leader.read_index_if({voter.node}, voter.reported_term) is None
@@ -295,10 +295,10 @@ def test_a_voter_that_has_lost_its_vote_does_not_say_that_a_leader_still_leads()
     assert stale < index
 
 
-# -- what keeps a living leader in office
+# -- rules that keep a healthy leader in office
 
 
-class AsksNobodyBeforeItCampaigns(Raft):
+class SkipsThePreVote(Raft):
     def _campaign(self, role: Role, now: float, *, transfer: bool = False) -> None:
         super()._campaign(Role.CANDIDATE, now, transfer=transfer)
 
@@ -308,7 +308,7 @@ class VotesThoughALeaderLives(Raft):
         return False
 
 
-class LeadsWithoutHearingAnybody(Raft):
+class SkipsCheckQuorum(Raft):
     def _heartbeat(self, lead: LeaderState, now: float) -> None:
         for follower in lead._followers.values():
             follower.heard_at = now
@@ -316,7 +316,7 @@ class LeadsWithoutHearingAnybody(Raft):
 
 
 def settled(seed: int = 1, **more: Any) -> tuple[RaftCluster, SimNode, SimNode]:
-    """A cluster a second after an election, its leader, and another member."""
+    """Return a cluster one second after an election, with its leader and one follower."""
     cluster = RaftCluster(Random(seed), **more)
     leader = cluster.leader()
     cluster.run_for(1.0)
@@ -324,7 +324,11 @@ def settled(seed: int = 1, **more: Any) -> tuple[RaftCluster, SimNode, SimNode]:
 
 
 def is_deposed(raft: type[Raft], *, returns: bool) -> bool:
-    """Whether a leader loses its office to a member that has not heard it for a while, and returns or is still deaf."""
+    """Return whether a follower that receives nothing from the leader for a while forces a new term.
+
+    With `returns`, the follower is isolated and then reconnected. Otherwise only the leader's messages to it are
+    blocked.
+    """
     cluster, leader, follower = settled(raft=raft)
     before = cluster.core(leader).term
     if returns:
@@ -339,7 +343,7 @@ def is_deposed(raft: type[Raft], *, returns: bool) -> bool:
 
 def test_without_pre_votes_a_returning_node_deposes_the_leader():
     assert not is_deposed(Raft, returns=True)
-    assert is_deposed(AsksNobodyBeforeItCampaigns, returns=True)
+    assert is_deposed(SkipsThePreVote, returns=True)
 
 
 def test_without_the_lease_a_node_without_contact_deposes_the_leader():
@@ -355,24 +359,24 @@ def role_of_a_leader_cut_off(raft: type[Raft]) -> Role:
     return cluster.core(leader).role
 
 
-def test_without_check_quorum_an_isolated_leader_accepts_proposals_for_ever():
+def test_without_check_quorum_an_isolated_leader_never_steps_down():
     assert role_of_a_leader_cut_off(Raft) is not Role.LEADER
-    assert role_of_a_leader_cut_off(LeadsWithoutHearingAnybody) is Role.LEADER
+    assert role_of_a_leader_cut_off(SkipsCheckQuorum) is Role.LEADER
 
 
-# -- leadership handed over
+# -- leadership transfer
 
 
 def test_a_leader_keeps_leading_when_the_transfer_target_is_down():
-    cluster, leader, heir = settled(2)
-    cluster.isolate(heir)
-    cluster.act(leader, lambda raft, now: raft.transfer_leadership(heir.id, now))
+    cluster, leader, successor = settled(2)
+    cluster.isolate(successor)
+    cluster.act(leader, lambda raft, now: raft.transfer_leadership(successor.id, now))
     cluster.run_for(1.0)
     cluster.propose(leader, b"again")
     cluster.run_until(lambda: len(cluster.checks.acknowledged) == 1)
 
 
-def test_a_leader_that_removed_itself_hands_over_without_an_election_timeout():
+def test_a_leader_that_removed_itself_transfers_leadership_without_an_election_timeout():
     cluster, leader, _ = settled(3)
     rest = Configuration.of([node for node in cluster.nodes if node != leader.id])
     cluster.act(leader, lambda raft, now: raft.change_configuration(rest, now))
@@ -386,8 +390,8 @@ def test_a_leader_that_removed_itself_hands_over_without_an_election_timeout():
 # -- snapshots
 
 
-def a_log_cut_off_behind(number: int, raft: type[Raft]) -> RaftTable:
-    """Node 1 leads and has truncated entries that `number` never received."""
+def log_compacted_beyond(number: int, raft: type[Raft]) -> RaftTable:
+    """Return a table in which node 1 leads and has compacted entries that node `number` never received."""
     table = RaftTable(raft=raft)
     table.elect(1)
     for word in (b"one", b"two", b"three"):
@@ -399,21 +403,21 @@ def a_log_cut_off_behind(number: int, raft: type[Raft]) -> RaftTable:
     return table
 
 
-class InstallsWhatSaysNothingNew(Raft):
-    def install_snapshot(self, place: SnapshotPlace, now: float) -> bool:
-        self._commit_index = place.index - 1
-        return super().install_snapshot(place, now)
+class InstallsOutdatedSnapshots(Raft):
+    def install_snapshot(self, position: SnapshotPlace, now: float) -> bool:
+        self._commit_index = position.index - 1
+        return super().install_snapshot(position, now)
 
 
 def test_a_late_snapshot_does_not_replace_applied_entries():
-    table = a_log_cut_off_behind(3, Raft)
-    assert not table.fetched(2, source=2)
+    table = log_compacted_beyond(3, Raft)
+    assert not table.offer_snapshot(2, source=2)
     with pytest.raises(RaftViolation, match="a snapshot up to"):
-        a_log_cut_off_behind(3, InstallsWhatSaysNothingNew).fetched(2, source=2)
+        log_compacted_beyond(3, InstallsOutdatedSnapshots).offer_snapshot(2, source=2)
 
 
-class KeepsWhatDoesNotFollowASnapshot(Raft):
-    def install_snapshot(self, place: SnapshotPlace, now: float) -> bool:
+class KeepsEntriesThatConflictWithASnapshot(Raft):
+    def install_snapshot(self, position: SnapshotPlace, now: float) -> bool:
         install, log = self._log.install, self._log
 
         def keeping(index: int, term: int) -> bool:
@@ -423,11 +427,13 @@ class KeepsWhatDoesNotFollowASnapshot(Raft):
             return kept
 
         self._log.install = keeping
-        return super().install_snapshot(place, now)
+        return super().install_snapshot(position, now)
 
 
 def play_a_leader_that_comes_back_behind(raft: type[Raft]) -> RaftTable:
-    """Node 3 led and has entries that no other node has; 1 and 2 continued without it."""
+    """Give a snapshot to node 3, a former leader with unreplicated entries, after nodes 1 and 2 continued without
+    it.
+    """
     table = RaftTable(raft=raft)
     table.elect(3)
     for word in (b"lost", b"lost, too", b"and this", b"and that"):
@@ -438,14 +444,14 @@ def play_a_leader_that_comes_back_behind(raft: type[Raft]) -> RaftTable:
     table.settle(among=[1, 2])
     table.restart(3)
     entries = list(table.seats[3].disk.log)
-    see_what_three_has(table, entries)
-    assert table.fetched(3, source=1)
-    see_what_three_has(table, entries)
+    check_log_of_node_3(table, entries)
+    assert table.offer_snapshot(3, source=1)
+    check_log_of_node_3(table, entries)
     return table
 
 
-def see_what_three_has(table: RaftTable, entries: Sequence[LogEntry]) -> None:
-    """Index and term identify one entry, before and after the snapshot."""
+def check_log_of_node_3(table: RaftTable, entries: Sequence[LogEntry]) -> None:
+    """Check log matching for those of `entries` that node 3 still has."""
     for entry in entries:
         before = table.core(3).term_at(entry.index - 1)
         if before is not None and table.core(3).term_at(entry.index) == entry.term:
@@ -462,60 +468,60 @@ def test_keeping_entries_that_conflict_with_a_snapshot_breaks_log_matching():
     table.settle()
     assert table.terms(3) == [table.core(1).term]
     with pytest.raises(RaftViolation, match="log matching"):
-        play_a_leader_that_comes_back_behind(KeepsWhatDoesNotFollowASnapshot)
+        play_a_leader_that_comes_back_behind(KeepsEntriesThatConflictWithASnapshot)
 
 
 LATE_S = 0.25  # as long as an election timeout
 
 
-def terms_on_a_busy_line(delay_s: Callable[[bytes], float]) -> int:
-    """How many terms a minute has in which all messages are late every other half second."""
+def terms_under_congestion(delay_s: Callable[[bytes], float]) -> int:
+    """Return the number of new terms in a minute during which messages are delayed every other half second."""
     cluster, _, _ = settled(delay_s=delay_s)
     before = max(cluster.checks.leaders)
     for _ in range(60):
         for late_s in (LATE_S, 0.001):
-            cluster.weather.delay_s_min = cluster.weather.delay_s_max = late_s
+            cluster.conditions.delay_s_min = cluster.conditions.delay_s_max = late_s
             cluster.run_for(0.5)
     assert cluster.leaders()
     return max(cluster.checks.leaders) - before
 
 
-def test_without_measured_round_trips_a_busy_line_changes_the_leader():
-    assert terms_on_a_busy_line(lambda node: LATE_S) == 0
-    assert terms_on_a_busy_line(lambda node: 0.0) > 3
+def test_without_measured_round_trips_a_congested_network_changes_the_leader():
+    assert terms_under_congestion(lambda node: LATE_S) == 0
+    assert terms_under_congestion(lambda node: 0.0) > 3
 
 
 @pytest.mark.parametrize("slow_s", [0.0, 60.0])
-def test_a_dead_leader_is_replaced_however_slow_the_line_was(slow_s):
+def test_a_dead_leader_is_replaced_however_slow_the_network_was(slow_s):
     cluster, dead, _ = settled(delay_s=lambda node: slow_s)
     cluster.crash(dead)
     cluster.run_until(lambda: bool(cluster.leaders()), limit_s=0.7 if not slow_s else 0.7 * TIMEOUT_FACTOR_MAX)
 
 
-KEPT_BYTES = 2_000  # about six stores
+KEPT_BYTES = 2_000  # about six uploads
 
 
-def is_level(cluster: SimCluster) -> bool:
-    appliers = [place.ready.full.applier for place in cluster.nodes]
+def all_caught_up(cluster: SimCluster) -> bool:
+    appliers = [node.ready.full.applier for node in cluster.nodes]
     return len({(applier.applied_index, applier.digest) for applier in appliers}) == 1
 
 
-def test_a_node_behind_the_log_gets_a_snapshot_although_it_crashes_and_stores_continue(tmp_path):
-    async def story(cluster: SimCluster) -> None:
+def test_a_node_behind_the_log_gets_a_snapshot_although_it_crashes_and_uploads_continue(tmp_path):
+    async def scenario(cluster: SimCluster) -> None:
         first, _, away = cluster.nodes
         await cluster.kill(away, silently=True)
         await store(cluster, first, 0, 25)
-        await cluster.until(lambda: first.ready.full.log.first_index > 20, "the log was truncated", 10.0)
+        await cluster.until(lambda: first.ready.full.log.first_index > 20, "the log was compacted", 10.0)
         for moment in range(12):
             await cluster.start(away)
             await cluster.nodes[0].clock.sleep(0.05 + 0.04 * moment)
             await cluster.kill(away, silently=moment % 2 == 0)
         await cluster.start(away)
-        await store(cluster, first, 25, 15)  # they take as long as the pages of the snapshot
-        await cluster.until(lambda: is_level(cluster), "all have the same catalog", 30.0)
-        assert away.ready.full.log.first_index > 20, "a snapshot, not all entries"
+        await store(cluster, first, 25, 15)  # these overlap with the download of the snapshot
+        await cluster.until(lambda: all_caught_up(cluster), "all have the same catalog", 30.0)
+        assert away.ready.full.log.first_index > 20, "it must get a snapshot, not all entries"
         await cluster.kill(first, silently=False)
-        await store(cluster, away, 40, 1)  # its copy of the log counts again
+        await store(cluster, away, 40, 1)  # the majority now depends on its log
         assert await cluster.ask(away, away.ready.retrieve("key 3")) == b"3"
 
-    play(3, tmp_path, story, log_kept_bytes=KEPT_BYTES)
+    run_scenario(3, tmp_path, scenario, log_kept_bytes=KEPT_BYTES)

@@ -1,4 +1,4 @@
-"""Clusters that lose a node or copies and repair themselves without a command."""
+"""A cluster that loses a node or copies repairs itself without any command."""
 
 import asyncio
 from pathlib import Path
@@ -15,9 +15,9 @@ from dfs_core.model.ids import Address
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.budget import WindowSizes
 from dfs_core.replication.chunks.deferred_fsync import DeferredFsyncQueue
-from tests.cluster.gc_scenarios import Moments
+from tests.cluster.gc_scenarios import RaceSteps
 from tests.simulation.cluster import SimCluster
-from tests.simulation.scenarios import play
+from tests.simulation.scenarios import run_scenario
 
 FILES = {f"file {number}": Random(number).randbytes(500_000) for number in range(6)}  # eight chunks each
 
@@ -26,7 +26,7 @@ OUT_MS = 15_000
 
 def simulated(tmp_path, work, *, nodes=4, vaults=0):
     async def main(cluster: SimCluster) -> None:
-        await cluster.pause("snapshot")  # its chunks would be counted
+        await cluster.pause_worker("snapshot")  # snapshot chunks would distort the counts
         first = cluster.nodes[0]
         change = SetSetting(cluster.random.randbytes(16), "out_ms", OUT_MS)
         await cluster.ask(first, first.ready.full.consensus.propose(change))
@@ -34,28 +34,30 @@ def simulated(tmp_path, work, *, nodes=4, vaults=0):
             await cluster.ask(first, first.ready.store(key, content))
         await work(cluster)
 
-    play(7, tmp_path, main, nodes=nodes, vaults=vaults)
+    run_scenario(7, tmp_path, main, nodes=nodes, vaults=vaults)
 
 
 def all_are(cluster: SimCluster, state: str) -> bool:
-    """Every running node shows this state for the same report."""
-    seen = [place.ready.health for place in cluster.nodes if place.running]
+    """Return whether every running node shows the health `state`, based on the same report."""
+    seen = [node.ready.health for node in cluster.nodes if node.running]
     return all(each.state == state for each in seen) and len({each.report.number for each in seen}) == 1
 
 
-def placed_right(cluster: SimCluster) -> bool:
-    """Every chunk is on every node where the layout places it."""
-    running = [place for place in cluster.nodes if place.running]
+def all_chunks_placed(cluster: SimCluster) -> bool:
+    """Return whether at least three nodes store chunks, and every chunk is on all holders that the layout names."""
+    running = [node for node in cluster.nodes if node.running]
     layout = running[0].ready.full.catalog.layout()
-    stores = {place.node_id: place.store.chunks for place in running}
-    chunks = {address for place in cluster.nodes for address in place.store.chunks}
+    stores = {node.node_id: node.store.chunks for node in running}
+    chunks = {address for node in cluster.nodes for address in node.store.chunks}
     return len(layout.storing()) >= 3 and all(
-        node in stores and address in stores[node] for address in chunks for node in holders(address.digest, layout)
+        holder in stores and address in stores[holder]
+        for address in chunks
+        for holder in holders(address.digest, layout)
     )
 
 
 def test_lost_copies_are_replaced_and_are_surplus_when_the_node_returns_and_every_node_reports_it(tmp_path):
-    """The vault cannot compare its log with the newest verdict and must not be required to have read it."""
+    """A vault has no log to compare with the newest deletion record, so it must not be required to have read it."""
 
     async def work(cluster: SimCluster) -> None:
         await cluster.until(
@@ -68,15 +70,17 @@ def test_lost_copies_are_replaced_and_are_surplus_when_the_node_returns_and_ever
         lost = cluster.nodes[1]
         await cluster.kill(lost, silently=True)
         await cluster.until(lambda: all_are(cluster, "DEGRADED"), "the loss is noticed", 60.0)
-        await cluster.until(lambda: cluster.nodes[0].ready.health.report.under_chunks > 0, "and counted", 30.0)
-        await cluster.until(lambda: all_are(cluster, "HEALTHY") and placed_right(cluster), "copies are replaced", 120.0)
-        for place in cluster.nodes:
-            if place is not lost:
-                report = place.ready.health.report
+        await cluster.until(lambda: cluster.nodes[0].ready.health.report.under_chunks > 0, "it is counted", 30.0)
+        await cluster.until(
+            lambda: all_are(cluster, "HEALTHY") and all_chunks_placed(cluster), "copies are replaced", 120.0
+        )
+        for node in cluster.nodes:
+            if node is not lost:
+                report = node.ready.health.report
                 assert (report.under_chunks, report.repair.left, report.chunks) == (0, 0, 6 * 8)
         await cluster.start(lost)
         await cluster.until(
-            lambda: sum(len(place.store.chunks) for place in cluster.nodes) == 3 * 6 * 8 and placed_right(cluster),
+            lambda: sum(len(node.store.chunks) for node in cluster.nodes) == 3 * 6 * 8 and all_chunks_placed(cluster),
             "surplus copies are deleted",
             60.0,
         )
@@ -110,9 +114,11 @@ def test_a_second_node_lost_during_repair_costs_no_file_and_both_return(tmp_path
         )
         for key, content in FILES.items():
             assert await cluster.ask(first, first.ready.retrieve(key)) == content
-        for place in (second, third):
-            await cluster.start(place)
-        await cluster.until(lambda: all_are(cluster, "HEALTHY") and placed_right(cluster), "all is as before", 120.0)
+        for node in (second, third):
+            await cluster.start(node)
+        await cluster.until(
+            lambda: all_are(cluster, "HEALTHY") and all_chunks_placed(cluster), "all is as before", 120.0
+        )
 
     simulated(tmp_path, work)
 
@@ -144,66 +150,72 @@ def test_a_slow_node_delays_its_own_transfers_and_not_the_cluster(tmp_path):
                 and not window.used
                 and not any(each.ready.chunk_service.pending_copies.length() for each in cluster.nodes)
             ),
-            "the slow node has every chunk, and nothing waits",
+            "the slow node has every chunk, and no repair is pending",
             120.0,
         )
         assert await cluster.ask(slow, slow.ready.retrieve("large")) == CONTENT
 
-    play(1, tmp_path, work, windows=WindowSizes(upload=WINDOW_BYTES))
+    run_scenario(1, tmp_path, work, windows=WindowSizes(upload=WINDOW_BYTES))
 
 
 FILE_CONTENT = Random(3).randbytes(200_000)
 
 
 def store_where_others_are_full_and_lose_the_disk(folder: Path, *, copies: int) -> bytes:
-    """Returns what can be read afterwards. `copies`: for how many the store waits; 0: as usual."""
+    """Store a file while the other nodes' disks are full, lose the first node's disk, and return the download.
+
+    `copies` is the write quorum, or 0 for the default.
+    """
 
     async def work(cluster: SimCluster) -> bytes:
         first, *others = cluster.nodes
-        for place in others:
-            place.store.set_capacity(0)
-        await Moments(cluster).store(first, "key", FILE_CONTENT, min_copies=copies)
+        for node in others:
+            node.store.set_capacity(0)
+        await RaceSteps(cluster).store(first, "key", FILE_CONTENT, min_copies=copies)
         await cluster.kill(first, silently=True)
         first.lose_disk()
         await cluster.start(first)
         return await cluster.ask(first, first.ready.retrieve("key"))
 
-    return play(1, folder, work)
+    return run_scenario(1, folder, work)
 
 
-def test_a_store_acknowledged_with_one_copy_is_lost_with_one_disk(tmp_path):
+def test_an_upload_acknowledged_with_one_copy_is_lost_with_one_disk(tmp_path):
     with pytest.raises(NotEnoughCopies):
-        store_where_others_are_full_and_lose_the_disk(tmp_path / "as it is", copies=0)
-    with pytest.raises(ChunkNotFound):  # the store was acknowledged, and every node reports its chunks as missing
-        store_where_others_are_full_and_lose_the_disk(tmp_path / "otherwise", copies=1)
+        store_where_others_are_full_and_lose_the_disk(tmp_path / "with the rule", copies=0)
+    with pytest.raises(ChunkNotFound):  # the upload was acknowledged, but no node has its chunks
+        store_where_others_are_full_and_lose_the_disk(tmp_path / "without the rule", copies=1)
 
 
 def store_with_slow_disks_and_lose_the_power_and_one_disk(folder: Path) -> bytes:
-    """Returns what can be read afterwards. The other two nodes take 30 s to sync a chunk."""
+    """Store a file, cut the power of all nodes, lose the first node's disk, and return the download.
+
+    The other two nodes take 30 s to fsync a chunk.
+    """
 
     async def work(cluster: SimCluster) -> bytes:
         first, *others = cluster.nodes
-        for place in others:
-            place.store.slow_s = 30
+        for node in others:
+            node.store.slow_s = 30
         await cluster.ask(first, first.ready.store("key", FILE_CONTENT))
-        for place in cluster.nodes:
-            await cluster.kill(place, silently=True)
-            place.store.slow_s = 0
+        for node in cluster.nodes:
+            await cluster.kill(node, silently=True)
+            node.store.slow_s = 0
         first.lose_disk()
-        for place in cluster.nodes:
-            await cluster.start(place)
+        for node in cluster.nodes:
+            await cluster.start(node)
         return await cluster.ask(first, first.ready.retrieve("key"))
 
-    return play(1, folder, work, windows=WindowSizes(defer_fsync_after=0))
+    return run_scenario(1, folder, work, windows=WindowSizes(defer_fsync_after=0))
 
 
-def test_a_store_that_counts_unsynced_copies_is_lost_with_the_power_and_one_disk(tmp_path, monkeypatch):
-    assert store_with_slow_disks_and_lose_the_power_and_one_disk(tmp_path / "as it is") == FILE_CONTENT
+def test_an_upload_that_counts_copies_before_fsync_is_lost_with_the_power_and_one_disk(tmp_path, monkeypatch):
+    assert store_with_slow_disks_and_lose_the_power_and_one_disk(tmp_path / "with the rule") == FILE_CONTENT
     take = DeferredFsyncQueue.put
 
-    async def counted_at_once(unsynced: DeferredFsyncQueue, address: Address, data: memoryview) -> Stored:
+    async def counted_before_fsync(unsynced: DeferredFsyncQueue, address: Address, data: memoryview) -> Stored:
         return msgspec.structs.replace(await take(unsynced, address, data), durable=True)
 
-    monkeypatch.setattr(DeferredFsyncQueue, "put", counted_at_once)
+    monkeypatch.setattr(DeferredFsyncQueue, "put", counted_before_fsync)
     with pytest.raises(ChunkNotFound):
-        store_with_slow_disks_and_lose_the_power_and_one_disk(tmp_path / "otherwise")
+        store_with_slow_disks_and_lose_the_power_and_one_disk(tmp_path / "without the rule")

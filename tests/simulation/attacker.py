@@ -1,6 +1,7 @@
-"""Somebody with a member's key: the laptop of an operator was stolen, or a full node is in other hands.
+"""A simulated attacker who has a member's private key, from a stolen operator laptop or a compromised full node.
 
-The attacker dials nodes under that member's id and sends what it likes. Nodes see only the id, as they would over TLS.
+The attacker connects to simulated nodes under that member's id and sends arbitrary messages. As with TLS, the nodes see
+only the id.
 """
 
 import asyncio
@@ -26,70 +27,76 @@ from tests.simulation.cluster import SimCluster, SimNode
 from tests.support.memory_network import MemoryDoor
 from tests.vectors.make_messages import value_of
 
-ANSWER_S = 20.0
-HIGHEST = 2**63 - 1
+RESPONSE_TIMEOUT_S = 20.0
+INT64_MAX = 2**63 - 1
 _fields = cache(msgspec.structs.fields)
 
 
 class Attacker:
-    """Dials as `member`. `verdict`: what it says was condemned, to nodes that ask it."""
+    """An attacker that connects as `member`.
 
-    def __init__(self, cluster: SimCluster, member: NodeId, facts: HelloFields | None = None) -> None:
-        """`facts`: as a full node tells them about itself; None: it is an operator."""
-        self._facts, self.member = facts, member
-        self._door = MemoryDoor(cluster.network, member)
-        self.verdict: tuple[int, list[Address]] | None = None
-        self.told = 0  # verdicts that were fetched
+    Set `deletion_record` to a log index and addresses to serve a forged deletion record to nodes that request one.
+    """
 
-    async def reach(self, place: SimNode) -> Link:
-        """A link to this node. PeerUnreachable: it refuses this member."""
-        purpose: Purpose = "peer" if self._facts else "control"
-        cluster = place.ready.cluster.digest
-        hello = Hello.of(self._facts or HelloFields(), cluster=cluster, node=self.member.digest, purpose=purpose)
-        welcome = LinkCallbacks(lambda _: "full", lambda: hello, self._answer, lambda *_: None)
-        return await self._door.dial(f"10.0.0.{place.number}:7420", welcome, expected=None, role=lambda _: "full")
+    def __init__(self, cluster: SimCluster, member: NodeId, hello_fields: HelloFields | None = None) -> None:
+        """`hello_fields` is what a full node reports about itself in the handshake. Pass None to act as an operator."""
+        self._hello_fields, self.member = hello_fields, member
+        self._endpoint = MemoryDoor(cluster.network, member)
+        self.deletion_record: tuple[int, list[Address]] | None = None
+        self.records_served = 0  # how often a node fetched the forged record
 
-    async def _answer(self, exchange: Exchange) -> None:
-        """Nodes also ask it: it is the only voter, and everything is condemned."""
+    async def connect(self, node: SimNode) -> Link:
+        """Open a link to `node`. Raises PeerUnreachable if the node refuses this member."""
+        purpose: Purpose = "peer" if self._hello_fields else "control"
+        cluster = node.ready.cluster.digest
+        hello = Hello.of(self._hello_fields or HelloFields(), cluster=cluster, node=self.member.digest, purpose=purpose)
+        callbacks = LinkCallbacks(lambda _: "full", lambda: hello, self._respond, lambda *_: None)
+        return await self._endpoint.dial(f"10.0.0.{node.number}:7420", callbacks, expected=None, role=lambda _: "full")
+
+    async def _respond(self, exchange: Exchange) -> None:
+        """Respond to a node's request with lies: claim to be the only voter, and serve the forged deletion record."""
         request = exchange.request
         if isinstance(request, AskMembers):
             known = MembersKnown(request.revision, 3, [], voters=[self.member.digest])
             await exchange.respond(known)
-        elif isinstance(request, AskVerdicts) and self.verdict is not None:
-            index, addresses = self.verdict
-            self.told += 1
+        elif isinstance(request, AskVerdicts) and self.deletion_record is not None:
+            index, addresses = self.deletion_record
+            self.records_served += 1
             some = b"".join(each.digest for each in addresses) if request.since < index else b""
             await exchange.respond(VerdictTold(index, some))
         else:
             raise NotAllowed("no")
 
-    async def order(self, place: SimNode, *messages: Message) -> list[object]:
-        """Send these one after the other. Returns the answers, or the errors of what was refused."""
-        link = await self.reach(place)
-        answers: list[object] = []
+    async def send(self, node: SimNode, *messages: Message) -> list[object]:
+        """Send `messages` to `node` one by one. Return the response to each, or the error if it was refused."""
+        link = await self.connect(node)
+        responses: list[object] = []
         for message in messages:
             try:
-                answers.append(await link.call(message, timeout_s=ANSWER_S))
+                responses.append(await link.call(message, timeout_s=RESPONSE_TIMEOUT_S))
             except DfsError as error:
-                answers.append(error)
+                responses.append(error)
         await link.close("done")
-        return answers
+        return responses
 
 
-async def taken_over(cluster: SimCluster, place: SimNode) -> Attacker:
-    """The attacker plays this full node from now on, and says of itself what that node told another one."""
-    link = next(each for each in cluster.nodes if each is not place).ready.context.peers.link(place.node_id)
+async def compromise_node(cluster: SimCluster, node: SimNode) -> Attacker:
+    """Kill the full node `node` and return an attacker that impersonates it with the same handshake fields."""
+    link = next(each for each in cluster.nodes if each is not node).ready.context.peers.link(node.node_id)
     assert link is not None
-    facts = msgspec.convert(link.hello, HelloFields, from_attributes=True)
-    await cluster.kill(place, silently=True)
-    return Attacker(cluster, place.node_id, facts)
+    hello_fields = msgspec.convert(link.hello, HelloFields, from_attributes=True)
+    await cluster.kill(node, silently=True)
+    return Attacker(cluster, node.node_id, hello_fields)
 
 
-class RandomOrders:
-    """Messages of a role whose fields are real addresses, ids and keys, or 0, now and the highest number."""
+class RandomRequests:
+    """A generator of random messages of the types that `role` may send.
 
-    def __init__(self, role: str, chances: Random, cluster: SimCluster) -> None:
-        self._random, self._cluster = chances, cluster
+    Fields get real chunk addresses, node ids and keys, or boundary values: 0, the current time and the largest integer.
+    """
+
+    def __init__(self, role: str, rng: Random, cluster: SimCluster) -> None:
+        self._random, self._cluster = rng, cluster
         self._kinds = [kind for kind in ALL_MESSAGES if role in senders_of(kind)]
 
     def next(self) -> Message:
@@ -99,14 +106,14 @@ class RandomOrders:
 
     def _value(self, name: str, kind: Any) -> Any:
         random = self._random
-        chunks = [address.digest for place in self._cluster.nodes for address in sorted(place.store.chunks)[:50]]
-        ids = [place.node_id.digest for place in self._cluster.nodes]
+        chunks = [address.digest for node in self._cluster.nodes for address in sorted(node.store.chunks)[:50]]
+        ids = [node.node_id.digest for node in self._cluster.nodes]
         if kind is bytes:
             some = random.sample(chunks, min(len(chunks), random.choice((1, 1, 20))))
             return random.choice((b"", random.choice(ids), b"".join(some), random.randbytes(16)))
         if kind is int:
             now = int(self._cluster.nodes[0].clock.wall() * 1000)
-            return random.choice((0, 1, 1000, now, HIGHEST))
+            return random.choice((0, 1, 1000, now, INT64_MAX))
         if kind is str:
             return random.choice(("", "file 70000", "grace_ms", "joined", "vault", random.choice(ids).hex()))
         if kind is bool:
@@ -120,19 +127,21 @@ class RandomOrders:
         return None if kind is NoneType else value_of(kind, count(1))
 
 
-async def storm(attacker: Attacker, orders: RandomOrders, places: list[SimNode], chances: Random, number: int) -> None:
-    """Send that many orders, each to one of these nodes. Many are refused."""
+async def send_many(
+    attacker: Attacker, requests: RandomRequests, nodes: list[SimNode], rng: Random, number: int
+) -> None:
+    """Send `number` random requests, each to a random one of `nodes`. Refusals and timeouts are ignored."""
     for _ in range(number):
-        place = chances.choice(places)
-        if place.node is None:
+        node = rng.choice(nodes)
+        if node.instance is None:
             continue
         try:
-            async with asyncio.timeout(ANSWER_S):
-                await attacker.order(place, orders.next())
+            async with asyncio.timeout(RESPONSE_TIMEOUT_S):
+                await attacker.send(node, requests.next())
         except (DfsError, TimeoutError):
             continue
 
 
-def had(places: list[SimNode]) -> Mapping[int, set[Address]]:
-    """The chunks of each of these nodes, held or not."""
-    return {place.number: set(place.store.chunks) for place in places}
+def chunks_by_node(nodes: list[SimNode]) -> Mapping[int, set[Address]]:
+    """Return the chunk addresses of each node by node number, including chunks in a deletion hold."""
+    return {node.number: set(node.store.chunks) for node in nodes}

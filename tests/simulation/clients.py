@@ -1,4 +1,8 @@
-"""Clients of a simulated cluster: each asks random nodes for random things, and writes down what it is told."""
+"""The workload of the cluster simulation, and its consistency checker.
+
+Each `SimClient` sends random requests to random nodes. The shared `History` records every write and checks every read
+against the writes that were acknowledged before it.
+"""
 
 import asyncio
 from collections.abc import Sequence
@@ -22,36 +26,40 @@ OPEN, DONE, VOID = "open", "done", "void"
 
 @dataclass(eq=False)
 class Attempt:
-    """One try to change a key. `content` None: to remove it."""
+    """One attempt to write a key, or to remove it if `content` is None.
+
+    `status` is OPEN while the outcome is unknown, DONE if the change was committed, and VOID if it never will be.
+    `began` and `ended` are logical times from `History.now`.
+    """
 
     key: str
     content: bytes | None
     version_id: bytes
     began: int
     ended: int = 0
-    fate: str = OPEN
+    status: str = OPEN
     version: int = 0
-    why: str = ""
-    purged: bool | None = False  # None: it may be
+    reason: str = ""
+    purged: bool | None = False  # None if the outcome of the purge is unknown
 
     def __repr__(self) -> str:
         what = "remove" if self.content is None else f"{len(self.content)} bytes"
-        return f"{self.key}: {what}, version {self.version}, {self.fate} {self.began}–{self.ended} {self.why}"
+        return f"{self.key}: {what}, version {self.version}, {self.status} {self.began}–{self.ended} {self.reason}"
 
 
 @dataclass
 class History:
-    """All attempts, and what reads have shown. Raises AssertionError where an answer contradicts it."""
+    """A record of all write attempts and observed versions. Raises AssertionError if a response contradicts it."""
 
     attempts: list[Attempt] = field(default_factory=list)
-    moment: int = 0
+    clock: int = 0
     _by_id: dict[bytes, Attempt] = field(default_factory=dict)
-    _seen: dict[str, list[tuple[int, int]]] = field(default_factory=dict)  # key → (moment, version)
+    _seen: dict[str, list[tuple[int, int]]] = field(default_factory=dict)  # key → (logical time, version)
 
     def now(self) -> int:
-        """A moment later than all before."""
-        self.moment += 1
-        return self.moment
+        """Advance the logical clock and return its new value."""
+        self.clock += 1
+        return self.clock
 
     def begin(self, key: str, content: bytes | None, version_id: bytes) -> Attempt:
         attempt = Attempt(key, content, version_id, self.now())
@@ -59,56 +67,62 @@ class History:
         self._by_id[version_id] = attempt
         return attempt
 
-    def end(self, attempt: Attempt, fate: str, version: int = 0, why: str = "") -> None:
-        """The client is told what became of it; `version` 0 where it is not told."""
-        assert attempt.fate in (OPEN, fate), f"{attempt} is told twice, otherwise: {fate}"
-        assert attempt.fate != DONE or not version or attempt.version == version, f"{attempt} is version {version} too"
-        attempt.fate, attempt.ended, attempt.why = fate, attempt.ended or self.now(), why
-        if fate == DONE and version:
+    def end(self, attempt: Attempt, status: str, version: int = 0, reason: str = "") -> None:
+        """Record the outcome that the client received for `attempt`. `version` is 0 if the response had none."""
+        assert attempt.status in (OPEN, status), f"{attempt} got a second, different outcome: {status}"
+        assert attempt.status != DONE or not version or attempt.version == version, (
+            f"{attempt} was also acknowledged as version {version}"
+        )
+        attempt.status, attempt.ended, attempt.reason = status, attempt.ended or self.now(), reason
+        if status == DONE and version:
             attempt.version = version
             self._seen.setdefault(attempt.key, []).append((attempt.ended, version))
 
-    def least(self, key: str, began: int) -> int:
-        """The newest version of `key` that anybody had been told of before the moment `began`; 0: none."""
-        return max((version for moment, version in self._seen.get(key, ()) if moment < began), default=0)
+    def newest_seen(self, key: str, began: int) -> int:
+        """Return the newest version of `key` that any client had seen before the logical time `began`, or 0."""
+        return max((version for seen_at, version in self._seen.get(key, ()) if seen_at < began), default=0)
 
     def check_found(self, key: str, began: int, version: int, version_id: bytes, *, stale: bool) -> Attempt:
-        """A read that began at `began` shows this version of `key`. Returns the attempt that made it."""
+        """Check that a read that started at `began` may return this version of `key`. Return the attempt that wrote
+        it.
+        """
         attempt = self._by_id.get(version_id)
-        assert attempt is not None, f"{key} version {version} was stored by nobody"
+        assert attempt is not None, f"{key} version {version} was not written by any client"
         assert attempt.key == key and attempt.content is not None, f"{key} version {version} shows {attempt}"
-        assert attempt.fate != VOID, f"a store that was void is there: {attempt}"
+        assert attempt.status != VOID, f"a failed upload is visible: {attempt}"
         assert attempt.version in (0, version), f"{attempt} is shown as version {version}"
         if not stale:
-            least = self.least(key, began)
-            assert version >= least, f"{key} shows version {version} after version {least} was told"
+            newest = self.newest_seen(key, began)
+            assert version >= newest, f"{key} shows version {version} after version {newest} was seen"
             self._seen.setdefault(key, []).append((self.now(), version))
         return attempt
 
     def check_missing(self, key: str, began: int, *, stale: bool) -> None:
-        """A read that began at `began` shows no `key`: somebody must have removed what was there."""
-        least = 0 if stale else self.least(key, began)
-        if not least:
+        """Check that a read that started at `began` may miss `key`: a removal must account for any version seen
+        before.
+        """
+        newest = 0 if stale else self.newest_seen(key, began)
+        if not newest:
             return
-        maker = next((each for each in self.attempts if each.key == key and each.version == least), None)
+        writer = next((each for each in self.attempts if each.key == key and each.version == newest), None)
         for other in self.attempts:
-            if other.key == key and other.content is None and other.fate != VOID:
-                over_before = other.fate == DONE and maker is not None and other.ended < maker.began
-                if not over_before:
+            if other.key == key and other.content is None and other.status != VOID:
+                ended_before = other.status == DONE and writer is not None and other.ended < writer.began
+                if not ended_before:
                     return
-        raise AssertionError(f"{key} is missing after version {least} was told, and nobody removed it")
+        raise AssertionError(f"{key} is missing after version {newest} was seen, but no client removed it")
 
-    def of(self, fate: str) -> list[Attempt]:
-        return [attempt for attempt in self.attempts if attempt.fate == fate]
+    def with_status(self, status: str) -> list[Attempt]:
+        return [attempt for attempt in self.attempts if attempt.status == status]
 
 
 KEYS = tuple(f"{folder}/{name}" for folder in ("a", "b") for name in "12345")
-GROUP_BYTES = 3 * CHUNK_BYTES_MIN  # of files that are stored together, unless one is larger
-ANSWER_WITHIN_S = 90.0  # whatever happens: a commit's timeout, a send's, a settling's, with room
+BATCH_BYTES = 3 * CHUNK_BYTES_MIN  # limit for a batch of files, unless its first file is larger
+RESPONSE_TIMEOUT_S = 90.0  # under any faults: the timeouts of a commit, a send and a settle, plus a margin
 SIZES = (0, 40, 4096, 5000, CHUNK_BYTES_MIN, CHUNK_BYTES_MIN + 1, 3 * CHUNK_BYTES_MIN, 260_000)
 
 
-FAILS = 0.15  # of the stores: the file was changed while it was read
+ABORT_PROBABILITY = 0.15  # share of uploads that fail because the file changed while it was read
 
 
 async def _refuse(_: bytes) -> None:
@@ -116,51 +130,54 @@ async def _refuse(_: bytes) -> None:
 
 
 class SimClient:
-    """One client. `work` goes on until `stopping` is set."""
+    """A simulated client that sends random requests to random full nodes and checks the responses."""
 
     def __init__(self, name: str, cluster: SimCluster, history: History, random: Random, contents: list[bytes]) -> None:
-        """`contents` are shared by all clients, so that the same one is stored by several."""
+        """`contents` is shared by all clients, so that several of them store the same bytes."""
         self.name, self._cluster, self._history, self._random = name, cluster, history, random
         self._contents = contents
         self._churned = 0
         self.stopping = False
 
     async def work(self) -> None:
-        """Ask, think, ask again. AssertionError: an answer contradicts what was told before, or none came."""
-        kinds = (self.store, self.store_group, self.retrieve, self.list_keys)
-        kinds += (self.remove, self.copy, self.churn, self.need_room)
+        """Send random requests, with short pauses, until `stopping` is set.
+
+        Raises AssertionError if a response contradicts the history or does not arrive in time.
+        """
+        kinds = (self.store, self.store_batch, self.retrieve, self.list_keys)
+        kinds += (self.remove, self.copy, self.churn, self.reclaim_space)
         while not self.stopping:
-            place = self._random.choice(self._cluster.full_nodes)
+            node = self._random.choice(self._cluster.full_nodes)
             work = self._random.choices(kinds, (5, 2, 5, 2, 1, 2, 3, 3))[0]
             try:
-                async with asyncio.timeout(ANSWER_WITHIN_S):
-                    await work(place)
+                async with asyncio.timeout(RESPONSE_TIMEOUT_S):
+                    await work(node)
             except TimeoutError:
-                raise AssertionError(f"{work.__name__} through node {place.number} had no answer") from None
+                raise AssertionError(f"{work.__name__} through node {node.number} got no response") from None
             except NodeDied:
                 self._note("died")
             await asyncio.sleep(self._random.expovariate(6.0))
 
-    # -- changes
+    # -- writes
 
-    async def store(self, place: SimNode) -> None:
-        await self._store(place, self._random.choice(KEYS))
+    async def store(self, node: SimNode) -> None:
+        await self._store(node, self._random.choice(KEYS))
 
-    async def need_room(self, place: SimNode) -> None:
-        """Have deleted at once what failed stores have left, of which others may store the same content."""
-        place.ready.full.aborted_uploads.hurry()
+    async def reclaim_space(self, node: SimNode) -> None:
+        """Make `node` delete the chunks of aborted uploads now, although other uploads may have the same content."""
+        node.ready.full.aborted_uploads.hurry()
 
-    async def churn(self, place: SimNode) -> None:
-        """Store a key that nobody else has, and purge it with all that it refers to."""
+    async def churn(self, node: SimNode) -> None:
+        """Store a key that no other client uses, then purge it, so that its chunks become garbage."""
         self._churned += 1
-        attempt = await self._store(place, f"churn/{self.name}/{self._churned}")
-        if attempt.fate != DONE:
+        attempt = await self._store(node, f"churn/{self.name}/{self._churned}")
+        if attempt.status != DONE:
             return
-        full = place.ready.full
+        full = node.ready.full
         remover = KeyRemover(full.context, full.writer)
         attempt.purged = None
         try:
-            await self._cluster.ask(place, remover.remove([attempt.key], purge=True))
+            await self._cluster.ask(node, remover.remove([attempt.key], purge=True))
         except (NoMajority, Refused):
             attempt.purged = False
         except DfsError:
@@ -169,15 +186,15 @@ class SimClient:
             attempt.purged = True
         self._note(f"purge {attempt}")
 
-    async def store_group(self, place: SimNode) -> None:
-        """Store several keys with one request, as `store -r` does; also one of them twice."""
-        writer = place.ready.full.writer
+    async def store_batch(self, node: SimNode) -> None:
+        """Store several keys in one batch, as `store -r` does. A key may occur more than once."""
+        writer = node.ready.full.writer
         attempts, files = [], []
-        room = GROUP_BYTES
+        remaining = BATCH_BYTES
         for key in self._random.choices(KEYS, k=self._random.randint(1, 5)):
             content = self._content()
-            room -= len(content)
-            if files and room < 0:
+            remaining -= len(content)
+            if files and remaining < 0:
                 break
             version_id = VersionId(self._random.randbytes(VersionId.size))
             request = UploadRequest(key, version_id, len(content), 0, 0o644)
@@ -185,7 +202,7 @@ class SimClient:
             files.append(NewFile(request, memoryview(bytearray(content)), lambda *_: None))
         results: Sequence[FileStored | Exception]
         try:
-            results = await self._cluster.ask(place, write_batch(writer, files))
+            results = await self._cluster.ask(node, write_batch(writer, files))
         except (DfsError, NodeDied) as error:
             results = [error] * len(files)
         for attempt, result in zip(attempts, results, strict=True):
@@ -195,16 +212,16 @@ class SimClient:
                 await self._failed(attempt, result)
             self._note(f"store together {attempt}")
 
-    async def _store(self, place: SimNode, key: str) -> Attempt:
+    async def _store(self, node: SimNode, key: str) -> Attempt:
         content = self._content()
         version_id = VersionId(self._random.randbytes(VersionId.size))
         size = len(content) if self._random.random() < 0.8 else -1
-        confirm = _refuse if self._random.random() < FAILS else None
+        confirm = _refuse if self._random.random() < ABORT_PROBABILITY else None
         request = UploadRequest(key, version_id, size, 0, 0o644, confirm=confirm)
-        full = place.ready.full
+        full = node.ready.full
         attempt = self._history.begin(key, content, version_id.digest)
         try:
-            stored = await self._cluster.ask(place, full.writer.store(request, BytesSource(content), lambda *_: None))
+            stored = await self._cluster.ask(node, full.writer.store(request, BytesSource(content), lambda *_: None))
         except (DfsError, NodeDied) as error:
             await self._failed(attempt, error)
         else:
@@ -213,67 +230,69 @@ class SimClient:
         return attempt
 
     def _content(self) -> bytes:
-        """New bytes, or some that were stored before."""
+        """Return new random bytes, or content that was used before."""
         if self._random.random() < 0.3:
             return self._random.choice(self._contents)
         content = self._random.randbytes(self._random.choice(SIZES))
         self._contents.append(content)
         return content
 
-    async def copy(self, place: SimNode) -> None:
+    async def copy(self, node: SimNode) -> None:
         source, target = self._random.sample(KEYS, 2)
         move = self._random.random() < 0.4
         version_id = VersionId(self._random.randbytes(VersionId.size))
         began = self._history.now()
-        full = place.ready.full
+        full = node.ready.full
         try:
-            opened = await self._cluster.ask(place, full.lookup.find_for_change(source))
+            opened = await self._cluster.ask(node, full.lookup.find_for_change(source))
         except (KeyNotFound, NoMajority):
             return
         origin = self._history.check_found(source, began, opened.version.number, opened.version.version_id, stale=False)
         attempt = self._history.begin(target, origin.content, version_id.digest)
-        # No id of its own: its fate is the new version's.
+        # The removal has no id of its own. It succeeds or fails together with the new version.
         removal = self._history.begin(source, None, b"moved" + version_id.digest) if move else None
         copier = FileCopier(reader=full.reader, writer=full.writer)
         try:
-            stored = await self._cluster.ask(place, copier.copy(opened, target, version_id, move=move))
+            stored = await self._cluster.ask(node, copier.copy(opened, target, version_id, move=move))
         except (DfsError, NodeDied) as error:
             await self._failed(attempt, error)
         else:
             self._history.end(attempt, DONE, stored.version)
-        if removal is not None and attempt.fate in (DONE, VOID):
-            self._history.end(removal, attempt.fate)
+        if removal is not None and attempt.status in (DONE, VOID):
+            self._history.end(removal, attempt.status)
         self._note(f"copy {attempt}")
 
     async def _failed(self, attempt: Attempt, error: Exception) -> None:
-        """Some errors say that nothing was stored; after the others a patient client has it settled."""
+        """Record a failed write. If `error` leaves the outcome unknown, usually ask the cluster to settle it."""
         if isinstance(error, NotEnoughCopies | NoMajority | Refused | FileChanged):
-            self._history.end(attempt, VOID, why=repr(error))
+            self._history.end(attempt, VOID, reason=repr(error))
         elif self._random.random() < 0.6:
             await self.settle(attempt)
 
     async def settle(self, attempt: Attempt) -> bool:
-        """Ask any node for the attempt's fate. False: it could not tell."""
-        place = self._random.choice(self._cluster.full_nodes)
+        """Request the final outcome of `attempt` from a random node and record it. Return False if the request
+        fails.
+        """
+        node = self._random.choice(self._cluster.full_nodes)
         try:
-            settling = place.ready.full.consensus.settle(attempt.version_id, self._random.randbytes(VersionId.size))
-            outcome = await self._cluster.ask(place, settling)
+            settling = node.ready.full.consensus.settle(attempt.version_id, self._random.randbytes(VersionId.size))
+            outcome = await self._cluster.ask(node, settling)
         except (DfsError, NodeDied):
             return False
         if outcome.reason:
-            self._history.end(attempt, VOID, why=f"settled: {outcome.reason}")
+            self._history.end(attempt, VOID, reason=f"settled: {outcome.reason}")
         else:
             self._history.end(attempt, DONE, outcome.version)
         return True
 
-    async def remove(self, place: SimNode) -> None:
-        key, full = self._random.choice(KEYS), place.ready.full
+    async def remove(self, node: SimNode) -> None:
+        key, full = self._random.choice(KEYS), node.ready.full
         remover = KeyRemover(full.context, full.writer)
         attempt = self._history.begin(key, None, self._random.randbytes(16))
         try:
-            removed, _ = await self._cluster.ask(place, remover.remove([key]))
+            removed, _ = await self._cluster.ask(node, remover.remove([key]))
         except (NoMajority, Refused) as error:
-            self._history.end(attempt, VOID, why=repr(error))
+            self._history.end(attempt, VOID, reason=repr(error))
         except DfsError:
             pass
         else:
@@ -282,29 +301,29 @@ class SimClient:
 
     # -- reads
 
-    async def retrieve(self, place: SimNode) -> None:
-        key, began, full = self._random.choice(KEYS), self._history.now(), place.ready.full
+    async def retrieve(self, node: SimNode) -> None:
+        key, began, full = self._random.choice(KEYS), self._history.now(), node.ready.full
         try:
-            opened = await self._cluster.ask(place, full.lookup.find(key))
+            opened = await self._cluster.ask(node, full.lookup.find(key))
         except KeyNotFound:
-            # An error does not say whether it is stale: only a read of a list does.
+            # The error does not show whether the read was stale, so only `list_keys` checks missing keys.
             self._note(f"no {key}")
             return
         version = opened.version
         attempt = self._history.check_found(key, began, version.number, version.version_id, stale=opened.stale)
         try:
-            content = await self._cluster.ask(place, read_whole(full, opened))
+            content = await self._cluster.ask(node, read_whole(full, opened))
         except DfsError as error:
             assert not isinstance(error, NotFound), f"{attempt}: {error}"
             self._note(f"unreadable {key}")
             return
-        assert content == attempt.content, f"{attempt} is read as {len(content)} other bytes"
+        assert content == attempt.content, f"{attempt}: the download returned {len(content)} different bytes"
         self._note(f"read {attempt}")
 
-    async def list_keys(self, place: SimNode) -> None:
-        full, began = place.ready.full, self._history.now()
-        fresh = await self._cluster.ask(place, full.consensus.catch_up())
-        listed = await self._cluster.ask(place, asyncio.to_thread(full.catalog.list))
+    async def list_keys(self, node: SimNode) -> None:
+        full, began = node.ready.full, self._history.now()
+        fresh = await self._cluster.ask(node, full.consensus.catch_up())
+        listed = await self._cluster.ask(node, asyncio.to_thread(full.catalog.list))
         for version in listed:
             self._history.check_found(version.key, began, version.number, version.version_id, stale=not fresh)
         for key in sorted(set(KEYS) - {version.key for version in listed}):

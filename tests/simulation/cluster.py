@@ -1,12 +1,12 @@
-"""Several whole nodes in one process: everything is the real thing but sockets, chunk files, threads and clocks.
+"""Run a cluster of complete nodes in one process. Only sockets, chunk files, threads and clocks are simulated.
 
-A node is `server.Node` as `dfs-core node` runs it, on a folder of its own, in a `VirtualLoop`. Links are pipes of a
-`MemoryNetwork`; chunks are in memory and outlive a crash. One seed decides identities, ids, delays, elections and how
-long disks take.
+Each node is the `server.Node` that `dfs-core node` runs, with its own data directory, in a `VirtualLoop`. Links are
+pipes of a `MemoryNetwork`. Chunks are kept in memory and survive a crash. One seed determines identities, ids, network
+delays, elections and disk latencies.
 
-What a crash loses: all that was in memory, every blocking call that had not happened yet, and what was under way on
-the network. SQLite files keep every transaction that was committed, also where a power cut could take some of those
-that were not synced; that is what tests of the catalog and the log are for.
+A crash loses the node's memory, every blocking call that has not run yet, and messages in flight. SQLite files keep
+every committed transaction, even those that were not fsynced and that a real power cut could lose. The tests of the
+catalog and the log cover that case.
 """
 
 import asyncio
@@ -46,21 +46,27 @@ from tests.support.memory_network import MemoryDoor, MemoryNetwork
 
 
 class Newcomer:
-    """One who was invited. Its key is made once, so that it is the same member however often it asks."""
+    """A machine that has been invited. It keeps one identity, so that retries of its join admit the same member."""
 
-    def __init__(self, inviter, chances: Random, number: int, role: str, *, hold: str, away_ms: int) -> None:
-        """Invited by a node that runs. `role`: as in `dfs-core invite`. `hold`: the setting, if it becomes a vault."""
+    def __init__(self, inviter, rng: Random, number: int, role: str, *, hold: str, away_ms: int) -> None:
+        """Get an invitation from the running node `inviter`.
+
+        `role` is as in `dfs-core invite`. `hold` is the deletion hold setting and applies only to a vault.
+        """
         self.inviter, self.number, self.role = inviter.node_id, number, "vault" if role == WITNESS else role
         self._hold = hold if self.role == "vault" else ""
         self._away_ms = away_ms
-        self.identity = Identity.from_seed(chances.randbytes(SEED_BYTES))
+        self.identity = Identity.from_seed(rng.randbytes(SEED_BYTES))
         admission = inviter.ready.full.admission
         admission.tick()
         self._invitation = Invitation.parse(admission.invite(role, 3600.0))
         self._welcome: Admitted | None = None
 
-    async def ask(self, inviter: Node) -> None:
-        """Have the inviter admit it, as its own work. DfsError: it may have been admitted all the same."""
+    async def request_admission(self, inviter: Node) -> None:
+        """Redeem the invitation at `inviter`. Run this as a task of that node, through `SimCluster.ask`.
+
+        Raises DfsError on failure, in which case the newcomer may still have been admitted.
+        """
         invitation, admission = self._invitation, inviter.full.admission
         proof = redeem_proof(
             self.identity, secret_hash=invitation.secret_hash, inviter=invitation.inviter, role=invitation.role
@@ -79,54 +85,54 @@ class Newcomer:
         await admission.admit(record, spent, request.level)
         self._welcome = admission.welcome(record)
 
-    def settle(self, place: Path) -> None:
-        """Write down, in a folder of its own, what it was told."""
+    def create_data_dir(self, path: Path) -> None:
+        """Create the data directory at `path` from the inviter's response."""
         settings = {"listen": _address(self.number), "bootstrap": self._invitation.addresses, "hold": self._hold}
-        with DataDir.create(place) as folder:
-            folder.write_secret("identity", IDENTITY_NAME, self.identity.to_pem())
-            set_up_member(folder, self.identity, self._invitation, self._welcome, settings, capacity=CAPACITY_BYTES)
+        with DataDir.create(path) as data_dir:
+            data_dir.write_secret("identity", IDENTITY_NAME, self.identity.to_pem())
+            set_up_member(data_dir, self.identity, self._invitation, self._welcome, settings, capacity=CAPACITY_BYTES)
 
 
 _WALL_AT_START = 1_700_000_000.0
 CAPACITY_BYTES = GIB
-AWAY_MS = 3 * 86_400_000  # of guests, unless told otherwise
-_ASKED = "asked by a client"
+AWAY_MS = 3 * 86_400_000  # how long an intermittent node may be offline, by default
+_CLIENT_REQUEST = "client request"
 
 
 class NodeDied(Exception):
-    """The node that was asked is not running, or stopped running before it answered."""
+    """The node is not running, or it stopped before it responded."""
 
 
 class SimClock:
-    """A node's clock in virtual time; its wall clock is `wrong_by_s` off."""
+    """A node's clock in virtual time. Its wall clock is off by `skew_s` seconds."""
 
-    def __init__(self, loop: VirtualLoop, wrong_by_s: float = 0.0) -> None:
-        self._loop, self.wrong_by_s = loop, wrong_by_s
+    def __init__(self, loop: VirtualLoop, skew_s: float = 0.0) -> None:
+        self._loop, self.skew_s = loop, skew_s
 
     def now(self) -> float:
         return self._loop.time()
 
     def wall(self) -> float:
-        return _WALL_AT_START + self._loop.time() + self.wrong_by_s
+        return _WALL_AT_START + self._loop.time() + self.skew_s
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
 
 class SimChunkStore(MemoryChunkStore):
-    """Chunks in memory behind a disk that takes its time: a crash before it is done keeps them from being there."""
+    """An in-memory chunk store with simulated disk latency. A crash loses writes that have not finished."""
 
-    slow_s = 0.0  # more, for every chunk
+    slow_s = 0.0  # additional latency for each chunk
 
     def __init__(self, packs: Path | None = None) -> None:
-        """`packs`: a folder for real packs. None: all chunks are in memory."""
+        """`packs` is a directory for real pack files. If it is None, all chunks are kept in memory."""
         super().__init__(capacity_bytes=CAPACITY_BYTES)
         if packs is not None:
             self.chunks = PackedChunks(packs)
-        self.unsynced: dict[Address, bytes] = {}  # a crash loses them
+        self.unsynced: dict[Address, bytes] = {}  # lost in a crash
 
     async def put(self, address: Address, data: Buffer, *, verify: bool = True) -> bool:
-        await self._take_time()
+        await self._simulate_latency()
         return await super().put(address, data, verify=verify)
 
     async def put_unsynced(self, address: Address, data: Buffer) -> bool:
@@ -142,11 +148,11 @@ class SimChunkStore(MemoryChunkStore):
                 self.unsynced.pop(address, None)
 
     async def get(self, address: Address, *, verify: bool = True) -> bytes:
-        await self._take_time()
+        await self._simulate_latency()
         return await super().get(address, verify=verify)
 
     def crash(self) -> None:
-        """The process ends at once."""
+        """Simulate a crash of the process: drop chunks that were not fsynced, and reopen the packs."""
         self.unsynced.clear()
         if isinstance(self.chunks, PackedChunks):
             self.chunks.crash()
@@ -157,104 +163,114 @@ class SimChunkStore(MemoryChunkStore):
         size_bytes, capacity_bytes = self.chunks.size_bytes, self.capacity_bytes
         return Usage(len(self.chunks), size_bytes, capacity_bytes, max(0, capacity_bytes - size_bytes))
 
-    async def _take_time(self) -> None:
+    async def _simulate_latency(self) -> None:
         if self.slow_s:
             await asyncio.sleep(self.slow_s)
         await finish_in_thread(lambda: None)
 
 
 class SimNode:
-    """One node's place in the cluster: its folder, chunks and clock stay, `node` is there while it runs."""
+    """One machine of a simulated cluster. Its data directory, chunk store and clock survive restarts.
 
-    def __init__(self, number, folder, node_id, clock, role="full", *, packed=False):
-        self.number, self.folder, self.node_id, self.clock, self.role = number, folder, node_id, clock, role
-        self.store = SimChunkStore(folder.with_name(f"{folder.name}-chunks") if packed else None)
-        self.node: Node | None = None  # ready
-        self.without_catalog: Node | None = None  # it runs and waits for another node's catalog
-        self.life = self.repairs = 0
+    `instance` is the running `Node`, or None while the machine is down or not ready.
+    """
+
+    def __init__(self, number, data_dir, node_id, clock, role="full", *, packed=False):
+        self.number, self.data_dir, self.node_id, self.clock, self.role = number, data_dir, node_id, clock, role
+        self.store = SimChunkStore(data_dir.with_name(f"{data_dir.name}-chunks") if packed else None)
+        self.instance: Node | None = None  # set once it is ready
+        self.without_catalog: Node | None = None  # set instead while it waits for another node's catalog
+        self.starts = self.repairs = 0
         self.running = False
         self.failure: BaseException | None = None
 
     def lose_disk(self) -> None:
-        """The disk with its chunks was replaced by an empty one, while the node does not run. Log and catalog stay."""
-        assert not self.running, f"node {self.number} runs"
+        """Replace the chunk disk of the stopped node with an empty one. The log and the catalog are kept."""
+        assert not self.running, f"node {self.number} is running"
         self.store.chunks.clear()
 
     @property
     def stored(self) -> dict[Address, bytes]:
-        """Its chunks without those that a vault holds after it was ordered to delete them."""
-        hold = self.node.hold if self.node is not None else None
+        """The node's chunks, excluding those in a vault's deletion hold."""
+        hold = self.instance.hold if self.instance is not None else None
         chunks = list(self.store.chunks)
         held = hold.store.index.which(chunks) if hold is not None else [False] * len(chunks)
         return {address: self.store.chunks[address] for address, hidden in zip(chunks, held, strict=True) if not hidden}
 
     @property
     def is_vault(self) -> bool:
-        """It has no catalog and no secrets."""
+        """Whether the node is a vault, which has no catalog and no secrets."""
         return self.role == "vault"
 
     @property
     def owner(self) -> tuple[int, int]:
-        """Whom this life's tasks belong to."""
-        return (self.number, self.life)
+        """The owner, in the `VirtualLoop`, of all tasks of the node's current process."""
+        return (self.number, self.starts)
 
     @property
     def ready(self) -> Node:
-        """The running node. NodeDied: there is none."""
-        if self.node is None:
-            raise NodeDied(f"node {self.number} does not run")
-        return self.node
+        """The running `Node`. Raises NodeDied if the node is down or not ready."""
+        if self.instance is None:
+            raise NodeDied(f"node {self.number} is not running")
+        return self.instance
 
 
 class SimCluster:
-    """Make it inside a running `VirtualLoop`; `found` makes a cluster of all nodes, ready and voting."""
+    """A simulated cluster: its nodes, its network, and methods to start, kill and call the nodes.
+
+    Construct it inside a running `VirtualLoop`, then call `found`.
+    """
 
     def __init__(
         self,
         seed,
-        folder,
+        directory,
         *,
         nodes=3,
         vaults=0,
         witness=False,
-        guests=0,
+        intermittent=0,
         copies=3,
         chunk_bytes=CHUNK_BYTES_MIN,
-        wrong_clocks_s=0.0,
+        max_skew_s=0.0,
         settings=None,
         log_kept_bytes=LOG_KEPT_BYTES,
         windows=None,
         hold="",
     ):
-        """`folder` exists and is empty. Wall clocks are up to `wrong_clocks_s` off, either way.
+        """Configure a cluster whose data directories go into the empty directory `directory`.
 
-        `nodes` full nodes, `vaults`, a `witness` that stores nothing, and `guests`, full nodes that come and go.
-        `settings` are the cluster's, where they are not the defaults. Logs are cut off at twice `log_kept_bytes`.
-        `windows`: of chunks in each node's memory.
-        `hold`: the setting of its vaults.
+        - `nodes`, `vaults` and `intermittent` are the numbers of always-on full nodes, vaults and intermittent full
+          nodes.
+        - `witness` adds a witness that stores no chunks.
+        - `max_skew_s` is the largest error of a wall clock, in either direction.
+        - `settings` overrides the default cluster settings.
+        - A log is compacted when it reaches twice `log_kept_bytes`.
+        - `windows` limits the chunk data in each node's memory.
+        - `hold` is the deletion hold setting of the vaults.
         """
         loop = asyncio.get_running_loop()
         assert isinstance(loop, VirtualLoop), "a simulation needs a virtual loop"
         self.loop = loop
         self.random = Random(f"cluster {seed}")
-        self._packed = seed % 4 == 3  # some clusters have real packs, which takes longer
+        self._packed = seed % 4 == 3  # some clusters use real packs, which is slower
         self.network = MemoryNetwork(Random(f"network {seed}"))
-        self.copies, self._chunk_bytes, self._folder = copies, chunk_bytes, folder
-        self._wrong_clocks_s, self._hold = wrong_clocks_s, hold
-        self._wanted_nodes = nodes
-        others = [("vault", 0)] * vaults + [(WITNESS, 0)] * witness + [("full", AWAY_MS)] * guests
-        self._wanted = [("full", 0)] * (nodes - 1) + others
+        self.copies, self._chunk_bytes, self._directory = copies, chunk_bytes, directory
+        self._max_skew_s, self._hold = max_skew_s, hold
+        self._always_on_count = nodes
+        others = [("vault", 0)] * vaults + [(WITNESS, 0)] * witness + [("full", AWAY_MS)] * intermittent
+        self._to_join = [("full", 0)] * (nodes - 1) + others
         self._settings, self._log_kept_bytes, self._windows = settings or {}, log_kept_bytes, windows or WindowSizes()
         self.nodes: list[SimNode] = []
-        self._numbers = 1  # used so far
+        self._last_number = 1  # the highest node number so far
 
-    # -- making it
+    # -- creating the cluster
 
     async def found(self) -> None:
-        """The first node founds the cluster, the others join one by one; returns when all of them vote."""
-        folder = self._folder / "n1"
-        founded = init(
-            folder,
+        """Create the cluster on the first node, join the others one by one, and wait until the voters are complete."""
+        data_dir = self._directory / "n1"
+        created = init(
+            data_dir,
             listen=_address(1),
             capacity=CAPACITY_BYTES,
             copies=self.copies,
@@ -262,180 +278,190 @@ class SimCluster:
             settings=self._settings,
             token=self.random.randbytes,
         )
-        self.nodes.append(self._place(1, folder, NodeId.parse(founded.node_id)))
+        self.nodes.append(self._new_node(1, data_dir, NodeId.parse(created.node_id)))
         await self.start(self.nodes[0])
-        for role, away_ms in self._wanted:
+        for role, away_ms in self._to_join:
             await self.join(role, away_ms)
-        wanted = min(self._wanted_nodes, 5 if self._wanted_nodes != 4 else 3)
-        wanted += wanted == 2 and (WITNESS, 0) in self._wanted
-        await self.until(lambda: all(len(each.ready.voters) == wanted for each in self.full_nodes), "all vote", 30.0)
+        wanted = min(self._always_on_count, 5 if self._always_on_count != 4 else 3)
+        wanted += wanted == 2 and (WITNESS, 0) in self._to_join
+        await self.until(
+            lambda: all(len(each.ready.voters) == wanted for each in self.full_nodes), "the voters are complete", 30.0
+        )
 
     @property
-    def copies_at_first(self) -> int:
-        """How many copies of a chunk were on disk before the first stores were acknowledged."""
-        expected = sum(role != WITNESS and not away_ms for role, away_ms in self._wanted) + 1
-        return 1 if (WITNESS, 0) in self._wanted else min(self.copies, expected) // 2 + 1
+    def initial_write_quorum(self) -> int:
+        """The write quorum of the cluster as it was created."""
+        expected = sum(role != WITNESS and not away_ms for role, away_ms in self._to_join) + 1
+        return 1 if (WITNESS, 0) in self._to_join else min(self.copies, expected) // 2 + 1
 
     @property
     def full_nodes(self) -> list[SimNode]:
-        """Those that have a catalog and answer clients."""
-        return [place for place in self.nodes if not place.is_vault]
+        """The nodes that have a catalog and serve clients."""
+        return [node for node in self.nodes if not node.is_vault]
 
-    def _place(self, number: int, folder: Path, node_id: NodeId, role: str = "full") -> SimNode:
-        wrong_by_s = self.random.uniform(-self._wrong_clocks_s, self._wrong_clocks_s)
-        return SimNode(number, folder, node_id, SimClock(self.loop, wrong_by_s), role, packed=self._packed)
+    def _new_node(self, number: int, data_dir: Path, node_id: NodeId, role: str = "full") -> SimNode:
+        skew_s = self.random.uniform(-self._max_skew_s, self._max_skew_s)
+        return SimNode(number, data_dir, node_id, SimClock(self.loop, skew_s), role, packed=self._packed)
 
     async def join(self, role: str = "full", away_ms: int = 0) -> None:
-        """One more node: member, made, and ready on return."""
-        await self.take_in(self.invite(self.nodes[0], role, away_ms))
+        """Invite, admit and start one more node. It is ready on return."""
+        await self.admit(self.invite(self.nodes[0], role, away_ms))
 
     def invite(self, inviter: SimNode, role: str, away_ms: int = 0) -> Newcomer:
-        """Have a running node invite one more. NodeDied."""
-        self._numbers += 1
-        with _as_clients_see_it():
-            return Newcomer(inviter, self.random, self._numbers, role, hold=self._hold, away_ms=away_ms)
+        """Create an invitation on `inviter` for one more node. Raises NodeDied if `inviter` is not running."""
+        self._last_number += 1
+        with _damage_as_node_died():
+            return Newcomer(inviter, self.random, self._last_number, role, hold=self._hold, away_ms=away_ms)
 
-    async def take_in(self, newcomer: Newcomer) -> None:
-        """Have it admitted and started; ready on return, unless it was killed meanwhile.
+    async def admit(self, newcomer: Newcomer) -> None:
+        """Admit and start `newcomer`. It is ready on return, unless it was killed in the meantime.
 
-        DfsError, NodeDied: its inviter could not do it now; it can ask again.
+        Raises DfsError or NodeDied if its inviter cannot admit it now. The call can then be repeated.
         """
-        inviter = next(place for place in self.nodes if place.node_id == newcomer.inviter)
-        await self.ask(inviter, newcomer.ask(inviter.ready))
-        folder = self._folder / f"n{newcomer.number}"
-        newcomer.settle(folder)
-        place = self._place(newcomer.number, folder, newcomer.identity.node_id, newcomer.role)
-        self.nodes.append(place)
-        await self.start(place)
+        inviter = next(node for node in self.nodes if node.node_id == newcomer.inviter)
+        await self.ask(inviter, newcomer.request_admission(inviter.ready))
+        data_dir = self._directory / f"n{newcomer.number}"
+        newcomer.create_data_dir(data_dir)
+        node = self._new_node(newcomer.number, data_dir, newcomer.identity.node_id, newcomer.role)
+        self.nodes.append(node)
+        await self.start(node)
 
-    def copy_of(self, place: SimNode, folder: Path, number: int) -> SimNode:
-        """Another machine with a copy of a node's folder, to be started; `folder` is that copy. Its chunks are lost."""
-        config = folder / CONFIG_NAME
-        config.write_text(config.read_text().replace(_address(place.number), _address(number)))
-        copy = self._place(number, folder, place.node_id, place.role)
+    def clone(self, node: SimNode, data_dir: Path, number: int) -> SimNode:
+        """Add a stopped machine with the identity of `node` and no chunks.
+
+        `data_dir` must be a copy of the data directory of `node`.
+        """
+        config = data_dir / CONFIG_NAME
+        config.write_text(config.read_text().replace(_address(node.number), _address(number)))
+        copy = self._new_node(number, data_dir, node.node_id, node.role)
         self.nodes.append(copy)
         return copy
 
-    # -- life and death
+    # -- starting and stopping nodes
 
-    async def start(self, place: SimNode) -> None:
-        """Start a node that does not run. Ready on return, unless it was killed meanwhile."""
-        assert not place.running, f"node {place.number} runs"
-        place.life += 1
-        place.running = True
-        self.loop.note(f"start {place.number}")
+    async def start(self, node: SimNode) -> None:
+        """Start a stopped node. It is ready on return, unless it was killed in the meantime."""
+        assert not node.running, f"node {node.number} is running"
+        node.starts += 1
+        node.running = True
+        self.loop.note(f"start {node.number}")
         started: asyncio.Future[None] = self.loop.create_future()
-        self._within(place, self._live(place, started), f"node {place.number}")
+        self._spawn(node, self._run_process(node, started), f"node {node.number}")
         await started
 
-    def _node(self, place: SimNode) -> Node:
-        random = Random(f"{self.random.random()} node {place.number}")
+    def _new_instance(self, node: SimNode) -> Node:
+        random = Random(f"{self.random.random()} node {node.number}")
 
-        async def opened(_: Path, *, capacity_bytes: int | None, durability: Durability) -> ChunkStore:
-            return place.store
+        async def open_store(_: Path, *, capacity_bytes: int | None, durability: Durability) -> ChunkStore:
+            return node.store
 
-        around = Environment(
-            clock=place.clock,
+        environment = Environment(
+            clock=node.clock,
             random=random,
             token=random.randbytes,
             network=lambda identity: MemoryDoor(self.network, identity.node_id),
-            open_store=opened,
+            open_store=open_store,
             local_clients=False,
             log_kept_bytes=self._log_kept_bytes,
             spared_s=10.0,
             windows=self._windows,
-            reserve=lambda folder: None,
+            reserve=lambda directory: None,
             host_name=str,
         )
-        return Node(NodeConfig.load(place.folder), around)
+        return Node(NodeConfig.load(node.data_dir), environment)
 
-    async def _live(self, place: SimNode, started: asyncio.Future[None]) -> None:
-        """One process: after damage, its node starts again."""
-        life, repairs = place.life, DatabaseRepairs(place.folder, self.loop.time)
+    async def _run_process(self, node: SimNode, started: asyncio.Future[None]) -> None:
+        """Simulate one node process, which repairs a damaged database and then restarts its `Node`."""
+        starts, repairs = node.starts, DatabaseRepairs(node.data_dir, self.loop.time)
         try:
-            while (cause := await self._live_until_damaged(place, started)) is not None:
-                place.repairs += 1
+            while (cause := await self._run_until_damaged(node, started)) is not None:
+                node.repairs += 1
                 await asyncio.to_thread(repairs.prepare, cause)
         except asyncio.CancelledError:
             raise
-        except BaseException as error:  # a part failed: the whole run has
-            place.failure = error
+        except BaseException as error:  # any failure of a node fails the whole run
+            node.failure = error
             raise
         finally:
             if not started.done():
                 started.set_result(None)
-            if place.life == life:
-                place.node = None
+            if node.starts == starts:
+                node.instance = None
 
-    async def _live_until_damaged(self, place, started):
-        node = self._node(place)
+    async def _run_until_damaged(self, node, started):
+        instance = self._new_instance(node)
         try:
-            await node.start()
-            if node.has_catalog or place.is_vault:
-                place.node = node
+            await instance.start()
+            if instance.has_catalog or node.is_vault:
+                node.instance = instance
             else:
-                place.without_catalog = node
+                node.without_catalog = instance
             if not started.done():
                 started.set_result(None)
-            await node.run()
+            await instance.run()
         except (BaseExceptionGroup, FileDamaged) as error:
             cause = restart_cause(error)
             if cause is None:
                 raise
-            place.node = place.without_catalog = None
-            await self._end(place, _ASKED)
-            await node.stop()
+            node.instance = node.without_catalog = None
+            await self._cancel_tasks(node, _CLIENT_REQUEST)
+            await instance.stop()
             return cause
         return None
 
-    async def kill(self, place: SimNode, *, silently: bool) -> None:
-        """The process ends at once. `silently`: with the machine, so that no link is reset."""
-        if not place.running:
+    async def kill(self, node: SimNode, *, silently: bool) -> None:
+        """Kill the node's process. With `silently`, the whole machine fails, so that peers see no connection reset."""
+        if not node.running:
             return
-        self.loop.note(f"kill {place.number} {silently}")
-        node, place.node, place.without_catalog = place.node or place.without_catalog, None, None
-        self.network.kill(place.node_id, silently=silently)
-        await self.loop.kill(place.owner)
-        if node is not None:
-            node.abandon()
-        place.running = False
-        place.store.crash()
+        self.loop.note(f"kill {node.number} {silently}")
+        instance, node.instance, node.without_catalog = node.instance or node.without_catalog, None, None
+        self.network.kill(node.node_id, silently=silently)
+        await self.loop.kill(node.owner)
+        if instance is not None:
+            instance.abandon()
+        node.running = False
+        node.store.crash()
 
-    async def stop(self, place: SimNode) -> None:
-        """Stop it as a signal would: it ends what clients asked, then its parts, then its links and files."""
-        if place.node is None:
+    async def stop(self, node: SimNode) -> None:
+        """Stop the node gracefully, as on a signal: end client requests, then its services, then its links and
+        files.
+        """
+        if node.instance is None:
             return
-        self.loop.note(f"stop {place.number}")
-        node, place.node = place.node, None
-        await self._end(place, _ASKED)
-        await self._end(place, f"node {place.number}")
-        await self._wait(self._within(place, node.stop(), "stop"))
-        await self.loop.kill(place.owner)
-        place.running = False
+        self.loop.note(f"stop {node.number}")
+        instance, node.instance = node.instance, None
+        await self._cancel_tasks(node, _CLIENT_REQUEST)
+        await self._cancel_tasks(node, f"node {node.number}")
+        await self._wait(self._spawn(node, instance.stop(), "stop"))
+        await self.loop.kill(node.owner)
+        node.running = False
 
-    async def _end(self, place: SimNode, name: str) -> None:
-        for task in [task for task in self.loop.tasks_of(place.owner) if task.get_name() == name]:
+    async def _cancel_tasks(self, node: SimNode, name: str) -> None:
+        for task in [task for task in self.loop.tasks_of(node.owner) if task.get_name() == name]:
             task.cancel()
             await asyncio.wait({task})
 
-    async def pause(self, worker: str) -> None:
-        for place in self.full_nodes:
-            await self.ask(place, place.ready.chunk_service.worker_pool.set(worker, "pause"))
+    async def pause_worker(self, worker: str) -> None:
+        for node in self.full_nodes:
+            await self.ask(node, node.ready.chunk_service.worker_pool.set(worker, "pause"))
 
-    # -- asking
+    # -- calling nodes
 
-    def _within(self, place: SimNode, work, name: str):
-        """Have `work` done as a part of the node: it ends when the node is killed."""
+    def _spawn(self, node: SimNode, work, name: str):
+        """Run the coroutine `work` as a task of `node`, so that killing the node cancels it."""
         context = contextvars.Context()
-        context.run(OWNER.set, place.owner)
+        context.run(OWNER.set, node.owner)
         return self.loop.create_task(work, name=name, context=context)
 
-    async def ask(self, place: SimNode, work):
-        """What `work`, done by a running node, returns or raises. NodeDied when the node did before."""
-        if place.node is None:
+    async def ask(self, node: SimNode, work):
+        """Run the coroutine `work` on `node` as a client request, and return its result.
+
+        Raises NodeDied if the node is not running, or stops before `work` finishes.
+        """
+        if node.instance is None:
             work.close()
-            raise NodeDied(f"node {place.number} does not run")
-        return await self._wait(self._within(place, work, _ASKED))
+            raise NodeDied(f"node {node.number} is not running")
+        return await self._wait(self._spawn(node, work, _CLIENT_REQUEST))
 
     async def _wait(self, task):
         try:
@@ -444,17 +470,20 @@ class SimCluster:
             task.cancel()
             raise
         if task.cancelled():
-            raise NodeDied("the node ended before it answered")
-        with _as_clients_see_it():
+            raise NodeDied("the node stopped before it responded")
+        with _damage_as_node_died():
             return task.result()
 
-    async def until(self, holds: Callable[[], bool], what: str, within_s: float) -> None:
-        """Return when `holds`. AssertionError when it does not within so much virtual time."""
+    async def until(self, condition: Callable[[], bool], what: str, within_s: float) -> None:
+        """Wait until `condition` is true.
+
+        Raises AssertionError, quoting `what`, after `within_s` virtual seconds, or as soon as a node fails.
+        """
         deadline = self.loop.time() + within_s
         while True:
             self.check_failures()
             try:
-                if holds():
+                if condition():
                     return
             except NodeDied:
                 pass
@@ -462,19 +491,19 @@ class SimCluster:
             await asyncio.sleep(0.1)
 
     def check_failures(self) -> None:
-        """AssertionError when a node ended by itself."""
-        for place in self.nodes:
-            if place.failure is not None:
-                raise AssertionError(f"node {place.number} failed by itself") from place.failure
+        """Raise AssertionError if a node has ended with an error."""
+        for node in self.nodes:
+            if node.failure is not None:
+                raise AssertionError(f"node {node.number} failed unexpectedly") from node.failure
 
     async def close(self) -> None:
-        for place in self.nodes:
-            await self.kill(place, silently=True)
+        for node in self.nodes:
+            await self.kill(node, silently=True)
 
 
 @contextmanager
-def _as_clients_see_it() -> Iterator[None]:
-    """A node that meets damage in its databases starts again (`errors.from_wire`)."""
+def _damage_as_node_died() -> Iterator[None]:
+    """Turn FileDamaged into NodeDied, since a node restarts if a database is damaged (see `errors.from_wire`)."""
     try:
         yield
     except FileDamaged as error:
@@ -486,8 +515,8 @@ def _address(number: int) -> str:
 
 
 @contextmanager
-def _rarely_collecting() -> Iterator[None]:
-    """Looking for garbage took a sixth of the time."""
+def _infrequent_python_gc() -> Iterator[None]:
+    """Run Python's garbage collector less often. With the default thresholds it took a sixth of the run time."""
     usual = gc.get_threshold()
     gc.set_threshold(200_000, 20, 100)
     try:
@@ -496,26 +525,29 @@ def _rarely_collecting() -> Iterator[None]:
         gc.set_threshold(*usual)
 
 
-def _unsteady(random: Random) -> Callable[[], float]:
-    """A clock for `InlineRunner`. A jump during a call lets threads run the next ones, until another jump."""
+def _jumping_clock(random: Random) -> Callable[[], float]:
+    """Return a clock for `InlineRunner` that occasionally jumps, so that both of its modes are exercised.
+
+    A jump during a call sends the following calls to threads, until the next jump.
+    """
     times = accumulate(2 * blocking_io.COOLDOWN_MAX_S * (random.random() < 0.005) for _ in count())
     return lambda: next(times)
 
 
 def run_simulated(seed: int, work, *, shuffled: bool = True):
-    """What `work` returns in a loop of its own, all of whose chances come from `seed`; and the trace of the run."""
-    chances = Random(f"loop {seed}")
-    disk = Random(f"disk {seed}")
+    """Run `work` in a new `VirtualLoop` whose randomness comes from `seed`. Return its result and the trace."""
+    order_rng = Random(f"loop {seed}")
+    disk_rng = Random(f"disk {seed}")
 
     async def main():
         return await work()
 
     with (
-        _rarely_collecting(),
-        patch.object(blocking_io, "measured", _unsteady(Random(f"short {seed}"))),
+        _infrequent_python_gc(),
+        patch.object(blocking_io, "measured", _jumping_clock(Random(f"short {seed}"))),
         asyncio.Runner(
             loop_factory=lambda: VirtualLoop(
-                chances if shuffled else None, disk_s=lambda: disk.random() ** 4 * 10 * 0.004
+                order_rng if shuffled else None, disk_s=lambda: disk_rng.random() ** 4 * 10 * 0.004
             )
         ) as runner,
     ):
@@ -523,10 +555,10 @@ def run_simulated(seed: int, work, *, shuffled: bool = True):
 
 
 def run_seed(seed: int, work):
-    """`run_simulated` with a folder in memory. The note of an error has the seed."""
-    with memory_folder() as folder:
+    """Call `run_simulated`, passing `work` a temporary directory in memory. Errors get a note with the seed."""
+    with memory_folder() as directory:
         try:
-            return run_simulated(seed, lambda: work(folder))
+            return run_simulated(seed, lambda: work(directory))
         except BaseException as error:
             error.add_note(f"seed {seed}")
             raise

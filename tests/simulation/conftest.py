@@ -1,4 +1,4 @@
-"""Simulated nodes keep their files in memory."""
+"""Replace `tmp_path` with a directory in memory, for the files of simulated nodes."""
 
 from tests.support.memory_folder import tmp_path
 

@@ -1,9 +1,9 @@
-"""What can happen to a simulated cluster, each event one method; the seed's own chances say when and to whom.
+"""Fault injection for a simulated cluster. Each fault is one method; the seed determines when and where it occurs.
 
-Some misfortunes would be too much together, because no store survives them: a disk that is lost and a copy that rots
-elsewhere before the loss was mended may have been the only two. So a run has either disks that are lost, or copies that
-rot, or a member that is removed with what it holds, and each only so often as copies allow. Where folders may want a
-single copy, it has none of these.
+No storage system survives every combination of faults: if a disk is lost and another copy is corrupted before the
+repair, those may have been the only two copies. So each run gets only one kind of fault that destroys copies (a lost
+disk, corrupted chunks, or a member that is removed with its chunks), and only as often as the number of copies allows.
+Runs in which a folder may be set to a single copy get none of them.
 """
 
 import asyncio
@@ -21,112 +21,113 @@ from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import LEVEL_FOLDER_COPIES, LEVEL_INTERMITTENT_NODES
 from dfs_core.model.member import State
 from tests.simulation.cluster import AWAY_MS, CAPACITY_BYTES, Newcomer, NodeDied, SimCluster, SimNode
-from tests.simulation.rollback import put_back
+from tests.simulation.rollback import restore_files
 
-CALM_WITHIN_S = 60.0
+RECOVER_WITHIN_S = 60.0
 JOINS_MAX, NODES_MAX = 2, 6
-_SILENTLY, _IN_ORDER = 0.4, 0.2
+_POWER_CUT_PROBABILITY, _GRACEFUL_STOP_PROBABILITY = 0.4, 0.2
 
 
-class BadLuck:
-    """Strikes one cluster. `strike` lets one thing happen."""
+class FaultInjector:
+    """Injects random faults and configuration changes into one cluster, one for each call of `inject`."""
 
-    def __init__(self, cluster: SimCluster, chances: Random) -> None:
-        self._cluster, self._random = cluster, chances
-        self.figures = Counter[str]()  # what has happened
-        self._one_copy_is_enough = cluster.copies_at_first < 2
-        self._harm = chances.choice((self.lose_disk, self.rot, self.remove, self.choose_copies))
-        self._rotten: set[Address] = set()
+    def __init__(self, cluster: SimCluster, rng: Random) -> None:
+        self._cluster, self._random = cluster, rng
+        self.stats = Counter[str]()  # how often each kind of fault was injected
+        self._one_copy_is_enough = cluster.initial_write_quorum < 2
+        self._destructive_fault = rng.choice((self.lose_disk, self.corrupt_chunk, self.remove, self.set_copies))
+        self._corrupted: set[Address] = set()
         self._damaged: SimNode | None = None
-        self._copies = 0
-        # A node's files, as this start of it had them, and the newest node by then.
-        self._copy: tuple[SimNode, tuple[int, int], Path, int] | None = None
+        self._backup_count = 0
+        # The backup for `roll_back`: the node, its (starts, repairs) at that time, the path, and the highest node
+        # number at that time.
+        self._backup: tuple[SimNode, tuple[int, int], Path, int] | None = None
         self._newcomers: list[Newcomer] = []
         self._leaving: SimNode | None = None
 
-    async def strike(self) -> None:
+    async def inject(self) -> None:
         kinds: tuple[tuple[Callable[[], Awaitable[None]], int], ...] = (
             (self.kill_or_start, 6),
-            (self.part, 2),
-            (self.cut, 1),
-            (self.wall_off, 1),
-            (self.slow_line, 2),
+            (self.partition, 2),
+            (self.cut_one_way, 1),
+            (self.cut_both_ways, 1),
+            (self.delay_link, 2),
             (self.heal, 4),
             (self.break_links, 2),
-            (self.weather, 2),
-            (self.fill, 1),
-            (self.slow_down, 1),
-            (self._harm, 3),
-            (self.damage, 3),
-            (self.put_back, 3),
+            (self.change_network_conditions, 2),
+            (self.fill_disk, 1),
+            (self.slow_disk, 1),
+            (self._destructive_fault, 3),
+            (self.damage_database, 3),
+            (self.roll_back, 3),
             (self.change_layout, 1),
             (self.join, 2),
             (self.drain, 1),
-            (self.mark, 2),
-            (self.sleep_or_wake, 2),
-            (self.choose_copies, 2),
+            (self.change_presence, 2),
+            (self.toggle_intermittent_nodes, 2),
+            (self.set_copies, 2),
         )
         events, weights = zip(*kinds, strict=True)
         await self._random.choices(events, weights)[0]()
 
     async def end(self) -> None:
-        """Nothing is cut, full, slow or down any more, and who came or went in between has come or gone."""
+        """End all faults, restart stopped nodes, finish pending joins and removals, and wait until all nodes agree."""
         self._cluster.network.heal()
         self._cluster.network.set_weather()
-        for place in self._cluster.nodes:
-            place.store.set_capacity(CAPACITY_BYTES)
-            place.store.slow_s = 0.0
-            if not place.running:
-                await self._cluster.start(place)
-        calm_at = self._cluster.loop.time() + CALM_WITHIN_S
+        for node in self._cluster.nodes:
+            node.store.set_capacity(CAPACITY_BYTES)
+            node.store.slow_s = 0.0
+            if not node.running:
+                await self._cluster.start(node)
+        deadline = self._cluster.loop.time() + RECOVER_WITHIN_S
         while self._newcomers or self._leaving is not None:
-            assert self._cluster.loop.time() < calm_at, "nobody can join or leave in calm weather"
-            await self._see_in()
-            await self._see_off()
+            assert self._cluster.loop.time() < deadline, "a join or removal does not finish although the faults ended"
+            await self._admit_newcomers()
+            await self._finish_removal()
             await asyncio.sleep(0.1)
-        await self._cluster.until(self._all_know_the_same, "all have read who is in", CALM_WITHIN_S)
-        await self._cluster.until(self._all_are_linked, "all nodes have links to each other again", CALM_WITHIN_S)
+        await self._cluster.until(self._all_caught_up, "all have applied the whole log", RECOVER_WITHIN_S)
+        await self._cluster.until(self._all_are_linked, "all nodes are connected to each other again", RECOVER_WITHIN_S)
         catalog = self._cluster.full_nodes[0].ready.full.catalog
         if len(catalog.layout().storing()) < max(self._cluster.copies, *catalog.folder_copies().values(), 0):
             await self._stop_draining()
 
-    def _anybody(self) -> SimNode:
+    def _random_node(self) -> SimNode:
         return self._random.choice(self._cluster.nodes)
 
     async def kill_or_start(self) -> None:
-        """A node dies, with its machine or without, or stops in order; or one that is dead comes back."""
-        place = self._anybody()
-        if not place.running:
-            await self._cluster.start(place)
-        elif self._random.random() < _IN_ORDER:
-            await self._cluster.stop(place)
+        """Pick a random node. Start it if it is down; otherwise stop it, kill its process or cut its power."""
+        node = self._random_node()
+        if not node.running:
+            await self._cluster.start(node)
+        elif self._random.random() < _GRACEFUL_STOP_PROBABILITY:
+            await self._cluster.stop(node)
         else:
-            self.figures["kills"] += 1
-            await self._cluster.kill(place, silently=self._random.random() < _SILENTLY)
+            self.stats["kills"] += 1
+            await self._cluster.kill(node, silently=self._random.random() < _POWER_CUT_PROBABILITY)
 
-    async def part(self) -> None:
-        names = [place.node_id for place in self._cluster.nodes]
+    async def partition(self) -> None:
+        names = [node.node_id for node in self._cluster.nodes]
         self._random.shuffle(names)
         at = self._random.randint(0, len(names))
         self._cluster.network.part(names[:at], names[at:])
-        self.figures["cuts"] += 1
+        self.stats["cuts"] += 1
 
-    async def cut(self) -> None:
+    async def cut_one_way(self) -> None:
         if len(self._cluster.nodes) > 1:
             one, other = self._random.sample(self._cluster.nodes, 2)
             self._cluster.network.cut(one.node_id, other.node_id)
-            self.figures["cuts"] += 1
+            self.stats["cuts"] += 1
 
-    async def wall_off(self) -> None:
-        """Two nodes cannot reach each other, though others may reach both."""
+    async def cut_both_ways(self) -> None:
+        """Disconnect two nodes from each other. Other nodes may still reach both."""
         if len(self._cluster.nodes) > 1:
             one, other = self._random.sample(self._cluster.nodes, 2)
             self._cluster.network.part([one.node_id], [other.node_id])
             self._cluster.network.break_links(one.node_id, other.node_id)
-            self.figures["cuts"] += 1
+            self.stats["cuts"] += 1
 
-    async def slow_line(self) -> None:
-        """The way from one node to another takes longer; the way back does not, or by another time."""
+    async def delay_link(self) -> None:
+        """Add latency to one direction between two nodes. The other direction is not changed."""
         if len(self._cluster.nodes) > 1:
             one, other = self._random.sample(self._cluster.nodes, 2)
             more_s = self._random.choice((0.05, 0.3, 1.0))
@@ -140,111 +141,121 @@ class BadLuck:
             one, other = self._random.sample(self._cluster.nodes, 2)
             self._cluster.network.break_links(one.node_id, other.node_id)
 
-    async def weather(self) -> None:
+    async def change_network_conditions(self) -> None:
         slowest = self._random.choice((0.002, 0.02, 0.3))
         loss = self._random.choice((0.0, 0.0, 0.05, 0.3))
         self._cluster.network.set_weather(delay_s=(0.0002, slowest), loss=loss)
 
-    async def fill(self) -> None:
-        self._anybody().store.set_capacity(0 if self._random.random() < 0.5 else CAPACITY_BYTES)
+    async def fill_disk(self) -> None:
+        self._random_node().store.set_capacity(0 if self._random.random() < 0.5 else CAPACITY_BYTES)
 
-    async def slow_down(self) -> None:
-        """A node's disk takes its time over every chunk, or no more."""
-        place = self._anybody()
-        place.store.slow_s = 0.0 if place.store.slow_s else self._random.choice((0.05, 0.3))
-        self.figures["slowed"] += bool(place.store.slow_s)
+    async def slow_disk(self) -> None:
+        """Add latency to every chunk read and write of a random node, or remove that latency."""
+        node = self._random_node()
+        node.store.slow_s = 0.0 if node.store.slow_s else self._random.choice((0.05, 0.3))
+        self.stats["slowed"] += bool(node.store.slow_s)
 
-    async def rot(self) -> None:
-        """One copy of a chunk is damaged; never two copies of the same."""
-        place = self._anybody()
-        others = [each.store.chunks for each in self._cluster.nodes if each is not place]
-        held = [address for address in sorted(place.store.chunks) if any(address in chunks for chunks in others)]
-        held = [address for address in held if address not in self._rotten]
+    async def corrupt_chunk(self) -> None:
+        """Flip one bit in a copy of a chunk that has other copies. No chunk is corrupted twice."""
+        node = self._random_node()
+        others = [each.store.chunks for each in self._cluster.nodes if each is not node]
+        held = [address for address in sorted(node.store.chunks) if any(address in chunks for chunks in others)]
+        held = [address for address in held if address not in self._corrupted]
         if held:
             address = self._random.choice(held)
-            self._rotten.add(address)
-            self.figures["rotten"] += 1
-            data = bytearray(place.store.chunks[address])
+            self._corrupted.add(address)
+            self.stats["corrupted"] += 1
+            data = bytearray(node.store.chunks[address])
             data[self._random.randrange(len(data))] ^= 1 << self._random.randrange(8)
-            place.store.chunks[address] = bytes(data)
+            node.store.chunks[address] = bytes(data)
 
-    async def damage(self) -> None:
-        """A database of one node is gone or damaged. The next one only after this one has everything again."""
-        if not self._is_whole():
+    async def damage_database(self) -> None:
+        """Delete or corrupt a database of a random node, unless the previously damaged node is still recovering."""
+        if not self._last_damaged_has_recovered():
             return
-        place = self._anybody()
-        name = self._random.choice(("state",) if place.is_vault else ("state", "log", "catalog"))
-        if name != "state" and self._is_alone(place):
+        node = self._random_node()
+        name = self._random.choice(("state",) if node.is_vault else ("state", "log", "catalog"))
+        if name != "state" and self._is_only_catalog_source(node):
             return
-        await self._cluster.kill(place, silently=self._random.random() < _SILENTLY)
-        how = self._random.choice((self._delete, self._flip, self._flip, self._flip, self._cut_short))
-        files = sorted(place.folder.glob(f"{name}.sqlite*"))
-        how(files)
-        self._damaged = place
-        self.figures["damaged"] += 1
-        self._cluster.loop.note(f"damage {place.number} {name} {how.__name__}")
-        await self._cluster.start(place)
+        await self._cluster.kill(node, silently=self._random.random() < _POWER_CUT_PROBABILITY)
+        corrupt = self._random.choice((self._delete, self._flip, self._flip, self._flip, self._cut_short))
+        files = sorted(node.data_dir.glob(f"{name}.sqlite*"))
+        corrupt(files)
+        self._damaged = node
+        self.stats["damaged"] += 1
+        self._cluster.loop.note(f"damage {node.number} {name} {corrupt.__name__}")
+        await self._cluster.start(node)
 
-    def _is_whole(self) -> bool:
-        """Whether the node that was damaged last has everything again."""
+    def _last_damaged_has_recovered(self) -> bool:
+        """Return whether the most recently damaged node, if any, is running and has a complete log again."""
         last = self._damaged
-        if last is None or last.node is None:
+        if last is None or last.instance is None:
             return last is None
         if last.is_vault:
-            return last.node.witness is None or last.node.witness.log.is_whole()
-        return last.node.full.log.is_whole()
+            return last.instance.witness is None or last.instance.witness.log.is_whole()
+        return last.instance.full.log.is_whole()
 
-    def _is_alone(self, place: SimNode) -> bool:
-        """Whether nobody else who is up has the catalog as it was where the log of `place` begins."""
-        others = [each.node.full for each in self._cluster.full_nodes if each is not place and each.node is not None]
-        cut = 0 if place.node is None else place.node.full.log.first_index - 1
+    def _is_only_catalog_source(self, node: SimNode) -> bool:
+        """Return whether no other running node has applied the entries that `node` has compacted out of its log."""
+        others = [
+            each.instance.full for each in self._cluster.full_nodes if each is not node and each.instance is not None
+        ]
+        cut = 0 if node.instance is None else node.instance.full.log.first_index - 1
         return all(other.applier.applied_index < cut for other in others)
 
-    def _votes_alone(self, place: SimNode) -> bool:
-        """Whether only guests know what this node may forget: if they sleep, it does not wait for them."""
-        return place.node is None or (not place.is_vault and len(place.node.full.consensus.possible_voters()) < 2)
+    def _votes_alone(self, node: SimNode) -> bool:
+        """Return whether `node` is down or is the only voter.
 
-    async def put_back(self) -> None:
-        """Somebody copies the files of a node, and later puts some or all of them back."""
-        if self._copy is None:
-            place = self._anybody()
-            self._copies += 1
-            target = place.folder.with_name(f"copy {self._copies}")
-            shutil.copytree(place.folder, target)
+        Only intermittent nodes know what a single voter forgets in a rollback, and it does not wait for them if they
+        are offline.
+        """
+        return node.instance is None or (not node.is_vault and len(node.instance.full.consensus.possible_voters()) < 2)
+
+    async def roll_back(self) -> None:
+        """Back up a random node's files, or, if a backup exists, restore some or all of its files."""
+        if self._backup is None:
+            node = self._random_node()
+            self._backup_count += 1
+            target = node.data_dir.with_name(f"copy {self._backup_count}")
+            shutil.copytree(node.data_dir, target)
             newest = max(each.number for each in self._cluster.nodes)
-            self._copy = place, (place.life, place.repairs), target, newest
+            self._backup = node, (node.starts, node.repairs), target, newest
             return
-        place, start, copy, newest = self._copy
-        if place not in self._cluster.nodes:
-            self._copy = None
-        if place not in self._cluster.nodes or not self._is_whole() or (not place.is_vault and self._is_alone(place)):
+        node, start, copy, newest = self._backup
+        if node not in self._cluster.nodes:
+            self._backup = None
+        if (
+            node not in self._cluster.nodes
+            or not self._last_damaged_has_recovered()
+            or (not node.is_vault and self._is_only_catalog_source(node))
+        ):
             return
-        up = [each.number for each in self._cluster.full_nodes if each is not place and each.node is not None]
+        up = [each.number for each in self._cluster.full_nodes if each is not node and each.instance is not None]
         if up and all(number > newest for number in up):  # a case that docs/operating.md excludes
             return
-        databases = ["witness", "state"] if place.is_vault else ["log", "catalog", "state"]
+        databases = ["witness", "state"] if node.is_vault else ["log", "catalog", "state"]
         names = self._random.sample(databases, self._random.randint(1, len(databases)))
-        if start == (place.life, place.repairs) and self._random.random() < 0.5 and not self._votes_alone(place):
-            names = [""]  # all files. Those of an earlier start would be refused for good
-        await self._cluster.kill(place, silently=self._random.random() < _SILENTLY)
-        put_back(place.folder, copy, names)
-        self._copy, self._damaged = None, place
-        self.figures["older"] += 1
-        self._cluster.loop.note(f"put back {place.number} {names}")
-        await self._cluster.start(place)
+        if start == (node.starts, node.repairs) and self._random.random() < 0.5 and not self._votes_alone(node):
+            names = [""]  # all files; those of an earlier incarnation would be refused permanently
+        await self._cluster.kill(node, silently=self._random.random() < _POWER_CUT_PROBABILITY)
+        restore_files(node.data_dir, copy, names)
+        self._backup, self._damaged = None, node
+        self.stats["rolled_back"] += 1
+        self._cluster.loop.note(f"put back {node.number} {names}")
+        await self._cluster.start(node)
 
     def _delete(self, files: list[Path]) -> None:
         for file in files:
             file.unlink()
 
     def _flip(self, files: list[Path]) -> None:
-        """Some random bytes, in places that follow each other."""
+        """Corrupt a run of consecutive bytes at a random offset in one of `files`."""
         file = self._random.choice([file for file in files if not file.name.endswith("-shm")])
         data = bytearray(file.read_bytes())
         if data:
             at = self._random.randrange(len(data))
-            for place in range(at, min(len(data), at + self._random.choice((1, 8, 4096)))):
-                data[place] ^= self._random.randrange(1, 256)
+            for offset in range(at, min(len(data), at + self._random.choice((1, 8, 4096)))):
+                data[offset] ^= self._random.randrange(1, 256)
             file.write_bytes(data)
 
     def _cut_short(self, files: list[Path]) -> None:
@@ -252,162 +263,167 @@ class BadLuck:
         os.truncate(file, self._random.randrange(file.stat().st_size + 1))
 
     async def lose_disk(self) -> None:
-        """A node's chunks are gone with its disk, once in a run: whatever was acknowledged has a copy elsewhere.
+        """Wipe the chunks of a random node, at most once per run. Every acknowledged chunk must have another copy.
 
-        That does not hold for what a node took in while it was alone, or the only one that was expected to be there.
+        Does nothing if the write quorum may have been 1, as for a node that was alone or the only one expected to be
+        online.
         """
-        if self.figures["lost_disks"] or len(self._cluster.nodes) < 3 or self._one_copy_is_enough:
+        if self.stats["lost_disks"] or len(self._cluster.nodes) < 3 or self._one_copy_is_enough:
             return
-        place = self._anybody()
-        await self._cluster.kill(place, silently=True)
-        place.lose_disk()
-        self.figures["lost_disks"] += 1
+        node = self._random_node()
+        await self._cluster.kill(node, silently=True)
+        node.lose_disk()
+        self.stats["lost_disks"] += 1
 
     async def change_layout(self) -> None:
-        """A node is given another capacity, and copies move."""
-        place, asked = self._anybody(), self._random.choice(self._cluster.full_nodes)
+        """Change the capacity of a random node, which makes copies move."""
+        node, via = self._random_node(), self._random.choice(self._cluster.full_nodes)
         capacity = self._random.choice((CAPACITY_BYTES // 4, CAPACITY_BYTES, 4 * CAPACITY_BYTES))
-        command = SetMember(self._random.randbytes(16), place.node_id.digest, capacity=capacity)
+        command = SetMember(self._random.randbytes(16), node.node_id.digest, capacity=capacity)
         try:
-            await self._cluster.ask(asked, asked.ready.full.consensus.propose(command, timeout_s=2.0))
-            self.figures["moved"] += 1
+            await self._cluster.ask(via, via.ready.full.consensus.propose(command, timeout_s=2.0))
+            self.stats["moved"] += 1
         except (DfsError, NodeDied):
             pass
 
-    async def mark(self) -> None:
-        """A node comes and goes from now on, or is expected to be there again; a vault may vote, or no more."""
-        place, asked = self._anybody(), self._random.choice(self._cluster.full_nodes)
+    async def change_presence(self) -> None:
+        """Mark a random node as intermittent or always-on. A vault may also become a witness or cease to be one."""
+        node, via = self._random_node(), self._random.choice(self._cluster.full_nodes)
         away_ms = self._random.choice((0, 0, 1_000, 4_000, AWAY_MS))
-        witness = place.is_vault and self._random.random() < 0.6
-        if asked.node is None:
+        witness = node.is_vault and self._random.random() < 0.6
+        if via.instance is None:
             return
         if witness or away_ms:
             self._one_copy_is_enough = True
-        full = asked.node.full
-        command = SetPresence(self._random.randbytes(16), place.node_id.digest, away_ms, witness)
+        full = via.instance.full
+        command = SetPresence(self._random.randbytes(16), node.node_id.digest, away_ms, witness)
         with suppress(DfsError, NodeDied):
-            await self._cluster.ask(asked, full.levels.require(LEVEL_INTERMITTENT_NODES))
-            await self._cluster.ask(asked, full.consensus.propose(command, timeout_s=2.0))
-            self.figures["marked"] += 1
+            await self._cluster.ask(via, full.levels.require(LEVEL_INTERMITTENT_NODES))
+            await self._cluster.ask(via, full.consensus.propose(command, timeout_s=2.0))
+            self.stats["presence_set"] += 1
 
-    async def choose_copies(self) -> None:
-        """A folder or a key gets another number of copies, or none of its own."""
-        asked = self._random.choice(self._cluster.full_nodes)
-        least = 1 if self._harm == self.choose_copies else 2
-        path, copies = self._random.choice(("a", "b", "a/1", "churn")), self._random.choice((0, least, least, 2, 3, 4))
-        if asked.node is None:
+    async def set_copies(self) -> None:
+        """Set or clear the target number of copies of a folder or a key."""
+        via = self._random.choice(self._cluster.full_nodes)
+        minimum = 1 if self._destructive_fault == self.set_copies else 2
+        path = self._random.choice(("a", "b", "a/1", "churn"))
+        copies = self._random.choice((0, minimum, minimum, 2, 3, 4))
+        if via.instance is None:
             return
         command = SetCopies(self._random.randbytes(16), path, copies)
         with suppress(DfsError, NodeDied):
-            await self._cluster.ask(asked, asked.node.full.levels.require(LEVEL_FOLDER_COPIES))
-            await self._cluster.ask(asked, asked.ready.full.consensus.propose(command, timeout_s=2.0))
-            self.figures["chosen"] += 1
+            await self._cluster.ask(via, via.instance.full.levels.require(LEVEL_FOLDER_COPIES))
+            await self._cluster.ask(via, via.ready.full.consensus.propose(command, timeout_s=2.0))
+            self.stats["copies_set"] += 1
 
-    async def sleep_or_wake(self) -> None:
-        """It is night, and all that come and go are switched off; or morning."""
-        knows = next((place.node.full for place in self._cluster.full_nodes if place.node is not None), None)
-        if knows is None:
+    async def toggle_intermittent_nodes(self) -> None:
+        """Start the intermittent nodes that are down or, if all are running, power all of them off."""
+        full = next((node.instance.full for node in self._cluster.full_nodes if node.instance is not None), None)
+        if full is None:
             return
-        guests = {each.node for each in knows.catalog.layout().members if each.is_intermittent}
-        places = [place for place in self._cluster.nodes if place.node_id in guests]
-        if asleep := [place for place in places if not place.running]:
-            for place in asleep:
-                await self._cluster.start(place)
+        intermittent = {each.node for each in full.catalog.layout().members if each.is_intermittent}
+        nodes = [node for node in self._cluster.nodes if node.node_id in intermittent]
+        if offline := [node for node in nodes if not node.running]:
+            for node in offline:
+                await self._cluster.start(node)
             return
-        for place in places:
-            self.figures["slept"] += 1
-            await self._cluster.kill(place, silently=True)
+        for node in nodes:
+            self.stats["powered_off"] += 1
+            await self._cluster.kill(node, silently=True)
 
     async def join(self) -> None:
-        """Somebody new is invited and joins, or one who could not tries again."""
-        if not self._newcomers and self.figures["joined"] < JOINS_MAX and len(self._cluster.nodes) < NODES_MAX:
+        """Invite and admit a new node, or retry a join that failed earlier."""
+        if not self._newcomers and self.stats["joined"] < JOINS_MAX and len(self._cluster.nodes) < NODES_MAX:
             inviter = self._random.choice(self._cluster.full_nodes)
-            if inviter.node is not None and inviter is not self._leaving:
+            if inviter.instance is not None and inviter is not self._leaving:
                 with suppress(NodeDied):
                     role, away_ms = self._random.choice((("full", 0), ("full", 0), ("full", AWAY_MS), ("vault", 0)))
                     self._newcomers.append(self._cluster.invite(inviter, role, away_ms))
-        await self._see_in()
+        await self._admit_newcomers()
 
-    async def _see_in(self) -> None:
+    async def _admit_newcomers(self) -> None:
         for newcomer in list(self._newcomers):
             try:
-                await self._cluster.take_in(newcomer)
+                await self._cluster.admit(newcomer)
             except (DfsError, NodeDied):
                 continue
             self._newcomers.remove(newcomer)
-            self.figures["joined"] += 1
+            self.stats["joined"] += 1
 
     async def drain(self) -> None:
-        """A node is to be emptied, or after all not; if there is room for the copies elsewhere."""
-        asked = self._random.choice(self._cluster.full_nodes)
-        if asked.node is None:
+        """Cancel a running drain, or start draining a random member if enough others remain for all copies."""
+        via = self._random.choice(self._cluster.full_nodes)
+        if via.instance is None:
             return
-        members = [each for each in asked.node.full.catalog.layout().members if each.listed]
+        members = [each for each in via.instance.full.catalog.layout().members if each.listed]
         draining = [each for each in members if each.state == "draining"]
         if draining:
-            command = _state(self._random, draining[0].node, "draining", "joined")
+            command = _change_state(self._random, draining[0].node, "draining", "joined")
         elif len(members) > self._cluster.copies:
-            command = _state(self._random, self._random.choice(members).node, "joined", "draining")
+            command = _change_state(self._random, self._random.choice(members).node, "joined", "draining")
         else:
             return
         with suppress(DfsError, NodeDied):
-            await self._cluster.ask(asked, asked.ready.full.consensus.propose(command, timeout_s=2.0))
+            await self._cluster.ask(via, via.ready.full.consensus.propose(command, timeout_s=2.0))
 
     def _all_are_linked(self) -> bool:
-        """A node that was cut off from others tries to reach them ever less often."""
-        ids = {place.node_id for place in self._cluster.nodes}
-        return all(ids - {place.node_id} <= set(place.ready.context.peers.alive()) for place in self._cluster.nodes)
+        """Return whether every node has a link to every other. Reconnects back off, so this can take a while."""
+        ids = {node.node_id for node in self._cluster.nodes}
+        return all(ids - {node.node_id} <= set(node.ready.context.peers.alive()) for node in self._cluster.nodes)
 
-    def _all_know_the_same(self) -> bool:
-        parts = [place.ready.full for place in self._cluster.full_nodes]
+    def _all_caught_up(self) -> bool:
+        parts = [node.ready.full for node in self._cluster.full_nodes]
         newest = max(part.consensus.last_index for part in parts)
         return all(part.consensus.applied_index == newest and part.consensus.leader is not None for part in parts)
 
     async def _stop_draining(self) -> None:
-        """A member was removed while another was drained, and no place is left for so many copies."""
-        asked = self._cluster.full_nodes[0]
-        for member in asked.ready.full.catalog.layout().members:
+        """Cancel all drains. This is needed if a removal during a drain has left too few nodes for the copies."""
+        via = self._cluster.full_nodes[0]
+        for member in via.ready.full.catalog.layout().members:
             if member.state == "draining":
-                command = _state(self._random, member.node, "draining", "joined")
-                await self._cluster.ask(asked, asked.ready.full.consensus.propose(command))
+                command = _change_state(self._random, member.node, "draining", "joined")
+                await self._cluster.ask(via, via.ready.full.consensus.propose(command))
 
     async def remove(self) -> None:
-        """A member is removed for good, once in a run, as far as `dfs-core remove` allows."""
-        if self._leaving is not None or self.figures["removed"]:
+        """Remove a random member permanently, at most once per run and only if `dfs-core remove` would allow it."""
+        if self._leaving is not None or self.stats["removed"]:
             return
-        place = self._anybody()
-        asked = self._random.choice(self._cluster.full_nodes)
-        if asked is place or asked.node is None or len(self._cluster.nodes) <= self._cluster.copies:
+        node = self._random_node()
+        via = self._random.choice(self._cluster.full_nodes)
+        if via is node or via.instance is None or len(self._cluster.nodes) <= self._cluster.copies:
             return
-        if not place.is_vault and len(self._cluster.full_nodes) < 2:
+        if not node.is_vault and len(self._cluster.full_nodes) < 2:
             return
-        if any(newcomer.inviter == place.node_id for newcomer in self._newcomers):
-            return  # its invitations would be worth nothing
+        if any(newcomer.inviter == node.node_id for newcomer in self._newcomers):
+            return  # its invitations would become invalid
         try:
-            await self._cluster.ask(asked, asked.ready.full.removal.check(place.node_id, False))
+            await self._cluster.ask(via, via.ready.full.removal.check(node.node_id, False))
         except (DfsError, NodeDied):
             return
-        self._leaving = place
-        await self._see_off()
+        self._leaving = node
+        await self._finish_removal()
 
-    async def _see_off(self) -> None:
-        """Its removal may have been decided though nobody could say so: then it is said again."""
-        place = self._leaving
-        others = [each for each in self._cluster.full_nodes if each is not place and each.node is not None]
-        if place is None or not others:
+    async def _finish_removal(self) -> None:
+        """Request the pending removal, and kill the node once it is confirmed.
+
+        If the outcome is unknown, the removal stays pending and the next call repeats the request.
+        """
+        node = self._leaving
+        others = [each for each in self._cluster.full_nodes if each is not node and each.instance is not None]
+        if node is None or not others:
             return
-        asked = self._random.choice(others)
+        via = self._random.choice(others)
         try:
-            await self._cluster.ask(asked, asked.ready.full.admission.remove(place.node_id))
+            await self._cluster.ask(via, via.ready.full.admission.remove(node.node_id))
         except (NoMajority, OutcomeUnknown, NodeDied):
             return
         except Refused:
-            pass  # it is no member any more
-        await self._cluster.kill(place, silently=self._random.random() < _SILENTLY)
-        self._cluster.nodes.remove(place)
+            pass  # an earlier request has already removed it
+        await self._cluster.kill(node, silently=self._random.random() < _POWER_CUT_PROBABILITY)
+        self._cluster.nodes.remove(node)
         self._leaving = None
-        self.figures["removed"] += 1
+        self.stats["removed"] += 1
 
 
-def _state(chances: Random, node: NodeId, before: State, after: State) -> SetMember:
-    return SetMember(chances.randbytes(16), node.digest, state=after, expects=before)
+def _change_state(rng: Random, node_id: NodeId, before: State, after: State) -> SetMember:
+    return SetMember(rng.randbytes(16), node_id.digest, state=after, expects=before)

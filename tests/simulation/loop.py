@@ -1,12 +1,11 @@
-"""An event loop in which time is a number: it jumps to the next timer when nothing is ready.
+"""A deterministic event loop with virtual time: when nothing is ready, the clock jumps to the next timer.
 
-A run is decided by what is handed in and by nothing of this machine: no sockets, no threads, no clock. What other
-loops hand to a thread runs here in the loop, after a time that `disk_s` draws; so a thread's work still has a moment
-at which it has not happened yet, and a crash can come before it. Tasks and futures hash by the order in which they were
-made, hence sets of them are walked alike in every run.
+A run depends only on its inputs, never on the machine: there are no sockets, no threads and no real clock. A call that
+another loop would hand to a thread runs in the loop itself, after a delay from `disk_s`, so a crash can still come
+before it. Tasks and futures hash by their creation order, so sets of them iterate in the same order in every run.
 
-Tasks belong to an *owner*, which they hand down to the tasks that they make: `kill` ends one owner's tasks as the end
-of a process does, without any of their work reaching the disk.
+Each task has an *owner*, which the tasks that it creates inherit. `kill` ends all tasks of one owner like the death of
+a process: none of their pending work reaches the disk.
 """
 
 import asyncio
@@ -25,23 +24,23 @@ from blake3 import blake3
 
 OWNER: ContextVar[object] = ContextVar("owner", default=None)
 _KILL_ROUNDS_MAX = 1000
-TURNS_MAX = 50_000  # of the loop at one moment; the busiest moments of whole clusters take some hundreds
+TURNS_MAX = 50_000  # loop iterations without time advancing; a busy cluster needs a few hundred
 
 
 class Deadlock(RuntimeError):
-    """Nothing is ready and no timer runs: what is waited for never comes."""
+    """No callback is ready and no timer is pending, so the waiting tasks can never continue."""
 
 
 class Livelock(RuntimeError):
-    """Something is always ready: time never goes on."""
+    """Some callback is always ready, so virtual time never advances."""
 
 
 class RealWorldRefused(RuntimeError):
-    """Something asked the loop for a socket, a process, a signal or a thread, which no seed decides."""
+    """Code requested a socket, process, signal or thread, which would make the run nondeterministic."""
 
 
 class SimTask(asyncio.Task[Any]):
-    """A task with a number and an owner."""
+    """A task that has an owner and hashes by its sequence number."""
 
     def __new__(cls, *_: Any, loop, **__: Any):
         task = super().__new__(cls)
@@ -53,7 +52,7 @@ class SimTask(asyncio.Task[Any]):
 
 
 class SimFuture(asyncio.Future[Any]):
-    """A future with a number."""
+    """A future that hashes by its sequence number."""
 
     def __new__(cls, *, loop):
         future = super().__new__(cls)
@@ -65,7 +64,7 @@ class SimFuture(asyncio.Future[Any]):
 
 
 class _Call:
-    """What `call_soon` and `call_at` answer with, as `asyncio.TimerHandle`. There are a hundred thousand in a run."""
+    """A lightweight `asyncio.TimerHandle`, returned by `call_soon` and `call_at`. A run creates about 100,000."""
 
     __slots__ = ("args", "at", "callback", "context")
 
@@ -84,7 +83,7 @@ class _Call:
 
 
 class _Turns(SelectSelector):
-    """Where asyncio's loop would wait for sockets, the next turn of the virtual one takes place."""
+    """A selector that runs one iteration of the virtual loop where asyncio would wait for sockets."""
 
     def __init__(self, turn: Callable[[bool], None]) -> None:
         super().__init__()
@@ -96,23 +95,23 @@ class _Turns(SelectSelector):
 
 
 class VirtualLoop(asyncio.SelectorEventLoop):
-    """Use it with `asyncio.Runner(loop_factory=...)`."""
+    """An event loop with virtual time. Use it with `asyncio.Runner(loop_factory=...)`."""
 
-    get_debug = bool  # never; asked with every future, and a function of our own would cost more than the answer
+    get_debug = bool  # always False; every new future calls it, and `bool` is faster than a Python function
 
     def __init__(self, random: Random | None = None, *, disk_s: Callable[[], float] | None = None) -> None:
-        """`disk_s` draws how long the next blocking call takes; None: it is done when it is asked for.
+        """`disk_s` returns the duration of the next blocking call. If it is None, blocking calls run immediately.
 
-        With `random`, callbacks that are ready at the same moment run in an order drawn from it, instead of the one in
-        which they were made ready.
+        If `random` is given, callbacks that are ready at the same time run in random order instead of first in, first
+        out.
         """
         super().__init__(_Turns(self._turn))
         self._now = 0.0
         self._numbers = self._turns = 0
         self._random, self._disk_s = random, disk_s
-        self._calls: deque[_Call] = deque()  # those that are ready
-        self._timers: list[tuple[float, int, _Call]] = []  # a heap; those of one moment in the order of their making
-        self._timers_max = 64  # from here on, the cancelled ones are taken out
+        self._calls: deque[_Call] = deque()  # callbacks that are ready
+        self._timers: list[tuple[float, int, _Call]] = []  # a heap, ordered by time and then by creation
+        self._timers_max = 64  # above this size, cancelled timers are removed from the heap
         self._thread = threading.get_ident()
         self._tasks: dict[SimTask, None] = {}
         self._jobs: dict[SimFuture, tuple[object, _Call]] = {}
@@ -121,7 +120,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         self._untraced = array("d")
 
     def call_exception_handler(self, context):
-        """What is freed after the end is not reported: a traceback that is written then can break Python's parser."""
+        """Ignore errors of objects that are freed after the loop stops: a traceback then can break Python's parser."""
         if self.is_running():
             super().call_exception_handler(context)
 
@@ -131,7 +130,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         return self._now
 
     def _turn(self, stops: bool) -> None:
-        """One turn. Time stands still while anything is ready; then it is that of the next timer, exactly."""
+        """Run one iteration. If no callback is ready, first advance the clock to exactly the time of the next timer."""
         ready, timers = self._calls, self._timers
         if ready or stops:
             self._turns += 1
@@ -141,7 +140,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
             self._jump()
         if self._random is not None and len(ready) > 1:
             draw = self._random.random
-            if len(ready) == 2:  # as mostly
+            if len(ready) == 2:  # the common case
                 if draw() > draw():
                     ready.rotate()
             else:
@@ -158,7 +157,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
                     call.context.run(call.callback, *call.args)
                 except (SystemExit, KeyboardInterrupt):
                     raise
-                except BaseException as error:  # noqa: BLE001 - as asyncio's loops do
+                except BaseException as error:  # noqa: BLE001 - as in asyncio's own loops
                     self.call_exception_handler({"message": f"error in {call.callback}", "exception": error})
 
     def _jump(self) -> None:
@@ -181,7 +180,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         return self._numbers
 
     def note(self, text: str) -> None:
-        """Put `text`, and when it was said, into the trace."""
+        """Add `text` and the current virtual time to the trace."""
         self._flush()
         self._trace.update(f"{self._now!r} {self._numbers} {text}\n".encode())
 
@@ -191,7 +190,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
 
     @property
     def trace(self) -> str:
-        """A digest of every timer, every blocking call and every note so far: equal for equal runs."""
+        """A digest of all timers, blocking calls and notes so far. Identical runs have identical traces."""
         self._flush()
         return str(self._trace.hexdigest())
 
@@ -215,14 +214,14 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         return call
 
     def _report_livelock(self) -> NoReturn:
-        self._turns = 0  # so that what is still there can be taken apart
+        self._turns = 0  # so that the remaining tasks can be cleaned up
         works = [getattr(call.callback, "__self__", call.callback) for call in self._calls]
         busy = sorted({repr(work) for work in works})
-        raise Livelock(f"at {self._now:.3f} s time stands still, and these go on: {', '.join(busy[:20])}")
+        raise Livelock(f"at {self._now:.3f} s time does not advance; still running: {', '.join(busy[:20])}")
 
     def _report_deadlock(self) -> NoReturn:
         waiting = [f"{task.get_name()} of {task.owner}" for task in self._tasks if not task.done()]
-        raise Deadlock(f"at {self._now:.3f} s nothing is scheduled, and these wait: {', '.join(waiting[:20])}")
+        raise Deadlock(f"at {self._now:.3f} s nothing is scheduled; still waiting: {', '.join(waiting[:20])}")
 
     # -- tasks and futures
 
@@ -242,13 +241,13 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         self._tasks.pop(task, None)
 
     def tasks_of(self, owner: object) -> list[SimTask]:
-        """The owner's tasks that go on, in the order of their making."""
+        """Return the unfinished tasks of `owner` in creation order."""
         return [task for task in self._tasks if task.owner == owner and not task.done()]
 
     async def kill(self, owner: object) -> None:
-        """End every task of `owner`. What it had given to a thread and had not happened never happens.
+        """Cancel all tasks of `owner`, and discard its blocking calls that have not run yet.
 
-        On return none of its tasks runs; until then no virtual time passes. An owner dies once.
+        On return, all of its tasks have ended, and no virtual time has passed. A killed owner cannot be reused.
         """
         self._dead.add(owner)
         for future, (whose, timer) in list(self._jobs.items()):
@@ -263,14 +262,14 @@ class VirtualLoop(asyncio.SelectorEventLoop):
             for task in rest:
                 task.cancel()
             await asyncio.sleep(0)
-        raise AssertionError(f"tasks of {owner} go on although it is dead: {rest}")
+        raise AssertionError(f"tasks of {owner} still run after it was killed: {rest}")
 
     # -- threads
 
     def run_in_executor(self, executor: Any, func, *args: Any) -> SimFuture:
-        """Run `func` in the loop. Cancelled before its time came, it runs or not, as a thread might."""
+        """Run `func` in the loop after a simulated delay. As with a thread, a cancelled call may or may not run."""
         if executor is not None:
-            raise RealWorldRefused("an executor of one's own has threads; only the loop's default one is simulated")
+            raise RealWorldRefused("a custom executor uses real threads; only the default executor is simulated")
         future, owner = self.create_future(), OWNER.get()
         if owner in self._dead:
             future.cancel()
@@ -288,15 +287,15 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         _finish(future, func, args)
 
     def call_soon_threadsafe(self, *args: Any, **kwargs: Any) -> _Call:
-        """There are no other threads, except to interrupt a run."""
+        """Schedule a callback like `call_soon`. Raises RealWorldRefused if called from another thread."""
         if threading.get_ident() != self._thread:
             raise RealWorldRefused("a thread called into the loop")
         return self.call_soon(*args, **kwargs)
 
-    # -- the real world
+    # -- operations that cannot be simulated
 
     def _refuse(self, *_: Any, **__: Any) -> NoReturn:
-        raise RealWorldRefused("this loop has no sockets, processes, pipes and signals: hand in what stands for them")
+        raise RealWorldRefused("this loop has no sockets, processes, pipes or signals: pass in a fake instead")
 
     create_connection = create_server = create_datagram_endpoint = _refuse
     create_unix_connection = create_unix_server = sendfile = start_tls = _refuse
@@ -310,7 +309,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
 def _finish(future: SimFuture, func: Callable[..., Any], args: tuple[Any, ...]) -> None:
     try:
         result = func(*args)
-    except Exception as error:  # noqa: BLE001 - it goes to whoever awaits the future, as from an executor
+    except Exception as error:  # noqa: BLE001 - raised in the task that awaits the future, as with an executor
         if not future.cancelled():
             future.set_exception(error)
         return

@@ -1,4 +1,4 @@
-"""Chunks of a simulated node in real packs, which `SimChunkStore` uses as if they were a dictionary."""
+"""A dictionary interface to real pack files, so that `SimChunkStore` can exercise the pack code."""
 
 import os
 from collections.abc import Iterator, MutableMapping
@@ -9,27 +9,27 @@ from dfs_core.model.ids import PARTITION_COUNT, Address
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.packs import Packs
 
-PACK_BYTES = 512 * KIB  # eight chunks, so that packs are emptied all the time
+PACK_BYTES = 512 * KIB  # eight chunks, so that packs are compacted frequently
 
 
 class PackedChunks(MutableMapping[Address, bytes]):
-    """Each deletion is followed by a step of giving space back. `crash` ends the process and begins the next one."""
+    """A mapping from addresses to chunks, stored in real packs. Each deletion is followed by one compaction step."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
         for name in ("tmp", "chunks"):
-            (folder / name).mkdir(parents=True, exist_ok=True)
+            (directory / name).mkdir(parents=True, exist_ok=True)
         self.crash()
 
     def crash(self) -> None:
-        """Nothing is closed; what is on disk is read again."""
-        self._packs = Packs(str(self._folder), Disk(), durable=False)  # a simulated machine keeps its power
+        """Simulate a process crash: reopen the packs from disk without closing them first."""
+        self._packs = Packs(str(self._directory), Disk(), durable=False)  # power cuts are not simulated here
         self._packs.pack_bytes = PACK_BYTES
         self._packs.open()
 
     @property
     def size_bytes(self) -> int:
-        """Of all chunks."""
+        """The total size of all chunks."""
         return self._packs.totals.stored_bytes
 
     def __getitem__(self, address: Address) -> bytes:
@@ -39,15 +39,15 @@ class PackedChunks(MutableMapping[Address, bytes]):
         return data
 
     def __setitem__(self, address: Address, data: bytes) -> None:
-        """Store a new chunk, or damage a stored one."""
-        place = self._packs.location_of(address)
-        if place is None:
+        """Store a new chunk, or overwrite a stored one in place to corrupt it."""
+        location = self._packs.location_of(address)
+        if location is None:
             self._packs.add([(address, data)])
             return
-        path, at, size = place
+        path, offset, size = location
         assert len(data) == size
         file = os.open(path, os.O_WRONLY)
-        os.pwrite(file, data, at)
+        os.pwrite(file, data, offset)
         os.close(file)
 
     def __delitem__(self, address: Address) -> None:

@@ -1,7 +1,8 @@
-"""Raft cores on a table, moved by hand: every message, write and timeout happens when the test says so.
+"""Raft cores that a test steps manually: each message, write and timeout happens only when the test triggers it.
 
-For the paper's figures and for the moments that dice hardly find. Nodes are called by their number. `mail` holds what
-was sent and not delivered; nothing is lost unless dropped. `RaftChecks` looks at every core after every move.
+This is for the figures of the Raft paper and for interleavings that random runs rarely reach. Nodes are identified by
+number. `mail` holds the messages that were sent but not delivered; none is lost unless the test drops it. `RaftChecks`
+checks a core after each of its steps.
 """
 
 from collections import deque
@@ -28,12 +29,12 @@ SETTINGS = RaftSettings(election_timeout_s_min=1.0, election_timeout_s_max=2.0, 
 
 
 @dataclass
-class Seat:
-    """One core, its disk, and the writes that were begun and not finished."""
+class SteppedNode:
+    """One node of a `RaftTable`: its Raft core, its disk and its pending writes."""
 
     raft: Raft
     disk: Disk
-    founding: Configuration
+    initial_configuration: Configuration
     writes: deque[Ready] = field(default_factory=deque)
     applied: list[LogEntry] = field(default_factory=list)
     reads: dict[int, int] = field(default_factory=dict)  # context → confirmed index
@@ -41,35 +42,35 @@ class Seat:
 
 
 class RaftTable:
-    """Cores numbered from 1; the first `voters` of them found the cluster."""
+    """A manually stepped cluster of Raft cores, numbered from 1. The first `voters` are the initial voters."""
 
     def __init__(self, voters=3, others=0, *, raft=Raft, settings=SETTINGS, terms=None):
-        """`terms` gives nodes a durable log to start with: the terms of its entries, as the paper draws logs.
+        """`terms` maps node numbers to initial durable logs, each a list of entry terms as in the paper's figures.
 
-        Everybody has then heard of the newest term.
+        All nodes start in the newest of these terms.
         """
         self.now = 100.0
         self.checks = RaftChecks()
         self.mail: list[tuple[int, int, RaftMessage]] = []
         self._raft, self._settings, self._random = raft, settings, Random(0)
-        self.seats: dict[int, Seat] = {}
+        self.seats: dict[int, SteppedNode] = {}
         newest = max((term for log in (terms or {}).values() for term in log), default=0)
-        founding = Configuration.of([node_id(number) for number in range(1, voters + 1)])
+        initial_configuration = Configuration.of([node_id(number) for number in range(1, voters + 1)])
         for number in range(1, voters + others + 1):
             log = [
                 LogEntry(index, term, COMMAND, b"%d in %d" % (index, term))
                 for index, term in enumerate((terms or {}).get(number, ()), 1)
             ]
             disk = Disk(HardState(newest), log)
-            base = founding if number <= voters else Configuration()
-            self.seats[number] = Seat(self._started(number, disk, base), disk, base)
+            base = initial_configuration if number <= voters else Configuration()
+            self.seats[number] = SteppedNode(self._started(number, disk, base), disk, base)
 
-    def _started(self, number: int, disk: Disk, founding: Configuration) -> Raft:
+    def _started(self, number: int, disk: Disk, initial_configuration: Configuration) -> Raft:
         return self._raft(
             node_id(number),
             hard_state=disk.hard_state,
             log=disk.start(),
-            configurations=disk.configurations(founding),
+            configurations=disk.configurations(initial_configuration),
             now=self.now,
             random=self._random,
             settings=self._settings,
@@ -79,11 +80,11 @@ class RaftTable:
         return self.seats[number].raft
 
     def terms(self, number: int) -> list[int | None]:
-        """The terms of a node's log, as the paper draws it."""
+        """Return the term of each entry in a node's log, as in the paper's figures."""
         raft = self.core(number)
         return [raft.term_at(index) for index in range(raft.first_index, raft.last_index + 1)]
 
-    # -- moves
+    # -- steps
 
     def act(self, number: int, action: Callable[[Raft, float], object], *, write: bool = True) -> None:
         action(self.core(number), self.now)
@@ -95,7 +96,7 @@ class RaftTable:
         return index
 
     def work(self, number: int, *, write: bool = True) -> None:
-        """Take the core's work. Without `write`, nothing becomes durable."""
+        """Carry out the pending work of a core. If `write` is False, its writes stay pending."""
         seat = self.seats[number]
         while ready := seat.raft.ready():
             self._post(number, ready.messages_now)
@@ -129,35 +130,35 @@ class RaftTable:
             self.checks.saw_committed(raft.commit_index, raft.term_at)
 
     def _post(self, sender: int, messages: tuple[Envelope, ...]) -> None:
-        self.mail += [(sender, addressed.to[0], addressed.message) for addressed in messages]
+        self.mail += [(sender, envelope.to[0], envelope.message) for envelope in messages]
 
     def restart(self, number: int) -> None:
-        """Crash a node, losing the writes under way, and start it again."""
+        """Crash a node, losing its pending writes, and start it again."""
         seat = self.seats[number]
         seat.writes.clear()
         seat.disk.applied = len(seat.applied)
-        seat.raft = self._started(number, seat.disk, seat.founding)
+        seat.raft = self._started(number, seat.disk, seat.initial_configuration)
 
     def compact(self, number: int, index: int) -> None:
-        """Let a node cut off its log up to `index`, which it has applied durably."""
+        """Make a node's applied state durable and compact its log up to `index`."""
         seat = self.seats[number]
         seat.raft.compact(index)
         seat.disk.applied = len(seat.applied)
         seat.disk.cut_to(index)
 
-    def fetched(self, number: int, source: int) -> bool:
-        """A snapshot of what `source` has applied is whole at this node. Whether its core wants it."""
+    def offer_snapshot(self, number: int, source: int) -> bool:
+        """Offer node `number` a snapshot of everything that `source` has applied. Return whether it installs it."""
         applied = self.seats[source].applied
-        voting = self.checks.voting_at(len(applied)) or (0, self.seats[source].founding)
-        place = SnapshotPlace(len(applied), applied[-1].term, voting[1], voting[0])
-        taken = self.core(number).install_snapshot(place, self.now)
+        voting = self.checks.configuration_at(len(applied)) or (0, self.seats[source].initial_configuration)
+        position = SnapshotPlace(len(applied), applied[-1].term, voting[1], voting[0])
+        taken = self.core(number).install_snapshot(position, self.now)
         self.work(number)
         return taken
 
-    # -- time and mail
+    # -- time and messages
 
     def time_out(self, number: int) -> None:
-        """Let so much time pass that no leader is thought alive, and only this node notice."""
+        """Advance the clock past the election timeout, and tick only this node."""
         self.now = max(self.now + self._settings.election_timeout_s_max, self.core(number).next_deadline())
         self.act(number, lambda raft, now: raft.tick(now))
 
@@ -166,7 +167,7 @@ class RaftTable:
         self.act(number, lambda raft, now: raft.tick(now))
 
     def deliver(self, *, sender=None, to=None, kind=None, write=True):
-        """Deliver what is in the mail now and fits, in order. How many messages that were."""
+        """Deliver, in order, the queued messages that match the filters. Return their number."""
         chosen = self._take(sender, to, kind)
         for source, target, message in chosen:
             self.core(target).receive(node_id(source), message, self.now)
@@ -186,14 +187,16 @@ class RaftTable:
         return chosen
 
     def settle(self, among: Collection[int] | None = None) -> None:
-        """Deliver everything between these nodes (all), and what follows from it; lose the rest of the mail."""
+        """Deliver messages between the nodes in `among` (default: all) until none is left. Drop all other messages."""
         present = set(self.seats if among is None else among)
         while self.mail:
             self.mail = [one for one in self.mail if one[0] in present and one[1] in present]
             self.deliver()
 
     def elect(self, number: int, among: Collection[int] | None = None) -> None:
-        """Make a node leader with what these nodes say; the others hear nothing. It may need a few tries."""
+        """Elect node `number` with the votes of `among` (default: all), in up to three rounds. Others receive
+        nothing.
+        """
         for _ in range(3):
             if self.core(number).role is not Role.LEADER:
                 self.time_out(number)

@@ -1,4 +1,4 @@
-"""Stories about a whole cluster in virtual time."""
+"""Helpers for tests that run a scripted scenario on a simulated cluster."""
 
 from pathlib import Path
 from typing import Any
@@ -6,14 +6,17 @@ from typing import Any
 from tests.simulation.cluster import SimCluster, SimNode, run_simulated
 
 
-def play(seed: int, folder: Path, story, **members: Any):
-    """What `story` returns about a new cluster, of which no node may end by itself. `members`: see `SimCluster`."""
+def run_scenario(seed: int, folder: Path, scenario, **options: Any):
+    """Create a simulated cluster, run `scenario` on it and return the result. `options` are passed to `SimCluster`.
+
+    Raises AssertionError if a node fails unexpectedly.
+    """
 
     async def work():
-        cluster = SimCluster(seed, folder, **members)
+        cluster = SimCluster(seed, folder, **options)
         await cluster.found()
         try:
-            result = await story(cluster)
+            result = await scenario(cluster)
             cluster.check_failures()
             return result
         finally:
@@ -22,7 +25,7 @@ def play(seed: int, folder: Path, story, **members: Any):
     return run_simulated(seed, work)[0]
 
 
-async def store(cluster: SimCluster, place: SimNode, first: int, count: int) -> None:
-    """Keys with their numbers as content."""
+async def store(cluster: SimCluster, node: SimNode, first: int, count: int) -> None:
+    """Store `count` keys through `node`, numbered from `first`. Each contains its number."""
     for number in range(first, first + count):
-        await cluster.ask(place, place.ready.store(f"key {number}", b"%d" % number))
+        await cluster.ask(node, node.ready.store(f"key {number}", b"%d" % number))

@@ -1,9 +1,9 @@
-"""Many seeds of the simulation, on all cores of this machine; what they found is told at the end.
+"""Run many seeds of the cluster simulation on all CPU cores, and report the failures.
 
-python -m tests.simulation.seeds 7                          one seed, with its trace and what it was like
-python -m tests.simulation.seeds 1-20000 --log seeds.txt    those that `seeds.txt` does not name yet
+    python -m tests.simulation.seeds 7                          run one seed and print its trace and statistics
+    python -m tests.simulation.seeds 1-20000 --log seeds.txt    run the seeds that `seeds.txt` does not list yet
 
-The exit code is 1 when a seed fails.
+The exit code is 1 if a seed fails.
 """
 
 import argparse
@@ -25,74 +25,87 @@ from tests.simulation.attacks import attack
 from tests.simulation.simulation import simulate
 
 _FAILURES = (AssertionError, DfsError, ExceptionGroup, RuntimeError, LookupError, TypeError, ValueError, OSError)
-_EVERY = 100  # seeds between two lines of progress
-_SEEDS_OF_A_PROCESS = 50  # then another takes its place: nothing that leaks adds up
+_PROGRESS_EVERY = 100  # seeds between two progress lines
+_SEEDS_PER_PROCESS = 50  # then the process is replaced, so that leaks do not accumulate
 
 
 @dataclass(frozen=True, slots=True)
-class Tried:
-    """What became of one seed."""
+class SeedResult:
+    """The result of running one seed."""
 
     seed: int
-    wrong: str  # empty: nothing
+    error: str  # the traceback, or empty if the seed passed
     cpu_s: float
-    told: str = ""
+    details: str = ""
 
 
-def try_seed(seed: int, storm_s: float | None = None, *, attacked: bool = False) -> Tried:
-    """Run it, whatever comes of it: the other seeds are run all the same. `attacked`: with `attacks.attack`."""
+def try_seed(seed: int, fault_phase_s: float | None = None, *, with_attacker: bool = False) -> SeedResult:
+    """Run one seed and return a failure instead of raising it. `with_attacker` runs `attacks.attack` instead."""
     began = time.process_time()
     try:
-        if attacked:
+        if with_attacker:
             trace = attack(seed)
-            return Tried(seed, "", time.process_time() - began, trace[:16])
-        figures, trace = simulate(seed, storm_s=storm_s)
+            return SeedResult(seed, "", time.process_time() - began, trace[:16])
+        stats, trace = simulate(seed, fault_phase_s=fault_phase_s)
     except _FAILURES:
-        return Tried(seed, traceback.format_exc(), time.process_time() - began)
-    return Tried(seed, "", time.process_time() - began, f"{trace[:16]} {figures}")
+        return SeedResult(seed, traceback.format_exc(), time.process_time() - began)
+    return SeedResult(seed, "", time.process_time() - began, f"{trace[:16]} {stats}")
 
 
-def _begin() -> None:
-    """In each process. What it has imported stays to the end: no garbage is looked for there."""
+def _init_worker() -> None:
+    """Initialize a worker process: disable logging, and exempt imported modules from Python's garbage collector."""
     logging.disable()
     gc.freeze()
 
 
-def on_cores(seeds: Iterable[int], *, storm_s: float | None, cores: int, attacked: bool = False) -> Iterator[Tried]:
-    """What `try_seed` says of each, as they come."""
-    # Not forked: a seed must mean the same in whichever process it runs.
+def run_in_processes(
+    seeds: Iterable[int], *, fault_phase_s: float | None, cores: int, with_attacker: bool = False
+) -> Iterator[SeedResult]:
+    """Run `seeds` in `cores` processes and yield the results in order of completion."""
+    # Spawn instead of fork: a seed must give the same run in every process.
     context = multiprocessing.get_context("spawn")
-    with context.Pool(cores, initializer=_begin, maxtasksperchild=_SEEDS_OF_A_PROCESS) as pool:
-        yield from pool.imap_unordered(partial(try_seed, storm_s=storm_s, attacked=attacked), seeds)
+    with context.Pool(cores, initializer=_init_worker, maxtasksperchild=_SEEDS_PER_PROCESS) as pool:
+        yield from pool.imap_unordered(
+            partial(try_seed, fault_phase_s=fault_phase_s, with_attacker=with_attacker), seeds
+        )
 
 
 def run(seeds, results, log=None):
-    """Run those that the log does not name yet, and print what comes of it; the seeds that failed, in order."""
+    """Run the seeds that `log` does not list yet and print the results. Return all failed seeds, sorted.
+
+    `results` is a function that runs a list of seeds and yields a `SeedResult` for each.
+    """
     began = time.monotonic()
     cpu_s = 0.0
-    known = _known(log)
+    known = _read_log(log)
     seeds = list(seeds)
     failed = [seed for seed in seeds if known.get(seed) == "failed"]
     left = [seed for seed in seeds if seed not in known]
     count = 0
-    with log.open("a", encoding="utf-8") if log is not None else nullcontext() as kept:
-        for count, tried in enumerate(results(left), 1):
-            cpu_s += tried.cpu_s
-            if kept is not None:
-                print(tried.seed, "failed" if tried.wrong else "passed", f"{tried.cpu_s:.3f}", file=kept, flush=True)
-            if tried.wrong:
-                failed.append(tried.seed)
-                print(f"seed {tried.seed} failed:\n{tried.wrong}", flush=True)
+    with log.open("a", encoding="utf-8") if log is not None else nullcontext() as log_file:
+        for count, result in enumerate(results(left), 1):
+            cpu_s += result.cpu_s
+            if log_file is not None:
+                print(
+                    result.seed,
+                    "failed" if result.error else "passed",
+                    f"{result.cpu_s:.3f}",
+                    file=log_file,
+                    flush=True,
+                )
+            if result.error:
+                failed.append(result.seed)
+                print(f"seed {result.seed} failed:\n{result.error}", flush=True)
             elif len(left) == 1:
-                print(tried.seed, tried.told)
-            if count % _EVERY == 0:
+                print(result.seed, result.details)
+            if count % _PROGRESS_EVERY == 0:
                 print(_summary(count, began, cpu_s, failed), flush=True)
     print(_summary(count, began, cpu_s, failed))
     return sorted(failed)
 
 
-def _known(log: Path | None) -> dict[int, str]:
-    """What an earlier run wrote down."""
+def _read_log(log: Path | None) -> dict[int, str]:
+    """Return "passed" or "failed" for each seed that an earlier run recorded in `log`."""
     if log is None or not log.exists():
         return {}
     lines = [line.split() for line in log.read_text(encoding="utf-8").splitlines()]
@@ -101,21 +114,23 @@ def _known(log: Path | None) -> dict[int, str]:
 
 def _summary(count: int, began: float, cpu_s: float, failed: list[int]) -> str:
     took_s = time.monotonic() - began
-    told = f"failed: {sorted(failed)}" if failed else "none failed"
-    return f"{count} seeds in {took_s:.0f} s, {cpu_s:.0f} s of processor time; {told}"
+    outcome = f"failed: {sorted(failed)}" if failed else "none failed"
+    return f"{count} seeds in {took_s:.0f} s, {cpu_s:.0f} s of CPU time; {outcome}"
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.simulation.seeds")
-    parser.add_argument("seeds", help="a seed, or the first and the last of many: 1-20000")
-    parser.add_argument("--storm", type=float, metavar="SECONDS", help="how long things go wrong, in virtual time")
-    parser.add_argument("--attack", action="store_true", help="random orders of an attacker, instead of bad luck")
+    parser.add_argument("seeds", help="a seed, or a range such as 1-20000")
+    parser.add_argument("--storm", type=float, metavar="SECONDS", help="duration of the faults, in virtual time")
+    parser.add_argument("--attack", action="store_true", help="simulate an attacker's requests instead of faults")
     parser.add_argument("--cores", type=int, default=os.cpu_count() or 1)
-    parser.add_argument("--log", type=Path, metavar="FILE", help="write down what passed; that is not run again")
-    chosen = parser.parse_args()
-    first, _, last = chosen.seeds.partition("-")
-    results = partial(on_cores, storm_s=chosen.storm, cores=chosen.cores, attacked=chosen.attack)
-    return bool(run(range(int(first), int(last or first) + 1), results, chosen.log))
+    parser.add_argument("--log", type=Path, metavar="FILE", help="record results here and skip recorded seeds")
+    arguments = parser.parse_args()
+    first, _, last = arguments.seeds.partition("-")
+    results = partial(
+        run_in_processes, fault_phase_s=arguments.storm, cores=arguments.cores, with_attacker=arguments.attack
+    )
+    return bool(run(range(int(first), int(last or first) + 1), results, arguments.log))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The virtual loop, a simulated cluster and the nodes that join it."""
+"""Tests of the simulation harness: `SimCluster`, joining nodes, and `VirtualLoop`."""
 
 import asyncio
 import subprocess
@@ -15,23 +15,25 @@ from dfs_core.errors import NoMajority
 from dfs_core.server.api.keys import catch_up_with_retries
 from tests.simulation.cluster import NodeDied, SimCluster
 from tests.simulation.loop import OWNER, Deadlock, Livelock, RealWorldRefused, VirtualLoop
-from tests.simulation.scenarios import play
+from tests.simulation.scenarios import run_scenario
 
 CONTENT = Random(1).randbytes(205_000)  # four chunks
 
 
-def test_a_slow_line_carries_each_chunk_once(tmp_path):
+def test_a_slow_link_carries_each_chunk_once(tmp_path):
     async def work(cluster: SimCluster) -> None:
         first, *others = cluster.nodes
-        mesh, far = first.ready.context.peers, [place.node_id for place in others]
+        mesh, peers = first.ready.context.peers, [node.node_id for node in others]
         cluster.network.set_weather(delay_s=(0.02, 0.021))
-        await cluster.until(lambda: min(map(mesh.distance_s, far)) > 0.04, "the distance is known", 60.0)
-        before = sum(mesh.status(node).sent_bytes for node in far)
+        await cluster.until(lambda: min(map(mesh.distance_s, peers)) > 0.04, "the latency is measured", 60.0)
+        before = sum(mesh.status(peer).sent_bytes for peer in peers)
         await cluster.ask(first, first.ready.store("key", CONTENT))
-        assert sum(mesh.status(node).sent_bytes for node in far) - before < 1.5 * len(CONTENT)
-        await cluster.until(lambda: all(len(place.store.chunks) == 4 for place in cluster.nodes), "all have it", 60.0)
+        assert sum(mesh.status(peer).sent_bytes for peer in peers) - before < 1.5 * len(CONTENT)
+        await cluster.until(
+            lambda: all(len(node.store.chunks) == 4 for node in cluster.nodes), "all nodes have the chunks", 60.0
+        )
 
-    play(5, tmp_path, work)
+    run_scenario(5, tmp_path, work)
 
 
 @pytest.mark.parametrize("silently", [True, False])
@@ -48,11 +50,11 @@ def test_a_restarted_node_keeps_its_copies_and_gets_missing_ones(tmp_path, silen
         for key, content in (("before", CONTENT), ("meanwhile", CONTENT[::-1])):
             assert await cluster.ask(first, first.ready.retrieve(key)) == content
 
-    play(5, tmp_path, work)
+    run_scenario(5, tmp_path, work)
 
 
 async def never_run() -> None:
-    raise AssertionError("a dead node was asked")
+    raise AssertionError("a dead node ran a request")
 
 
 def test_a_request_to_a_killed_node_raises_an_error(tmp_path):
@@ -64,17 +66,17 @@ def test_a_request_to_a_killed_node_raises_an_error(tmp_path):
         with pytest.raises(NodeDied):
             await store
 
-    play(5, tmp_path, work)
+    run_scenario(5, tmp_path, work)
 
 
 def test_a_read_waits_for_the_next_leader_if_the_last_one_loses_power(tmp_path):
     async def work(cluster: SimCluster) -> None:
-        (leader,) = (place for place in cluster.nodes if place.ready.full.consensus.leads)
-        reader = next(place for place in cluster.nodes if place is not leader)
+        (leader,) = (node for node in cluster.nodes if node.ready.full.consensus.leads)
+        reader = next(node for node in cluster.nodes if node is not leader)
         await cluster.kill(leader, silently=True)
         assert await cluster.ask(reader, catch_up_with_retries(reader.ready.full.consensus))
 
-    play(5, tmp_path, work)
+    run_scenario(5, tmp_path, work)
 
 
 def test_a_failed_node_fails_the_run(tmp_path):
@@ -84,11 +86,11 @@ def test_a_failed_node_fails_the_run(tmp_path):
         await cluster.until(lambda: consensus.leads, "it leads", 30.0)
         only.ready.full.log.close()
         consensus.append([])
-        with pytest.raises(AssertionError, match="node 1 failed by itself"):
+        with pytest.raises(AssertionError, match="node 1 failed unexpectedly"):
             await cluster.until(lambda: False, "it fails", 100.0)
         only.failure = None
 
-    play(5, tmp_path, work, nodes=1)
+    run_scenario(5, tmp_path, work, nodes=1)
 
 
 def test_a_condition_that_is_not_met_in_time_is_named(tmp_path):
@@ -96,7 +98,7 @@ def test_a_condition_that_is_not_met_in_time_is_named(tmp_path):
         with pytest.raises(AssertionError, match="not within 3 virtual seconds: pigs fly"):
             await cluster.until(lambda: False, "pigs fly", 3.0)
 
-    play(5, tmp_path, work, nodes=1)
+    run_scenario(5, tmp_path, work, nodes=1)
 
 
 def test_joining_can_be_repeated_with_the_same_invitation(tmp_path):
@@ -105,20 +107,20 @@ def test_joining_can_be_repeated_with_the_same_invitation(tmp_path):
         newcomer = cluster.invite(first, "vault")
         await cluster.kill(second, silently=False)
         with pytest.raises(NoMajority):
-            await cluster.take_in(newcomer)
+            await cluster.admit(newcomer)
         await cluster.kill(first, silently=False)
         with pytest.raises(NodeDied):
-            await cluster.take_in(newcomer)
-        for place in (first, second):
-            await cluster.start(place)
-        await cluster.until(lambda: first.ready.full.consensus.leader is not None, "somebody leads", 10.0)
-        await cluster.take_in(newcomer)
-        assert [place.number for place in cluster.nodes] == [1, 2, 3]
+            await cluster.admit(newcomer)
+        for node in (first, second):
+            await cluster.start(node)
+        await cluster.until(lambda: first.ready.full.consensus.leader is not None, "there is a leader", 10.0)
+        await cluster.admit(newcomer)
+        assert [node.number for node in cluster.nodes] == [1, 2, 3]
         assert cluster.nodes[2].is_vault
         members = first.ready.full.catalog.layout().members
-        assert sorted(member.node for member in members) == sorted(place.node_id for place in cluster.nodes)
+        assert sorted(member.node for member in members) == sorted(node.node_id for node in cluster.nodes)
 
-    play(1, tmp_path, work, nodes=2)
+    run_scenario(1, tmp_path, work, nodes=2)
 
 
 def run(work, **settings: Any):
@@ -128,14 +130,14 @@ def run(work, **settings: Any):
 
 def test_timers_run_in_the_order_of_their_times_without_waiting():
     async def work(loop: VirtualLoop) -> list[float]:
-        heard: list[float] = []
+        events: list[float] = []
 
         async def sleeper(seconds: float) -> None:
             await asyncio.sleep(seconds)
-            heard.append(loop.time())
+            events.append(loop.time())
 
         await asyncio.gather(*(sleeper(seconds) for seconds in (60 * 86400, 1.0, 2.0)))
-        return heard
+        return events
 
     assert run(work) == pytest.approx([1.0, 2.0, 60 * 86400])
 
@@ -160,7 +162,7 @@ def test_a_timer_never_runs_early_because_of_rounding():
     run(work)
 
 
-def test_a_deadlock_is_reported_at_once_with_the_waiting_task():
+def test_a_deadlock_is_reported_immediately_with_the_waiting_task():
     async def work(loop: VirtualLoop) -> None:
         async def reader() -> None:
             await loop.create_future()
@@ -180,7 +182,7 @@ def test_a_livelock_is_reported_with_the_busy_task():
         run(work)
 
 
-def test_a_blocking_call_without_a_delay_runs_at_once_in_this_thread():
+def test_a_blocking_call_without_a_delay_runs_immediately_in_this_thread():
     async def work(loop: VirtualLoop) -> tuple[int, float]:
         return await asyncio.to_thread(threading.get_ident), loop.time()
 
@@ -213,13 +215,13 @@ def test_an_exception_of_a_blocking_call_reaches_its_caller():
 
 def test_the_seed_decides_the_order_of_simultaneous_callbacks():
     async def work(loop: VirtualLoop) -> str:
-        heard: list[str] = []
+        events: list[str] = []
 
         async def say(word: str) -> None:
-            heard.append(word)
+            events.append(word)
 
         await asyncio.gather(*(say(word) for word in "abcdefgh"))
-        return "".join(heard)
+        return "".join(events)
 
     assert run(work) == "abcdefgh"
     orders = [run(work, random=Random(seed)) for seed in range(5)]
@@ -251,11 +253,11 @@ def test_only_equal_runs_have_equal_traces():
 
 def test_killing_an_owner_ends_only_its_tasks_and_their_children():
     async def work(loop: VirtualLoop) -> list[str]:
-        heard: list[str] = []
+        events: list[str] = []
 
         async def child(name: str) -> None:
             await asyncio.sleep(1)
-            heard.append(name)
+            events.append(name)
 
         async def parent(name: str) -> None:
             await asyncio.gather(asyncio.create_task(child(f"child of {name}")), child(name))
@@ -268,7 +270,7 @@ def test_killing_an_owner_ends_only_its_tasks_and_their_children():
         await loop.kill("first")
         assert not loop.tasks_of("first") and len(loop.tasks_of("second")) == 3
         await asyncio.sleep(1)
-        return sorted(heard)
+        return sorted(events)
 
     assert run(work) == ["child of second", "second"]
 

@@ -1,9 +1,9 @@
-"""The Raft core under random faults: every guarantee is checked at every step.
+"""Test the Raft core under random faults, checking every guarantee at every step.
 
-A failing seed is in the test's name; `tests.simulation.raft_chaos.run(seed)` repeats it. More seeds:
+A failure message names its seed, and `tests.simulation.raft_chaos.run` repeats it. To run more seeds:
 `DFS_RAFT_SEEDS=5000 pytest tests/simulation/test_raft.py`.
 
-The disks, networks and checks of the simulation are tested here, too.
+This file also tests the simulation's own disks, network and checks.
 """
 
 import os
@@ -30,31 +30,31 @@ from tests.simulation.raft_chaos import RaftChaos, run
 from tests.simulation.raft_cluster import Disk, NotReached, RaftChecks, RaftCluster, RaftViolation
 
 SEEDS = int(os.environ.get("DFS_RAFT_SEEDS", "40"))
-SEEDS_A_TEST = 20
+SEEDS_PER_TEST = 20
 
 
-@pytest.mark.parametrize("first", range(0, SEEDS, SEEDS_A_TEST))
+@pytest.mark.parametrize("first", range(0, SEEDS, SEEDS_PER_TEST))
 def test_no_guarantee_is_broken_by_random_faults(first):
-    for seed in range(first, min(first + SEEDS_A_TEST, SEEDS)):
+    for seed in range(first, min(first + SEEDS_PER_TEST, SEEDS)):
         try:
-            run(seed, damages=seed % 2 == 1, misjudges=seed % 4 > 1, passes=seed % 3 > 0)
+            run(seed, damages=seed % 2 == 1, wrong_latencies=seed % 4 > 1, forwarding=seed % 3 > 0)
         except AssertionError as error:
             raise AssertionError(f"seed {seed}: {error}") from error
 
 
 def test_random_runs_have_faults_and_useful_work():
-    outcomes = [run(seed, passes=True) for seed in range(12)]
+    outcomes = [run(seed, forwarding=True) for seed in range(12)]
     assert sum(outcome.acknowledged for outcome in outcomes) > 120
     assert sum(outcome.reads_confirmed for outcome in outcomes) > 40
     assert sum(outcome.terms for outcome in outcomes) > 60
     assert sum(outcome.configurations for outcome in outcomes) > 8
     assert sum(outcome.fetches for outcome in outcomes) > 40
-    assert sum(outcome.passed for outcome in outcomes) > 10
+    assert sum(outcome.forwarded for outcome in outcomes) > 10
 
 
 def test_a_seed_gives_the_same_trace_in_every_process():
     program = "from tests.simulation.raft_chaos import run; print([run(seed).trace for seed in range(5)])"
-    # This process has another hash seed.
+    # The subprocess gets a different hash seed from this process.
     environment = {**os.environ, "PYTHONHASHSEED": "1", "PYTHONPATH": os.pathsep.join(sys.path)}
     there = subprocess.check_output([sys.executable, "-c", program], env=environment, text=True, timeout=60)
     here = [run(seed).trace for seed in range(5)]
@@ -62,7 +62,7 @@ def test_a_seed_gives_the_same_trace_in_every_process():
     assert len(set(here)) == 5
 
 
-# The seed decides everything, and a run ends without faults.
+# The seed determines the whole run, and the cluster converges after the faults.
 
 
 def test_seeds_differ_in_faults_and_cluster_size():
@@ -74,7 +74,7 @@ def test_seeds_differ_in_faults_and_cluster_size():
 def test_all_members_have_the_same_log_at_the_end_of_a_run():
     chaos = RaftChaos(3)
     outcome = chaos.run()
-    assert chaos.is_level()
+    assert chaos.has_converged()
     assert outcome.acknowledged > 0
     assert {node.applied for node in chaos.members()} == {len(chaos.cluster.checks.applied)}
 
@@ -85,7 +85,7 @@ def test_no_progress_after_the_faults_is_a_violation():
     for node in chaos.cluster.nodes.values():
         chaos.cluster.isolate(node)
     with pytest.raises(RaftViolation, match="no progress"):
-        chaos.calm_down()
+        chaos.heal_and_check()
 
 
 # The simulated network, disks and clocks.
@@ -126,7 +126,7 @@ def test_a_command_is_acknowledged_once_it_is_applied_where_it_was_proposed(clus
 
 def test_a_crash_loses_unfinished_writes_only(cluster):
     leader = cluster.leader()
-    cluster.weather.write_s_max = 10.0
+    cluster.conditions.write_s_max = 10.0
     durable = len(leader.disk.log)
     for word in (b"one", b"two", b"three"):
         cluster.propose(leader, word)
@@ -152,7 +152,7 @@ def test_a_paused_node_does_nothing_and_then_catches_up(cluster):
     cluster.pause(leader, 2.0)
     cluster.run_for(1.5)
     assert cluster.core(leader).role is Role.LEADER
-    assert len(cluster.leaders()) == 2, "the others went on, and it does not know yet"
+    assert len(cluster.leaders()) == 2, "the paused leader does not know about its successor yet"
     cluster.run_for(1.0)
     assert len(cluster.leaders()) == 1
 
@@ -162,7 +162,7 @@ def test_waiting_for_a_condition_ends_at_the_time_limit(cluster):
         cluster.run_until(lambda: False, limit_s=1.0)
 
 
-# A simulated disk whose log was truncated.
+# A simulated disk whose log was compacted.
 
 
 VOTING = Configuration.of([b"a" * 32])
@@ -174,7 +174,7 @@ def disk() -> Disk:
     return Disk(log=entries, applied=5)
 
 
-def test_a_truncated_log_keeps_the_term_and_the_voters_before_it():
+def test_a_compacted_log_keeps_the_term_and_the_voters_at_its_start():
     cut = disk()
     cut.cut_to(3)
     cut.cut_to(1)
@@ -192,7 +192,7 @@ def test_a_snapshot_replaces_the_whole_log_or_its_start(term, keeps, left):
     assert (installed.cut, installed.cut_term, len(installed.log)) == (3, term, left)
 
 
-def test_a_log_without_applied_entries_is_refused_at_start():
+def test_a_log_compacted_beyond_the_applied_index_is_refused_at_start():
     broken = disk()
     broken.applied = 2
     broken.cut_to(3)
@@ -200,7 +200,7 @@ def test_a_log_without_applied_entries_is_refused_at_start():
         broken.start()
 
 
-# The checks notice every kind of violation.
+# The checks detect every kind of violation.
 
 
 A, B = b"a" * 32, b"b" * 32
@@ -218,7 +218,7 @@ def applied_and_acknowledged(checks: RaftChecks) -> None:
 
 
 VIOLATIONS: dict[str, tuple[Callable[[RaftChecks], object], Callable[[RaftChecks], object]]] = {
-    # the promise: what is seen, and what must not be seen after that
+    # pattern of the message: (a valid observation, a later observation that conflicts with it)
     "election safety": (lambda it: it.saw_leader(A, 3, log()), lambda it: it.saw_leader(B, 3, log())),
     "leader completeness": (lambda it: it.saw_committed(2, log(1, 2)), lambda it: it.saw_leader(B, 5, log(1, 3))),
     "log matching": (lambda it: it.saw_entry(TEA, 0), lambda it: it.saw_entry(MILK, 0)),
@@ -233,10 +233,10 @@ VIOLATIONS: dict[str, tuple[Callable[[RaftChecks], object], Callable[[RaftChecks
 }
 
 
-@pytest.mark.parametrize("promise", VIOLATIONS)
-def test_a_broken_promise_is_a_violation(promise):
+@pytest.mark.parametrize("message", VIOLATIONS)
+def test_a_broken_guarantee_is_a_violation(message):
     checks = RaftChecks()
-    seen, wrong = VIOLATIONS[promise]
+    seen, wrong = VIOLATIONS[message]
     seen(checks)
-    with pytest.raises(RaftViolation, match=promise):
+    with pytest.raises(RaftViolation, match=message):
         wrong(checks)

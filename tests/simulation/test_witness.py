@@ -1,4 +1,4 @@
-"""With a witness, one of two full nodes may be lost for ever, at any moment, and no acknowledged command is."""
+"""With a witness, losing one of two full nodes permanently, at any time, loses no acknowledged command."""
 
 from random import Random
 
@@ -7,14 +7,14 @@ import pytest
 from dfs_core.model.raft_types import Configuration
 from dfs_core.model.raft_witness import shared_position
 from tests.simulation.raft_cluster import RaftCluster, RaftViolation, node_id
-from tests.simulation.raft_witness import ONLY_COMMITTED, ROOMY, RULES, WitnessChaos, WitnessCluster
+from tests.simulation.raft_witness import ONLY_COMMITTED, RULES, UNLIMITED, WitnessChaos, WitnessCluster
 
 SEEDS = range(40)
 VOTERS = [node_id(number) for number in (1, 2, 3)]
 
 
 def test_nothing_acknowledged_is_lost_with_one_of_two_full_nodes():
-    assert sum(WitnessChaos(seed).run() for seed in SEEDS[:20]) > 20 * 20, "the runs are not empty"
+    assert sum(WitnessChaos(seed).run() for seed in SEEDS[:20]) > 20 * 20, "the runs must do useful work"
 
 
 @pytest.mark.parametrize("rule", [rule for rule in RULES if rule != ONLY_COMMITTED])
@@ -24,8 +24,8 @@ def test_without_each_rule_of_the_witness_some_seed_loses_a_command_or_stops(rul
             WitnessChaos(seed, without=rule).run()
 
 
-def other_entries_of_a_later_leader(without: str) -> None:
-    """A full node has entries that nobody else has, and loses power. The other one is lost for ever later."""
+def replace_uncommitted_entries(without: str) -> None:
+    """One full node crashes with uncommitted entries. The other replaces them as leader, then is lost permanently."""
     cluster = WitnessCluster(Random(1), without)
     first, second = cluster.full
     cluster.run_until(lambda: first in cluster.leaders() or second in cluster.leaders())
@@ -33,50 +33,50 @@ def other_entries_of_a_later_leader(without: str) -> None:
         first, second = second, first
     cluster.propose(first, b"of both")
     cluster.run_for(0.1)
-    cluster.weather.cut = {(first.id, second.id)}
-    cluster.entries_max = 0  # the witness takes none, but still hears its leader
+    cluster.conditions.cut = {(first.id, second.id)}
+    cluster.entries_max = 0  # the witness accepts no entries, but still gets heartbeats
     for _ in range(10):
         cluster.propose(first, b"of one")
     cluster.run_for(0.02)
-    cluster.look_after()
+    cluster.maintain_witness()
     cluster.run_for(0.02)
     cluster.crash(first, len(first.writes))
-    cluster.entries_max = ROOMY
+    cluster.entries_max = UNLIMITED
     cluster.run_until(lambda: second in cluster.leaders())
     for _ in range(20):
         cluster.propose(second, b"acknowledged")
     cluster.run_until(lambda: len(cluster.checks.acknowledged) > 20)
-    cluster.look_after()
+    cluster.maintain_witness()
     cluster.run_for(0.1)
     cluster.crash(second)
     cluster.heal()
     cluster.start(first)
 
-    def goes_on() -> bool:
-        cluster.look_after()
+    def makes_progress() -> bool:
+        cluster.maintain_witness()
         return first in cluster.leaders() and first.applied >= cluster.checks.acknowledged_index
 
     for _ in range(100):
         cluster.run_for(0.1)
-        if goes_on():
+        if makes_progress():
             return
-    raise RaftViolation("the witness has forgotten what the first one lacks")
+    raise RaftViolation("the witness has discarded entries that the first node lacks")
 
 
-def test_entries_that_a_later_leader_replaced_do_not_count_as_those_that_it_committed():
-    other_entries_of_a_later_leader("")
-    with pytest.raises(RaftViolation, match="has forgotten"):
-        other_entries_of_a_later_leader(ONLY_COMMITTED)
+def test_uncommitted_entries_do_not_let_the_witness_discard_their_replacements():
+    replace_uncommitted_entries("")
+    with pytest.raises(RaftViolation, match="has discarded"):
+        replace_uncommitted_entries(ONLY_COMMITTED)
 
 
 @pytest.mark.parametrize("votes", [True, False])
-def test_a_witness_begins_behind_what_a_full_node_lacks_only_if_it_votes(votes):
+def test_a_witness_skips_compacted_entries_only_if_it_votes(votes):
     cluster = RaftCluster(Random(1), voters=3, others=1)
     leader = cluster.leader()
     away, witness = (node for node in list(cluster.nodes.values())[:3] if node is not leader)
     new = cluster.nodes[node_id(4)]
     lacking = witness if votes else new
-    lacking.fetching = True  # it asks for no snapshot of a catalog
+    lacking.fetching = True  # keeps it from requesting a catalog snapshot
     shared = leader.raft.last_index if leader.raft else 0
     cluster.isolate(witness if votes else away)
     for _ in range(30):
@@ -84,12 +84,12 @@ def test_a_witness_begins_behind_what_a_full_node_lacks_only_if_it_votes(votes):
     cluster.run_until(lambda: leader.applied > shared + 29)
     cluster.checkpoint(leader)
     cluster.compact(leader, 0)
-    if votes:  # the other full node has all this, and is lost
+    if votes:  # the other full node has all these entries, and then crashes
         cluster.heal()
         cluster.crash(away)
-    else:  # the other full node lacks it, and only the old witness has it
+    else:  # the other full node lacks these entries, and only the old witness has them
         cluster.act(leader, lambda raft, now: raft.change_configuration(Configuration.of(VOTERS, [new.id]), now))
     cluster.run_for(0.2)
-    place = shared_position(cluster.core(leader), {leader.id, away.id}, lacking.id)
-    begins = 0 if place is None else place.index
+    position = shared_position(cluster.core(leader), {leader.id, away.id}, lacking.id)
+    begins = 0 if position is None else position.index
     assert begins == cluster.core(leader).first_index - 1 if votes else begins <= shared

@@ -1,4 +1,4 @@
-"""python -m tests.thrash [SECONDS [SEED…]]: thrash real nodes; exit code 1 when something does not hold."""
+"""Run the thrasher on real nodes: `python -m tests.thrash [SECONDS [SEED…]]`. The exit code is 1 if a check fails."""
 
 import asyncio
 import sys
@@ -13,24 +13,24 @@ from tests.thrash.storm import Thrash
 
 def main() -> int:
     if not may_read_proc():
-        print("the thrasher asks Linux's /proc who opened a connection; it does not run here", file=sys.stderr)
+        print("the thrasher needs Linux's /proc to find the process that opened a connection", file=sys.stderr)
         return 2
-    storm_s = float(sys.argv[1]) if len(sys.argv) > 1 else 300.0
+    fault_phase_s = float(sys.argv[1]) if len(sys.argv) > 1 else 300.0
     failed = []
     for seed in [int(text) for text in sys.argv[2:]] or [1]:
         began = time.monotonic()
 
-        def say(text: str, began: float = began) -> None:
+        def report(text: str, began: float = began) -> None:
             print(f"  {time.monotonic() - began:6.1f} s  {text}", flush=True)
 
         with tempfile.TemporaryDirectory(prefix="dfs-thrash-") as folder:
             try:
-                figures = asyncio.run(Thrash(Path(folder), seed, say).run(storm_s))
+                stats = asyncio.run(Thrash(Path(folder), seed, report).run(fault_phase_s))
             except (AssertionError, ExceptionGroup):
                 failed.append(seed)
                 traceback.print_exc()
             else:
-                print(f"seed {seed}: {figures}", flush=True)
+                print(f"seed {seed}: {stats}", flush=True)
     print(f"failed: {failed}" if failed else "nothing was lost")
     return bool(failed)
 

@@ -1,4 +1,6 @@
-"""Five node processes behind proxies, which can be killed, paused, cut off, filled and given a wrong clock."""
+"""Five real node processes behind TCP proxies, which can be killed, paused, partitioned, and given a full disk or a
+skewed clock.
+"""
 
 import asyncio
 import contextlib
@@ -23,89 +25,89 @@ _UNKNOWN = ""
 
 
 class Proxies:
-    """The proxies of all nodes, and which pairs are cut. Names are the nodes'."""
+    """One TCP proxy for each node, which can block traffic between pairs of nodes. Nodes are identified by name."""
 
     def __init__(self, pids: Callable[[], dict[str, int]]) -> None:
-        """`pids` tells the processes of the nodes that run now."""
+        """`pids` returns the process id of each running node by name."""
         self._pids = pids
         self._cut: set[tuple[str, str]] = set()
-        self._repaired = asyncio.Condition()
+        self._healed = asyncio.Condition()
         self._servers: list[asyncio.Server] = []
-        self._carrying: set[asyncio.Task[None]] = set()
+        self._connections: set[asyncio.Task[None]] = set()
 
     async def open(self, name: str, port: int) -> int:
-        """Start the proxy of the node that listens on `port`; returns the port of the proxy."""
+        """Start a proxy for the node that listens on `port`, and return the proxy's port."""
 
         async def connected(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             task = asyncio.current_task()
             assert task is not None
-            self._carrying.add(task)
+            self._connections.add(task)
             try:
                 await self._serve(name, port, reader, writer)
-            except asyncio.CancelledError:  # the proxies close; asyncio.streams would report it as an error
+            except asyncio.CancelledError:  # the proxies are closing; asyncio.streams would log this as an error
                 writer.transport.abort()
             finally:
-                self._carrying.discard(task)
+                self._connections.discard(task)
 
         server = await asyncio.start_server(connected, "127.0.0.1", 0)
         self._servers.append(server)
         return int(server.sockets[0].getsockname()[1])
 
     def cut(self, source: str, target: str) -> None:
-        """What `source` sends does not reach `target` from now on."""
+        """Hold back everything that `source` sends to `target` until `heal` is called."""
         self._cut.add((source, target))
 
-    async def repair(self) -> None:
-        """Everybody reaches everybody; what was held back arrives."""
+    async def heal(self) -> None:
+        """Unblock all pairs of nodes and deliver the bytes that were held back."""
         self._cut.clear()
-        async with self._repaired:
-            self._repaired.notify_all()
+        async with self._healed:
+            self._healed.notify_all()
 
     async def close(self) -> None:
         for server in self._servers:
             server.close()
-        for task in list(self._carrying):
+        for task in list(self._connections):
             task.cancel()
-        await asyncio.gather(*self._carrying, return_exceptions=True)
+        await asyncio.gather(*self._connections, return_exceptions=True)
 
     async def _serve(self, target: str, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        source = await asyncio.to_thread(self._who, writer.get_extra_info("peername")[1])
+        source = await asyncio.to_thread(self._node_with_port, writer.get_extra_info("peername")[1])
         try:
-            await self._passable(source, target)
+            await self._until_unblocked(source, target)
             inner_reader, inner_writer = await asyncio.open_connection("127.0.0.1", port)
         except OSError:
             writer.transport.abort()
             return
         try:
             async with asyncio.TaskGroup() as group:
-                group.create_task(self._carry(source, target, reader, inner_writer))
-                group.create_task(self._carry(target, source, inner_reader, writer))
+                group.create_task(self._forward(source, target, reader, inner_writer))
+                group.create_task(self._forward(target, source, inner_reader, writer))
         except* (OSError, EOFError):
             pass
         finally:
             writer.transport.abort()
             inner_writer.transport.abort()
 
-    async def _carry(self, source, target, reader, writer):
+    async def _forward(self, source, target, reader, writer):
         while block := await reader.read(_BLOCK_BYTES):
-            await self._passable(source, target)
+            await self._until_unblocked(source, target)
             writer.write(block)
             await writer.drain()
-        raise EOFError  # one side is gone: the connection is
+        raise EOFError  # one side has closed, so close both directions
 
-    async def _passable(self, source: str, target: str) -> None:
-        async with self._repaired:
+    async def _until_unblocked(self, source: str, target: str) -> None:
+        async with self._healed:
             while (source, target) in self._cut:
-                await self._repaired.wait()
+                await self._healed.wait()
 
-    def _who(self, port: int) -> str:
-        """The node that opened the connection whose other end has this port."""
+    def _node_with_port(self, port: int) -> str:
+        """Return the name of the node that opened a connection from the local `port`, or "" if it is unknown."""
         inode = _inode_of(port)
         for name, pid in self._pids().items():
             with contextlib.suppress(OSError):
-                for place in Path(f"/proc/{pid}/fd").iterdir():
+                for descriptor in Path(f"/proc/{pid}/fd").iterdir():
                     with contextlib.suppress(OSError):
-                        if str(place.readlink()) == f"socket:[{inode}]":
+                        if str(descriptor.readlink()) == f"socket:[{inode}]":
                             return name
         return _UNKNOWN
 
@@ -121,17 +123,17 @@ def _inode_of(port: int) -> str:
 
 NODES = 5
 DISK_BYTES = GIB
-SMALL_DISK_BYTES = 160 * MIB  # of the last node: it fills up by itself, and faults fill what is left
-WRONG_CLOCK_S = 86_400.0
+SMALL_DISK_BYTES = 160 * MIB  # the last node's capacity: the workload fills it, and faults fill the rest of the disk
+MAX_SKEW_S = 86_400.0
 READY_WITHIN_S = 60.0
 
 
 @dataclass
 class ThrashNode:
-    """One node: its folder and ports stay, `process` is there while it runs."""
+    """One real node. Its directory and ports survive restarts; `process` is None while it is down."""
 
     name: str
-    folder: Path
+    directory: Path
     port: int
     proxy_port: int = 0
     process: subprocess.Popen[bytes] | None = None
@@ -141,73 +143,78 @@ class ThrashNode:
 
     @property
     def data_dir(self) -> Path:
-        return self.folder / "data"
+        return self.directory / "data"
 
     @property
     def log(self) -> Path:
-        return self.folder / "node.log"
+        return self.directory / "node.log"
 
 
 class ThrashCluster:
-    """Make it, `found` it, thrash it, `close` it: then no process, mount or port is left."""
+    """A cluster of real node processes. Call `create` first; `close` releases all processes, mounts and ports."""
 
-    def __init__(self, root: Path, chances: Random, *, out_after_s: float, asleep_s: float) -> None:
-        """`root` exists and is empty. `asleep_s`: for how long a store may sleep before its commit."""
-        self._random, self._out_after_s, self._asleep_s = chances, out_after_s, asleep_s
-        self.skewed = 0  # nodes that were started with a wrong clock
+    def __init__(self, root: Path, rng: Random, *, out_after_s: float, commit_delay_s: float) -> None:
+        """`root` is an empty directory. `commit_delay_s` is the longest time that an upload stalls before its
+        commit.
+        """
+        self._random, self._out_after_s, self._commit_delay_s = rng, out_after_s, commit_delay_s
+        self.skewed = 0  # how many node starts had a skewed clock
         self._cli = Cli(root)
         self._mounted: list[Path] = []
-        base = draw_base_port()  # not of the seed: a node's port must stay free while it is down
+        base = draw_base_port()  # not from the seed: a node's port must stay free while it is down
         self.nodes: list[ThrashNode] = []
         for number in range(1, NODES + 1):
             port = choose_port(base, {node.port for node in self.nodes})
             self.nodes.append(ThrashNode(f"n{number}", root / f"n{number}", port))
         self.proxies = Proxies(lambda: {node.name: node.process.pid for node in self.nodes if node.process})
 
-    async def found(self) -> None:
-        """All nodes are members, run, and reach each other through the proxies only."""
+    async def create(self) -> None:
+        """Create the cluster and start all nodes. They reach each other only through the proxies."""
         first, *others = self.nodes
         for node in self.nodes:
-            node.folder.mkdir()
+            node.directory.mkdir()
             node.proxy_port = await self.proxies.open(node.name, node.port)
         small = self.nodes[-1]
         self._small_disk(small)
-        room = {node.name: str(SMALL_DISK_BYTES if node is small else DISK_BYTES) for node in self.nodes}
+        capacity = {node.name: str(SMALL_DISK_BYTES if node is small else DISK_BYTES) for node in self.nodes}
         out_after = f"{self._out_after_s:g}s"
-        place = ("--listen", f"127.0.0.1:{first.port}", "--capacity", room[first.name])
-        await self._run(first, "init", *place, "--out-after", out_after)
+        options = ("--listen", f"127.0.0.1:{first.port}", "--capacity", capacity[first.name])
+        await self._run(first, "init", *options, "--out-after", out_after)
         await self.start(first)
-        await asyncio.gather(*(self._join(node, first, room[node.name]) for node in others))
+        await asyncio.gather(*(self._join(node, first, capacity[node.name]) for node in others))
         await self.until_all_linked()
 
-    async def _join(self, node: ThrashNode, inviter: ThrashNode, room: str) -> None:
-        line = (await self._run(inviter, "invite")).decode().split()[-1]
-        await self._run(node, "join", line, "--listen", f"127.0.0.1:{node.port}", "--capacity", room)
+    async def _join(self, node: ThrashNode, inviter: ThrashNode, capacity: str) -> None:
+        invitation = (await self._run(inviter, "invite")).decode().split()[-1]
+        await self._run(node, "join", invitation, "--listen", f"127.0.0.1:{node.port}", "--capacity", capacity)
         await self.start(node)
 
     def _small_disk(self, node: ThrashNode) -> None:
-        """Give the node a disk of its own that can be filled, where this user may mount one."""
+        """Mount a small tmpfs for the node, so that its disk can be filled. Does nothing if this user may not mount."""
         made = subprocess.run(
-            ["mount", "-t", "tmpfs", "-o", f"size={2 * SMALL_DISK_BYTES}", "tmpfs", str(node.folder)],
+            ["mount", "-t", "tmpfs", "-o", f"size={2 * SMALL_DISK_BYTES}", "tmpfs", str(node.directory)],
             capture_output=True,
             check=False,
         )
         if made.returncode == 0:
-            self._mounted.append(node.folder)
+            self._mounted.append(node.directory)
 
     async def _run(self, node: ThrashNode, *arguments: str) -> bytes:
         command = [arguments[0], "--data-dir", str(node.data_dir), *arguments[1:]]
-        proxy = {"DFS_ADVERTISE": f"127.0.0.1:{node.proxy_port}"}  # no other node ever learns its own port
+        proxy = {"DFS_ADVERTISE": f"127.0.0.1:{node.proxy_port}"}  # so that other nodes never learn its real port
         return await asyncio.to_thread(Cli(self._cli.home, proxy).ok, *command)
 
-    # -- life and death
+    # -- starting and stopping nodes
 
     async def start(self, node: ThrashNode) -> None:
-        """Start it with its clock set somewhere, and wait until it is ready. AssertionError: it does not get ready."""
-        wrong_by_s = self._random.choice((0.0, self._random.uniform(-WRONG_CLOCK_S, WRONG_CLOCK_S)))
-        self.skewed += bool(wrong_by_s)
-        ready = node.folder / "ready.json"
-        command = [sys.executable, "-m", "tests.thrash.skewed", str(wrong_by_s), str(self._asleep_s), "node"]
+        """Start `node`, possibly with a skewed clock, and wait until it is ready.
+
+        Raises AssertionError if it exits, and TimeoutError if it does not become ready.
+        """
+        skew_s = self._random.choice((0.0, self._random.uniform(-MAX_SKEW_S, MAX_SKEW_S)))
+        self.skewed += bool(skew_s)
+        ready = node.directory / "ready.json"
+        command = [sys.executable, "-m", "tests.thrash.skewed", str(skew_s), str(self._commit_delay_s), "node"]
         command += ["--data-dir", str(node.data_dir), "--advertise", f"127.0.0.1:{node.proxy_port}"]
         for other in self.nodes:
             if other is not node and other.proxy_port:
@@ -226,19 +233,19 @@ class ThrashCluster:
         process = node.process
         async with asyncio.timeout(READY_WITHIN_S):
             while not (text := ready.read_bytes()).endswith(b"\n"):
-                assert process.poll() is None, f"{node.name} ended by itself: {self.last_words(node)}"
+                assert process.poll() is None, f"{node.name} exited unexpectedly: {self.log_tail(node)}"
                 await asyncio.sleep(0.05)
         node.control = json.loads(text)["control"]
 
     async def kill(self, node: ThrashNode) -> None:
-        """SIGKILL; its process is gone on return."""
+        """Send SIGKILL to the node and wait until its process has exited."""
         process, node.process = node.process, None
         if process is not None:
             process.kill()
             await asyncio.to_thread(process.wait)
 
     def pause(self, node: ThrashNode) -> None:
-        """SIGSTOP: it keeps its sockets and says nothing."""
+        """Send SIGSTOP to the node, so that its sockets stay open but it sends nothing."""
         if node.process is not None:
             node.process.send_signal(signal.SIGSTOP)
             node.paused = True
@@ -249,10 +256,10 @@ class ThrashCluster:
             node.paused = False
 
     def fill(self, node: ThrashNode) -> bool:
-        """Leave nothing of the node's disk. False: it has none of its own."""
-        if node.folder not in self._mounted or node.ballast is not None:
+        """Fill the node's disk completely. Returns False if it has no disk of its own or was already filled."""
+        if node.directory not in self._mounted or node.ballast is not None:
             return False
-        node.ballast = node.folder / "ballast"
+        node.ballast = node.directory / "ballast"
         with contextlib.suppress(OSError), node.ballast.open("wb", buffering=0) as file:
             while file.write(bytes(MIB)):
                 pass
@@ -263,19 +270,19 @@ class ThrashCluster:
             node.ballast.unlink()
             node.ballast = None
 
-    # -- looking
+    # -- inspecting nodes
 
     def check_alive(self) -> None:
-        """AssertionError when a node ended by itself."""
+        """Raise AssertionError if a node has exited unexpectedly."""
         for node in self.nodes:
             code = node.process.poll() if node.process else None
-            assert code is None, f"{node.name} ended by itself with {code}: {self.last_words(node)}"
+            assert code is None, f"{node.name} exited unexpectedly with {code}: {self.log_tail(node)}"
 
-    def last_words(self, node: ThrashNode) -> str:
+    def log_tail(self, node: ThrashNode) -> str:
         return node.log.read_text(errors="replace")[-2000:]
 
     async def until_all_linked(self) -> None:
-        """Every node runs, reaches all others, and knows a leader."""
+        """Wait until every running node reaches all other running nodes and knows a leader."""
         running = [node for node in self.nodes if node.process is not None]
         async with asyncio.timeout(READY_WITHIN_S):
             while not all([await self._linked(node, len(running)) for node in running]):
@@ -294,7 +301,9 @@ class ThrashCluster:
         return set(chunks_on_disk(node.data_dir))
 
     def deleted_elsewhere(self, node: ThrashNode) -> set[str]:
-        """What is on this node's disk and on that of no other one that runs: it was away when they deleted it."""
+        """Return the chunks that `node` has and no other active node has, because they were deleted while it was
+        down.
+        """
         running = [other for other in self.nodes if other is not node and other.process and not other.paused]
         others = (self.chunks_of(other) for other in running)
         return self.chunks_of(node).difference(*others)
@@ -312,11 +321,11 @@ class ThrashCluster:
         for node in self.nodes:
             await self.kill(node)
         await self.proxies.close()
-        for folder in self._mounted:
-            await asyncio.to_thread(subprocess.run, ["umount", str(folder)], capture_output=True, check=True)
+        for directory in self._mounted:
+            await asyncio.to_thread(subprocess.run, ["umount", str(directory)], capture_output=True, check=True)
         self._mounted.clear()
 
 
 def may_read_proc() -> bool:
-    """Whether the proxies can find out who connects."""
+    """Return whether /proc is available, which the proxies need to identify the node that connects."""
     return Path("/proc/net/tcp").exists()

@@ -1,6 +1,6 @@
-"""`dfs-core` as bad luck has it: `python -m tests.thrash.skewed SECONDS SLEEP_S node …`.
+"""Run `dfs-core` with a skewed clock and delayed commits: `python -m tests.thrash.skewed SECONDS SLEEP_S node …`.
 
-The wall clock is SECONDS wrong, and now and then a store sleeps between its last chunk and its commit, up to SLEEP_S.
+The wall clock is off by SECONDS. Occasionally an upload sleeps for up to SLEEP_S between its last chunk and its commit.
 """
 
 import asyncio
@@ -15,30 +15,30 @@ from dfs_core.encoding.commands import AnyCommand, Commit, Outcome
 from dfs_core.errors import ChunksCondemned
 from dfs_core.replication.files.writer import FileWriter
 
-ASLEEP = "asleep between the last chunk and the commit"
-CONDEMNED = "a commit counted on chunks that were condemned meanwhile"
-_ASLEEP_CHANCE = 0.05
+DELAYING = "delaying an upload between its last chunk and its commit"
+CONDEMNED = "a commit was refused because its chunks had been condemned"
+_DELAY_PROBABILITY = 0.05
 _log = logging.getLogger("dfs_core.thrash")
 _real = time.time
 
 
 def skew(by_s: float) -> None:
-    """From here on this process reads a wall clock that is `by_s` off."""
+    """Shift the wall clock of this process by `by_s` seconds."""
     time.time = lambda: _real() + by_s
     SystemClock.wall = lambda self: _real() + by_s
 
 
-def delay_commits(longest_s: float, dice: Random) -> None:
-    """From here on the first store that this process coordinates sleeps before it commits, and others now and then."""
+def delay_commits(longest_s: float, rng: Random) -> None:
+    """Delay the commit of this process's first upload with chunks, and of some later ones, by up to `longest_s`."""
     decide, slept = FileWriter.propose, False
 
     async def delayed(self: FileWriter, command: AnyCommand) -> Outcome:
         nonlocal slept
         chunks = isinstance(command, Commit) and bool(command.pages)
-        if chunks and (not slept or dice.random() < _ASLEEP_CHANCE):
+        if chunks and (not slept or rng.random() < _DELAY_PROBABILITY):
             slept = True
-            _log.info(ASLEEP)
-            await asyncio.sleep(dice.uniform(0.0, longest_s))
+            _log.info(DELAYING)
+            await asyncio.sleep(rng.uniform(0.0, longest_s))
         try:
             return await decide(self, command)
         except ChunksCondemned:

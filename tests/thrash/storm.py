@@ -1,4 +1,4 @@
-"""One thrash: a cluster, its clients, its faults, the figures it reports, and what must hold at the end."""
+"""The thrasher: run clients and random faults against real node processes, then check that no data was lost."""
 
 import asyncio
 import re
@@ -15,29 +15,41 @@ from dfs_core.catalog.query import CatalogReader
 from dfs_core.client import Client, DfsError, KeyNotFound, NoMajority, NotEnoughCopies
 from dfs_core.limits import DEFER_FSYNC_AFTER_BYTES, KIB, MIB
 from tests.thrash.nodes import NODES, ThrashCluster, ThrashNode
-from tests.thrash.skewed import ASLEEP, CONDEMNED
+from tests.thrash.skewed import CONDEMNED, DELAYING
 
-KILLED, PAUSED, PARTED, CUT, FILLED = "killed", "paused", "parted", "cut", "filled"
-SKEWED, SLEPT, COLLECTED = "clocks set wrong", "asleep before a commit", "copies collected"
-AGAIN, CONDEMNED_MEANWHILE = "stores of what nothing referred to", "commits refused for what was condemned"
-LATE = "large files, answered before all copies were synced"
-OUT, OLD_COPIES = "declared out", "returns with copies that the others had deleted"
-WANTED = (KILLED, PAUSED, PARTED, CUT, SKEWED, SLEPT, COLLECTED, AGAIN, LATE, OUT, OLD_COPIES)
-# FILLED too, where one may mount
+KILLED, PAUSED, PARTITIONED, CUT, FILLED = "killed", "paused", "partitioned", "cut", "filled"
+SKEWED, DELAYED, COLLECTED = "skewed clocks", "delayed commits", "copies collected"
+REUSED, COMMIT_REFUSED = "uploads that reused purged chunks", "commits refused for condemned chunks"
+DEFERRED_FSYNC = "large uploads with a deferred fsync"
+OUT, OLD_COPIES = "marked out", "restarts with copies that the others had deleted"
+REQUIRED_EVENTS = (
+    KILLED,
+    PAUSED,
+    PARTITIONED,
+    CUT,
+    SKEWED,
+    DELAYED,
+    COLLECTED,
+    REUSED,
+    DEFERRED_FSYNC,
+    OUT,
+    OLD_COPIES,
+)
+# FILLED is expected too, if the user may mount a file system.
 
-_TOLD = {
-    SLEPT: re.compile(re.escape(ASLEEP)),
-    CONDEMNED_MEANWHILE: re.compile(re.escape(CONDEMNED)),
+_LOG_PATTERNS = {
+    DELAYED: re.compile(re.escape(DELAYING)),
+    COMMIT_REFUSED: re.compile(re.escape(CONDEMNED)),
     COLLECTED: re.compile(r"(\d[\d,]*) chunks without references were deleted"),
     OUT: re.compile(r" as out: "),
 }
 
 
-def told_by(lines: Iterable[str]) -> Counter[str]:
-    """What the lines of a node's log tell of, and how often."""
+def count_log_events(lines: Iterable[str]) -> Counter[str]:
+    """Count the events of each kind in `_LOG_PATTERNS` that the log `lines` report."""
     counted: Counter[str] = Counter()
     for line in lines:
-        for what, pattern in _TOLD.items():
+        for what, pattern in _LOG_PATTERNS.items():
             found = pattern.search(line)
             if found is not None:
                 counted[what] += int(found[1].replace(",", "")) if found.groups() else 1
@@ -45,10 +57,10 @@ def told_by(lines: Iterable[str]) -> Counter[str]:
 
 
 @dataclass
-class Figures:
-    """What was done to a cluster, what happened to it by that, and how it came out."""
+class Stats:
+    """Statistics of one run: the faults and events, the client operations and the recovery times."""
 
-    storm_s: float
+    fault_phase_s: float
     happened: Counter[str] = field(default_factory=Counter)
     acknowledged: int = 0
     failed: int = 0
@@ -58,36 +70,38 @@ class Figures:
     collected_s: float = 0.0
 
     def lacks(self) -> list[str]:
-        """What should have happened by now and has not."""
-        return [what for what in WANTED if not self.happened[what]]
+        """Return the required kinds of events that have not occurred yet."""
+        return [what for what in REQUIRED_EVENTS if not self.happened[what]]
 
     def __str__(self) -> str:
         happened = ", ".join(f"{count} {what}" for what, count in sorted(self.happened.items()))
         return (
-            f"{self.storm_s:.0f} s: {happened}; {self.acknowledged} changes acknowledged, {self.failed} failed, "
+            f"{self.fault_phase_s:.0f} s: {happened}; {self.acknowledged} changes acknowledged, {self.failed} failed, "
             f"{self.read} reads; clean after {self.clean_s:.0f} s; {self.pending_bytes:,} bytes shown as pending, "
             f"gone after {self.collected_s:.0f} s"
         )
 
 
 KEYS_EACH = 12
-ANSWER_WITHIN_S = 150.0  # whatever happens, a client is not left without an answer for longer
+RESPONSE_TIMEOUT_S = 150.0  # a client must get a response within this time, under any faults
 _SIZES = (0, 100, 4 * KIB, 70 * KIB, MIB, MIB + 1, 3 * MIB)
-_LARGE = DEFER_FSYNC_AFTER_BYTES + 8 * MIB  # the last copies of its last chunks are synced after the answer
+_LARGE = DEFER_FSYNC_AFTER_BYTES + 8 * MIB  # large enough that some copies are fsynced after the response
 
 
 @dataclass
 class Key:
-    """One key and what it may hold."""
+    """A key and the set of contents that it may have, given the outcomes of its writes. None means absent."""
 
     name: str
     may_hold: set[bytes | None] = field(default_factory=lambda: {None})
-    told: list[str] = field(default_factory=list)  # what was done to it, and what came of that
+    history: list[str] = field(default_factory=list)  # the writes to this key and their outcomes
 
     def check(self, content: bytes | None, at: str) -> None:
-        """AssertionError, with what was done to the key, when this is not what it holds, read through `at`."""
-        told = "\n".join(self.told[-20:])
-        assert content in self.may_hold, f"{self.name} through {at} is read as {_short(content)}:\n{told}"
+        """Assert that the key may have `content`, which was read through the node `at`. The error lists recent
+        writes.
+        """
+        history = "\n".join(self.history[-20:])
+        assert content in self.may_hold, f"{self.name} through {at} is read as {_short(content)}:\n{history}"
 
     @property
     def certain(self) -> bool:
@@ -95,40 +109,46 @@ class Key:
 
 
 @dataclass(frozen=True)
-class Pace:
-    """How soon a cluster gives up on a node and on what nothing refers to, and how much is done to it."""
+class Timing:
+    """The timing of a run: the cluster's out timeout and GC grace period, the fault rate and the file sizes."""
 
     out_after_s: float
     grace_s: float
     fault_every_s: float
     sizes: tuple[int, ...]
-    large_one_in: int  # stores, after the first
+    large_one_in: int  # one in this many uploads is large, in addition to the first
 
     @classmethod
-    def of(cls, storm_s: float):
-        """Such that a storm so long sees both often. A short one leaves the processor to the tests beside it."""
-        return cls(15.0, 5.0, 1.25, _SIZES, 40) if storm_s >= 60.0 else cls(4.0, 1.0, 0.6, _SIZES[:4], 1000)
+    def for_duration(cls, fault_phase_s: float):
+        """Return a timing with which nodes go out and GC runs often within `fault_phase_s` seconds.
+
+        A short run uses small files, to leave CPU time for tests that run in parallel.
+        """
+        return cls(15.0, 5.0, 1.25, _SIZES, 40) if fault_phase_s >= 60.0 else cls(4.0, 1.0, 0.6, _SIZES[:4], 1000)
 
     @property
     def absent_s(self) -> float:
-        """The first node to be killed stays away for so long: it goes out, and what it holds is collected."""
+        """How long the first killed node stays down: long enough to be marked out and to miss a garbage collection."""
         return 2.0 * self.out_after_s
 
 
 class ThrashClient:
-    """`work` until `stopping`. AssertionError: it was told something that cannot be."""
+    """A client that sends random requests for its own keys until `stopping` is set.
 
-    def __init__(self, name, nodes, random, contents, pace):
-        """`contents` are shared by all."""
-        self._pace = pace
+    `work` raises AssertionError if a download returns impossible content or a request gets no response.
+    """
+
+    def __init__(self, name, nodes, random, contents, timing):
+        """`contents` is shared by all clients, so that several of them store the same bytes."""
+        self._timing = timing
         self._began = time.monotonic()
-        self.at = ""  # the node that was asked last
+        self.at = ""  # the node that got the last request
         self.keys = [Key(f"{name}/{number:02}") for number in range(KEYS_EACH)]
         self._nodes, self._random, self._contents = nodes, random, contents
         self.stopping = False
-        self.acknowledged = self.failed = self.read = self.again = self.large = 0
-        # Else a short storm would have to last until chance has done it.
-        self._begins_large, self._begins_again = name == "c0", name == "c1"
+        self.acknowledged = self.failed = self.read = self.reused = self.large = 0
+        # Force these two cases early, so that a short run need not wait for them to occur by chance.
+        self._begins_large, self._begins_with_reuse = name == "c0", name == "c1"
 
     async def work(self) -> None:
         kinds = (self.store, self.retrieve, self.remove, self.copy, self.store_again)
@@ -137,17 +157,17 @@ class ThrashClient:
             if running:
                 node = self._random.choice(running)
                 kind = self._random.choices(kinds, (6, 6, 2, 2, 1))[0]
-                if self._begins_again and not self.again:
+                if self._begins_with_reuse and not self.reused:
                     kind = self.store_again
                 try:
-                    async with asyncio.timeout(ANSWER_WITHIN_S):
-                        await self._ask(node, kind)
+                    async with asyncio.timeout(RESPONSE_TIMEOUT_S):
+                        await self._request(node, kind)
                 except TimeoutError:
                     if not node.paused:
-                        raise AssertionError(f"{kind.__name__} through {node.name} had no answer") from None
+                        raise AssertionError(f"{kind.__name__} through {node.name} got no response") from None
             await asyncio.sleep(self._random.uniform(0.0, 0.2))
 
-    async def _ask(self, node: ThrashNode, kind: Callable[[Client, Key], Awaitable[None]]) -> None:
+    async def _request(self, node: ThrashNode, kind: Callable[[Client, Key], Awaitable[None]]) -> None:
         certain = [key for key in self.keys if key.certain]
         if not certain:
             return
@@ -161,31 +181,31 @@ class ThrashClient:
             await kind(client, key)
 
     async def _change(self, key: Key, content: bytes | None, work: Awaitable[object], what: str) -> None:
-        """Carry a change out and note what the key may hold from then on."""
+        """Await the write `work`, and update the contents that `key` may have according to its outcome."""
         what = f"{time.monotonic() - self._began:.2f} s, {self.at}: {what} {_short(content)}"
         before = set(key.may_hold)
-        key.may_hold.add(content)  # also if this task is cancelled on the way
+        key.may_hold.add(content)  # added first, in case this task is cancelled
         try:
             await work
-        except (NotEnoughCopies, NoMajority, KeyNotFound) as error:  # nothing was changed, for certain
+        except (NotEnoughCopies, NoMajority, KeyNotFound) as error:  # the key is certainly unchanged
             key.may_hold = before
             self.failed += 1
-            key.told.append(f"not {what}: {error}")
+            key.history.append(f"not {what}: {error}")
         except DfsError as error:
             self.failed += 1
-            key.told.append(f"perhaps {what}: {error}")
+            key.history.append(f"perhaps {what}: {error}")
         else:
-            key.told.append(what)
+            key.history.append(what)
             key.may_hold = {content}
             self.acknowledged += 1
 
     async def store(self, client: Client, key: Key) -> None:
-        """New bytes, or such as somebody stored before."""
+        """Store new random bytes, or content that a client has stored before."""
         if self._contents and self._random.random() < 0.4:
             content = self._random.choice(self._contents)
         else:
-            large = self._random.randrange(self._pace.large_one_in) == 0 or (self._begins_large and not self.large)
-            content = self._random.randbytes(_LARGE if large else self._random.choice(self._pace.sizes))
+            large = self._random.randrange(self._timing.large_one_in) == 0 or (self._begins_large and not self.large)
+            content = self._random.randbytes(_LARGE if large else self._random.choice(self._timing.sizes))
             self._contents.append(content)
             del self._contents[:-20]
         await self._change(key, content, client.store(key.name, content), "stored")
@@ -203,19 +223,19 @@ class ThrashClient:
         await self._change(key, None, client.remove([key.name], purge=purge), "purged" if purge else "removed")
 
     async def store_again(self, client: Client, key: Key) -> None:
-        """Store, purge, and store the same about when it is collected: the second store counts on what is going."""
+        """Store, purge, and store the same content again around the time of its GC, to reuse chunks being deleted."""
         content = self._random.randbytes(70 * KIB)
         await self._change(key, content, client.store(key.name, content), "stored")
         if key.may_hold == {content}:
             await self._change(key, None, client.remove([key.name], purge=True), "purged")
         if key.may_hold != {None}:
             return
-        if self.again:  # the first time it is surely not gone yet
-            await asyncio.sleep(self._random.uniform(0.0, 2.0 * self._pace.grace_s))
+        if self.reused:  # no pause the first time, so that the chunks certainly still exist
+            await asyncio.sleep(self._random.uniform(0.0, 2.0 * self._timing.grace_s))
 
         async def stored() -> None:
             answer = await client.store(key.name, content)
-            self.again += answer.new_chunks < answer.chunks
+            self.reused += answer.new_chunks < answer.chunks
 
         await self._change(key, content, stored(), "stored again")
 
@@ -236,52 +256,60 @@ def _short(content: bytes | None) -> str:
 
 
 CLIENTS = 6
-DOWN_AT_ONCE_MAX = 2  # of five: the log can go on, and sometimes it cannot
+DOWN_AT_ONCE_MAX = 2  # of five nodes; together with partitions, this sometimes leaves no majority
 CLEAN_WITHIN_S = 360.0
 COLLECTED_WITHIN_S = 180.0
-SHOWN_FOR_S = 2.0  # what is to be freed at the end is seen for so long before
-DOOMED = "doomed"  # a key that is purged while the first node that was killed is away
-DOOMED_BYTES = 8 * MIB  # chunks enough that surely some are on that node
-STORM_TIMES_MAX = 10.0  # as long as it was asked for, when something has not happened yet
+FINAL_GRACE_S = 2.0  # the grace period at the end, during which purged bytes are shown as pending
+DOOMED = "doomed"  # a key that is purged while the first killed node is down
+DOOMED_BYTES = 8 * MIB  # enough chunks that some are certainly on that node
+EXTENSION_FACTOR_MAX = 10.0  # the fault phase is extended up to this factor while a required event is missing
 
 
 class Thrash:
-    """`run` it once."""
+    """One run of the thrasher. Call `run` only once."""
 
-    def __init__(self, root: Path, seed: int, say: Callable[[str], None] = lambda text: None) -> None:
-        """`root` exists and is empty. The seed decides what is done, not what comes of it: these are real processes."""
-        self._root, self._seed, self._say = root, seed, say
+    def __init__(self, root: Path, seed: int, report: Callable[[str], None] = lambda text: None) -> None:
+        """`root` is an empty directory. The seed drives the random choices, but real processes are not
+        deterministic.
+        """
+        self._root, self._seed, self._report = root, seed, report
         self._random = Random(f"thrash {seed}")
         self.clients: list[ThrashClient] = []
         self._absent: ThrashNode | None = None
 
-    async def run(self, storm_s: float) -> Figures:
-        """Found, storm, settle, compare, empty. AssertionError: something does not hold."""
-        pace = Pace.of(storm_s)
-        self.figures = Figures(storm_s)
+    async def run(self, fault_phase_s: float) -> Stats:
+        """Create the cluster, inject faults under load, wait for recovery, compare all nodes, and purge everything.
+
+        Raises AssertionError if a check fails.
+        """
+        timing = Timing.for_duration(fault_phase_s)
+        self.stats = Stats(fault_phase_s)
         self.cluster = ThrashCluster(
-            self._root, Random(f"cluster {self._seed}"), out_after_s=pace.out_after_s, asleep_s=2.0 * pace.grace_s
+            self._root,
+            Random(f"cluster {self._seed}"),
+            out_after_s=timing.out_after_s,
+            commit_delay_s=2.0 * timing.grace_s,
         )
         contents: list[bytes] = []
         self.clients = [
-            ThrashClient(f"c{n}", lambda: self.cluster.nodes, Random(f"client {n} {self._seed}"), contents, pace)
+            ThrashClient(f"c{n}", lambda: self.cluster.nodes, Random(f"client {n} {self._seed}"), contents, timing)
             for n in range(CLIENTS)
         ]
         try:
-            await self.cluster.found()
-            await self._set_grace(pace.grace_s)
-            self._say("founded")
-            await self._storm_over_clients(storm_s, pace)
-            figures = self.figures
-            figures.clean_s = await self._until(self._clean, "the cluster is healthy", CLEAN_WITHIN_S)
-            self._say("clean")
+            await self.cluster.create()
+            await self._set_grace(timing.grace_s)
+            self._report("created")
+            await self._run_workload(fault_phase_s, timing)
+            stats = self.stats
+            stats.clean_s = await self._until(self._clean, "the cluster is healthy", CLEAN_WITHIN_S)
+            self._report("clean")
             await self._compare()
-            self._say("compared")
-            await self._set_grace(SHOWN_FOR_S)
-            figures.pending_bytes = await self._remove_everything()
-            figures.collected_s = await self._until(self._collected, "only snapshots are left", COLLECTED_WITHIN_S)
+            self._report("compared")
+            await self._set_grace(FINAL_GRACE_S)
+            stats.pending_bytes = await self._remove_everything()
+            stats.collected_s = await self._until(self._collected, "only snapshots are left", COLLECTED_WITHIN_S)
             self.cluster.check_alive()
-            return figures
+            return stats
         finally:
             await self.cluster.close()
 
@@ -289,24 +317,24 @@ class Thrash:
         async with await Client.connect(self.cluster.nodes[0].control) as client:
             await client.change_setting("grace_ms", int(grace_s * 1000))
 
-    async def _storm_over_clients(self, storm_s: float, pace: Pace) -> None:
-        figures, clients = self.figures, self.clients
+    async def _run_workload(self, fault_phase_s: float, timing: Timing) -> None:
+        stats, clients = self.stats, self.clients
         async with asyncio.TaskGroup() as group:
             for client in clients:
                 group.create_task(client.work())
             content = Random(f"doomed {self._seed}").randbytes(DOOMED_BYTES)
             await self._at_any_node(lambda client: client.store(DOOMED, content))
-            await self._storm(storm_s, pace)
+            await self._inject_faults(fault_phase_s, timing)
             await self._end_faults()
             for client in clients:
                 client.stopping = True
-        figures.acknowledged = sum(client.acknowledged for client in clients)
-        figures.failed = sum(client.failed for client in clients)
-        figures.read = sum(client.read for client in clients)
-        self._look_around()
+        stats.acknowledged = sum(client.acknowledged for client in clients)
+        stats.failed = sum(client.failed for client in clients)
+        stats.read = sum(client.read for client in clients)
+        self._count_events()
 
     async def _at_any_node(self, work: Callable[[Client], Awaitable[object]]) -> None:
-        """Have it done by one of the nodes that are up, whatever it takes: the leader may have just been killed."""
+        """Run `work` on a random active node, retrying on errors, since the leader may just have been killed."""
         async with asyncio.timeout(CLEAN_WITHIN_S):
             while True:
                 try:
@@ -317,73 +345,77 @@ class Thrash:
                 else:
                     return
 
-    def _look_around(self) -> None:
-        happened = self.figures.happened
-        happened |= told_by(self.cluster.log_lines())  # counted from their beginning, so the larger number is it
+    def _count_events(self) -> None:
+        happened = self.stats.happened
+        # The logs are recounted from the start, so keep the larger count.
+        happened |= count_log_events(self.cluster.log_lines())
         happened[SKEWED] = self.cluster.skewed
-        happened[AGAIN] = sum(client.again for client in self.clients)
-        happened[LATE] = sum(client.large for client in self.clients)
+        happened[REUSED] = sum(client.reused for client in self.clients)
+        happened[DEFERRED_FSYNC] = sum(client.large for client in self.clients)
 
-    # -- bad luck
+    # -- faults
 
-    async def _storm(self, storm_s: float, pace: Pace) -> None:
+    async def _inject_faults(self, fault_phase_s: float, timing: Timing) -> None:
         kinds: Sequence[tuple[Callable[[], Awaitable[str]], int]] = (
             (self._kill, 5),
             (self._start, 6),
             (self._pause, 3),
             (self._resume, 4),
-            (self._part, 2),
+            (self._partition, 2),
             (self._cut, 1),
-            (self._repair, 4),
+            (self._heal, 4),
             (self._fill, 1),
             (self._empty_disk, 2),
         )
         faults, weights = zip(*kinds, strict=True)
-        first = [self._pause, self._part, self._cut, *([self._fill] if self.cluster.may_fill else [])]
+        first = [self._pause, self._partition, self._cut, *([self._fill] if self.cluster.may_fill else [])]
         self._random.shuffle(first)
-        first.append(self._kill)  # taken from the end
+        first.append(self._kill)  # the list is used from its end
         began = time.monotonic()
-        while not self._is_over(time.monotonic() - began, storm_s):
-            await asyncio.sleep(self._random.expovariate(1.0 / pace.fault_every_s))
+        while not self._is_over(time.monotonic() - began, fault_phase_s):
+            await asyncio.sleep(self._random.expovariate(1.0 / timing.fault_every_s))
             self.cluster.check_alive()
             if not first:
-                self._noted(await self._random.choices(faults, weights)[0]())
-            elif self._noted(await first[-1]()):
+                self._record(await self._random.choices(faults, weights)[0]())
+            elif self._record(await first[-1]()):
                 first.pop()
-            else:  # too many are away already
-                self._noted(await self._random.choice((self._start, self._resume))())
-            if self._may_return((time.monotonic() - began) / pace.absent_s):
+            else:  # too many nodes are down already
+                self._record(await self._random.choice((self._start, self._resume))())
+            if self._may_return((time.monotonic() - began) / timing.absent_s):
                 self._absent = None
 
     def _may_return(self, away: float) -> bool:
-        """The node that was killed first, once it has something that the others deleted; 1 is as long as planned."""
+        """Return whether the first killed node may restart: usually once it has chunks that the others have deleted.
+
+        `away` is its downtime as a multiple of `Timing.absent_s`.
+        """
         if self._absent is None or away <= 1.0:
             return False
         return away > 3.0 or bool(self.cluster.deleted_elsewhere(self._absent))
 
-    def _is_over(self, lasted_s: float, storm_s: float) -> bool:
-        """After its time, and a little later when it was not what it should be."""
-        if lasted_s < storm_s:
+    def _is_over(self, lasted_s: float, fault_phase_s: float) -> bool:
+        """Return whether the fault phase may end. It is extended while a required kind of event is missing."""
+        if lasted_s < fault_phase_s:
             return False
-        self._look_around()
-        return not self.figures.lacks() or lasted_s > STORM_TIMES_MAX * storm_s
+        self._count_events()
+        return not self.stats.lacks() or lasted_s > EXTENSION_FACTOR_MAX * fault_phase_s
 
-    def _noted(self, what: str) -> bool:
+    def _record(self, what: str) -> bool:
         if what:
-            self.figures.happened[what.split()[0]] += 1
-            self._say(what)
+            self.stats.happened[what.split()[0]] += 1
+            self._report(what)
         return bool(what)
 
     def _up(self) -> list[ThrashNode]:
         return [node for node in self.cluster.nodes if node.process is not None and not node.paused]
 
-    def _may_fall(self) -> bool:
+    def _may_take_one_down(self) -> bool:
         return len(self._up()) > NODES - DOWN_AT_ONCE_MAX
 
     async def _kill(self) -> str:
-        if not self._may_fall():
+        if not self._may_take_one_down():
             return ""
-        first = not self.figures.happened[KILLED]
+        first = not self.stats.happened[KILLED]
         # The last node has a small disk and holds little that could be collected while it is away.
         node = self._random.choice([node for node in self._up() if not first or node is not self.cluster.nodes[-1]])
         await self.cluster.kill(node)
@@ -401,12 +433,12 @@ class Thrash:
 
     async def _start_one(self, node: ThrashNode) -> str:
         if old := len(self.cluster.deleted_elsewhere(node)):
-            self.figures.happened[OLD_COPIES] += 1
+            self.stats.happened[OLD_COPIES] += 1
         await self.cluster.start(node)
         return f"started {node.name}" + (f", with {old} copies that the others had deleted" if old else "")
 
     async def _pause(self) -> str:
-        if not self._may_fall():
+        if not self._may_take_one_down():
             return ""
         node = self._random.choice(self._up())
         self.cluster.pause(node)
@@ -418,7 +450,7 @@ class Thrash:
             self.cluster.resume(node)
         return ""
 
-    async def _part(self) -> str:
+    async def _partition(self) -> str:
         names = [node.name for node in self.cluster.nodes]
         self._random.shuffle(names)
         at = self._random.randint(1, 2)
@@ -426,15 +458,15 @@ class Thrash:
             for other in names[at:]:
                 self.cluster.proxies.cut(one, other)
                 self.cluster.proxies.cut(other, one)
-        return f"{PARTED} {' '.join(names[:at])} from the others"
+        return f"{PARTITIONED} {' '.join(names[:at])} from the others"
 
     async def _cut(self) -> str:
         one, other = self._random.sample(self.cluster.nodes, 2)
         self.cluster.proxies.cut(one.name, other.name)
         return f"{CUT} {one.name} → {other.name}"
 
-    async def _repair(self) -> str:
-        await self.cluster.proxies.repair()
+    async def _heal(self) -> str:
+        await self.cluster.proxies.heal()
         return ""
 
     async def _fill(self) -> str:
@@ -446,52 +478,54 @@ class Thrash:
         return ""
 
     async def _end_faults(self) -> None:
-        await self.cluster.proxies.repair()
+        await self.cluster.proxies.heal()
         for node in self.cluster.nodes:
             self.cluster.empty(node)
             self.cluster.resume(node)
             if node.process is None:
-                self._noted(await self._start_one(node))
-        self._say("no more faults")
+                self._record(await self._start_one(node))
+        self._report("no more faults")
 
-    # -- afterwards
+    # -- after the faults
 
-    async def _until(self, holds: Callable[[], Awaitable[str]], what: str, within_s: float) -> float:
-        """How long it took until `holds` had nothing to say against it."""
+    async def _until(self, problem: Callable[[], Awaitable[str]], what: str, within_s: float) -> float:
+        """Poll `problem` until it returns "", and return the seconds that took. Raises AssertionError after
+        `within_s`.
+        """
         began = time.monotonic()
         while True:
             self.cluster.check_alive()
             try:
-                why_not = await holds()
+                description = await problem()
             except DfsError as error:
-                why_not = str(error)
+                description = str(error)
             took = time.monotonic() - began
-            if not why_not:
+            if not description:
                 return took
-            assert took < within_s, f"not within {within_s:g} s: {what}: {why_not}"
+            assert took < within_s, f"not within {within_s:g} s: {what}: {description}"
             await asyncio.sleep(0.5)
 
     async def _clean(self) -> str:
-        """Every node says that all is well, and all say the same."""
-        said = []
+        """Return "" if all nodes are healthy and agree on the catalog, or else a description of the problem."""
+        states = []
         for node in self.cluster.nodes:
             async with await Client.connect(node.control) as client:
                 status = await client.status()
             if status.health != "HEALTHY" or status.resync_length:
-                return f"{node.name}: {status.health}, {status.resync_length} owed, {status.reasons}"
-            said.append((status.applied_index, status.keys, status.versions))
-        return "" if len(set(said)) == 1 else f"they differ: {said}"
+                return f"{node.name}: {status.health}, {status.resync_length} pending repairs, {status.reasons}"
+            states.append((status.applied_index, status.keys, status.versions))
+        return "" if len(set(states)) == 1 else f"they differ: {states}"
 
     def _keys(self) -> list[Key]:
         return [key for client in self.clients for key in client.keys]
 
     async def _compare(self) -> None:
-        """Every node has the same hash for each key, and one of them returns the content, which the key may hold."""
+        """Check that all nodes list the same hash for each key, and that one node returns an allowed content for it."""
         hashes: dict[str, set[str]] = {}
         for turn, node in enumerate(self.cluster.nodes):
             async with await Client.connect(node.control) as client:
                 page = await client.page_keys(hashes=True, patient=True)
-                assert not page.stale and not page.after, "the list of keys is not whole"
+                assert not page.stale and not page.after, "the list of keys is stale or incomplete"
                 listed = {entry.key: entry.hash for entry in page.entries}
                 for number, key in enumerate(self._keys()):
                     found = listed.get(key.name, "")
@@ -506,24 +540,29 @@ class Thrash:
             assert len(found_by_all) == 1, f"nodes have different contents for {name}"
 
     async def _remove_everything(self) -> int:
-        """Purge all. How many bytes the cluster shows to be freed by that."""
+        """Purge all keys, and return the number of bytes that the cluster reports as pending deletion."""
         async with await Client.connect(self.cluster.nodes[0].control) as client:
             names = [client.keys[0].name.partition("/")[0] for client in self.clients]
             await client.remove(names, True, True)
             pending = (await client.status()).pending_free
-        assert pending.bytes > 0, "nothing is shown as to be freed"
+        assert pending.bytes > 0, "no bytes are reported as pending deletion"
         return pending.bytes
 
     async def _collected(self) -> str:
-        """The only chunks on disks are those of the catalog's snapshots, and none is shown as to be freed."""
+        """Return "" if only snapshot chunks are left and no deletion is pending, or else a description of what is
+        left.
+        """
         if unknown := await asyncio.to_thread(self._unknown_chunks):
             return unknown
         async with await Client.connect(self.cluster.nodes[0].control) as client:
             pending = (await client.status()).pending_free
-        return f"still shown as to be freed: {pending}" if pending.chunks else ""
+        return f"still pending deletion: {pending}" if pending.chunks else ""
 
     def _unknown_chunks(self) -> str:
-        """Which disks have chunks that nothing refers to. Without files and uploads, only snapshots refer to any."""
+        """Describe the unreferenced chunks on the nodes' disks, or return "" if there are none.
+
+        After everything is purged, only catalog snapshots refer to chunks.
+        """
         catalog = CatalogReader(self.cluster.nodes[0].data_dir / "catalog.sqlite")
         try:
             counts = catalog.counts()

@@ -1,4 +1,4 @@
-"""The parts of the thrasher, without a storm; tests/process/test_survival.py runs a short one."""
+"""Unit tests of the thrasher's components. tests/process/test_survival.py runs the whole thrasher briefly."""
 
 import asyncio
 import os
@@ -15,15 +15,15 @@ import pytest
 
 from dfs_core.client import DfsError, NoMajority, OutcomeUnknown
 from tests.thrash.nodes import Proxies
-from tests.thrash.storm import Key, Pace, ThrashClient
+from tests.thrash.storm import Key, ThrashClient, Timing
 
 
-async def test_bytes_of_a_cut_direction_arrive_after_its_repair():
-    heard = bytearray()
+async def test_bytes_of_a_cut_direction_arrive_after_it_is_healed():
+    received = bytearray()
 
     async def echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while block := await reader.read(100):
-            heard.extend(block)
+            received.extend(block)
             writer.write(block)
         writer.close()
 
@@ -34,11 +34,11 @@ async def test_bytes_of_a_cut_direction_arrive_after_its_repair():
         other, to_other = await asyncio.open_connection("127.0.0.1", await proxies.open("n2", port))
         proxies.cut("us", "n1")
         writer.write(b"held back")
-        for _ in range(3):  # the other way is open, and what goes there has had the time to pass
+        for _ in range(3):  # round trips through the open proxy give the blocked bytes time to arrive
             to_other.write(b"x")
             assert await other.readexactly(1) == b"x"
-        assert b"held back" not in heard
-        await proxies.repair()
+        assert b"held back" not in received
+        await proxies.heal()
         assert await reader.readexactly(9) == b"held back"
         await proxies.close()
 
@@ -61,7 +61,7 @@ def test_the_wall_clocks_are_wrong_and_the_monotonic_one_is_not():
 
 
 def client() -> ThrashClient:
-    return ThrashClient("c", list, Random(1), [], Pace.of(1.0))
+    return ThrashClient("c", list, Random(1), [], Timing.for_duration(1.0))
 
 
 @pytest.mark.parametrize(
@@ -73,7 +73,7 @@ def client() -> ThrashClient:
         (DfsError("something else"), {b"old", None}),
         (asyncio.CancelledError(), {b"old", None}),
     ],
-    ids=["acknowledged", "surely not", "unknown", "any other error", "interrupted"],
+    ids=["acknowledged", "refused", "unknown", "any other error", "interrupted"],
 )
 async def test_possible_contents_follow_from_the_outcome_of_a_change(error, holds):
     key = Key("k", {b"old"})
@@ -83,7 +83,7 @@ async def test_possible_contents_follow_from_the_outcome_of_a_change(error, hold
 
 
 class Reader:
-    """A client, and what it reads of any key."""
+    """A fake client that returns the same content for every key."""
 
     def __init__(self, content: bytes, *, stale: bool) -> None:
         self.content, self.stale = content, stale
