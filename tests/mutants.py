@@ -1,17 +1,19 @@
-"""Small changes of the source that a test must notice: what tests protect today must stay protected when they change.
+"""Mutation testing: check that the tests still detect each recorded small change to the source.
 
     python -m tests.mutants                           try all recorded mutants (`make mutants`)
-    python -m tests.mutants dfs_core/store dfs_tui    only those of these folders or modules
-    python -m tests.mutants --draw 400                record new ones, with the test that notices each
-    python -m tests.mutants --unnoticed               try those again that no test noticed
+    python -m tests.mutants dfs_core/store dfs_tui    only those in these directories or modules
+    python -m tests.mutants --draw 400                record new mutants, with the test that detects each
+    python -m tests.mutants --unnoticed               retry the mutants that no test detected
 
-`mutants.json` has each mutant with the test that noticed it, which is tried first. If that one finds nothing any more,
-all tests run once to show which of them reach the changed place, and these are tried, the nearest files first. A test
-counts if it fails twice with the mutant, and then passes without it. An interrupted call goes on where it was.
+`mutants.json` lists each mutant with the test that detected it, and that test is tried first. If it no longer fails,
+all tests run once to find those that reach the mutated code, and these are tried, the most closely related files first.
+A test detects a mutant if it fails twice with the mutant and then passes without it. An interrupted run resumes where
+it stopped.
 
-The tests run on a copy of the source in which each mutant has a switch. They are imported once, and each trial is a
-fork of that process. Since a changed program may do anything, this happens in Linux namespaces, with no network but
-127.0.0.1, no processes to signal but their own, and files in memory, which are gone at the end however it comes.
+The tests run on a copy of the source in which each mutant has a run-time switch. They are imported once, and each trial
+is a fork of that process. Because a mutated program can do anything, trials run in Linux namespaces: they have no
+network except 127.0.0.1, can signal only their own processes, and keep their files in memory, which is freed however
+the run ends.
 """
 
 import argparse
@@ -38,20 +40,20 @@ from tests.support import switch
 from tests.support.mutations import PACKAGES, ROOT, Mutant, draw, find, switchable
 
 RECORD = ROOT / "tests/mutants.json"
-STATE = ROOT / ".mutants"  # what an interrupted call had found out
+STATE = ROOT / ".mutants"  # results of an interrupted run
 STAGES = ("tests/unit tests/contract tests/vectors", "tests/tui", "tests/fuzz tests/cluster tests/simulation")
 WORKERS = 2
-NONE = -1  # instead of the number of a mutant
-HUNG_S = 20  # for one test; without the mutant it must take less than half of it
-FILES, FILE_S = 8, 2.0  # as many test files are tried for a mutant in each stage, for as much processor time each
+NONE = -1  # the mutant number that switches all mutants off
+HUNG_S = 20  # timeout for one test; without the mutant, it must finish in half this time
+FILES, FILE_S = 8, 2.0  # per mutant and stage: the number of test files to try, and the CPU time for each
 MEMORY = Path("/dev/shm")
 
-APART = "setpriv --pdeathsig KILL unshare --net --pid --fork --kill-child --mount-proc sh -c"
+ISOLATED = "setpriv --pdeathsig KILL unshare --net --pid --fork --kill-child --mount-proc sh -c"
 LIMITED = 'ip link set lo up && ulimit -v 6000000 && "$@"; exit $?'  # kilobytes of memory for each process
 PYTEST = "-m pytest -p tests.mutants -p no:cacheprovider --hypothesis-seed=0"
 
 
-# -- in the processes that run tests, as a plugin of pytest
+# -- the pytest plugin, in the processes that run tests
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -63,11 +65,11 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
-    """Notes which mutants a test reaches."""
+    """Record which mutants a passing test reaches."""
     switch.reached[:] = bytes(switch.MARKS)
     failed, before = item.session.testsfailed, sum(os.times()[:4])
     result = yield
-    if (reached := os.environ.get("MUTANTS_REACHED")) and item.session.testsfailed == failed:  # others prove nothing
+    if (reached := os.environ.get("MUTANTS_REACHED")) and item.session.testsfailed == failed:  # skip failed tests
         numbers = [number for number, mark in enumerate(switch.reached[:]) if mark]
         append(Path(reached), {"test": item.nodeid, "s": round(sum(os.times()[:4]) - before, 3), "reached": numbers})
     return result
@@ -75,15 +77,15 @@ def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtestloop(session: pytest.Session) -> bool | None:
-    """Tries the mutants that a file has, if there is one."""
+    """Run the trials from the file named by MUTANTS_TRIALS, if it is set, instead of the normal test loop."""
     if not (trials := os.environ.get("MUTANTS_TRIALS")):
         return None
     items = {item.nodeid: item for item in session.items}
 
     def work(worker: int) -> None:
         for stage, number, tests in lines(Path(trials))[worker::WORKERS]:
-            noticing = _noticing(number, [items[test] for test in tests if test in items])
-            append(Path(os.environ["MUTANTS_TRIED"]), [stage, number, noticing])
+            detecting = _detecting_test(number, [items[test] for test in tests if test in items])
+            append(Path(os.environ["MUTANTS_TRIED"]), [stage, number, detecting])
 
     workers = [_fork(partial(work, worker)) for worker in range(WORKERS)]
     session.testsfailed = sum(os.waitpid(child, 0)[1] != 0 for child in workers)
@@ -91,7 +93,7 @@ def pytest_runtestloop(session: pytest.Session) -> bool | None:
 
 
 def _fork(work: Callable[[], None]) -> int:
-    """The id of a process that only does this; it ends with 1 after an exception."""
+    """Run `work` in a child process and return its PID. The child exits with 1 if `work` raises an exception."""
     child = os.fork()
     if not child:
         try:
@@ -102,10 +104,13 @@ def _fork(work: Callable[[], None]) -> int:
     return child
 
 
-def _noticing(number: int, tests: list[pytest.Item]) -> str | None:
-    """The test that fails twice with the mutant and passes without it; nothing, or None if that cannot be said now."""
+def _detecting_test(number: int, tests: list[pytest.Item]) -> str | None:
+    """Return the ID of a test that fails twice with the mutant and passes without it.
+
+    Returns an empty string if there is none, or None if the result is unclear because a test also fails without it.
+    """
     nothing: str | None = ""
-    for _ in range(4):  # some fail by chance
+    for _ in range(4):  # allow for flaky tests
         failing = _failing(number, tests)
         if not failing:
             break
@@ -118,7 +123,7 @@ def _noticing(number: int, tests: list[pytest.Item]) -> str | None:
 
 
 def _failing(number: int, tests: list[pytest.Item], hung_s: float = HUNG_S) -> pytest.Item | None:
-    """The first test that fails, hangs or ends the process while a mutant is on."""
+    """Return the first test that fails, hangs or exits while mutant `number` is on, or None if all pass."""
     at = mmap.mmap(-1, 4)  # shared with the fork
 
     def work() -> None:
@@ -134,7 +139,7 @@ def _failing(number: int, tests: list[pytest.Item], hung_s: float = HUNG_S) -> p
     ended, last, start_s = os.pidfd_open(child), b"", 0.0
     while not select.select([ended], [], [], 1)[0]:
         waited_ns = int(Path(f"/proc/{child}/schedstat").read_text(encoding="ascii").split()[1])
-        now_s = time.monotonic() - waited_ns / 1e9  # without the time in which others had the processor
+        now_s = time.monotonic() - waited_ns / 1e9  # exclude time spent waiting for a CPU
         if at[:] != last:
             last, start_s = at[:], now_s
         elif now_s > start_s + hung_s:
@@ -143,7 +148,7 @@ def _failing(number: int, tests: list[pytest.Item], hung_s: float = HUNG_S) -> p
     return tests[int.from_bytes(at[:], "big")] if os.waitpid(child, 0)[1] else None
 
 
-# -- the process that starts them
+# -- the controlling process
 
 
 def lines(path: Path) -> list[Any]:
@@ -156,7 +161,7 @@ def append(path: Path, note: Any) -> None:
 
 
 def _state(names: list[str]) -> Path:
-    """The folder with what is known about these mutants in this source."""
+    """Return the directory with the saved results for these mutants and this source, and delete outdated ones."""
     content = hashlib.sha256(repr(names).encode())
     for path in sorted(path for folder in (*PACKAGES, "tests") for path in (ROOT / folder).rglob("*.py")):
         content.update(path.read_bytes() if path != ROOT / "tests/mutants.py" else b"")
@@ -168,7 +173,7 @@ def _state(names: list[str]) -> Path:
 
 
 class Trials:
-    """Tries mutants. What is found out is kept at once, for a later call with the same mutants and source."""
+    """Tries mutants. Each result is saved immediately, so that a run with the same mutants and source can resume."""
 
     def __init__(self, recorded: list[Mutant]) -> None:
         self._names = sorted(mutant.name for mutant in recorded)
@@ -181,9 +186,9 @@ class Trials:
             (self._copy / module).write_text(switchable(module, numbers), encoding="utf-8")
         subprocess.run([sys.executable, "-m", "compileall", "-q", *PACKAGES], cwd=self._copy, check=True)
 
-    def run(self, wanted: list[Mutant]) -> Iterator[tuple[Mutant, str | None]]:
-        """Each mutant with the test that notices it; with nothing, or None if that cannot be said now."""
-        left = {self._names.index(mutant.name): mutant for mutant in wanted}
+    def run(self, selected: list[Mutant]) -> Iterator[tuple[Mutant, str | None]]:
+        """Yield each mutant with the test that detects it: an empty string if none does, None if it is unclear."""
+        left = {self._names.index(mutant.name): mutant for mutant in selected}
         for stage in ("", *STAGES):
             tried = {number for at, number, _ in lines(self._tried) if at == stage}
             if stage and NONE not in tried and left.keys() - tried:
@@ -195,7 +200,7 @@ class Trials:
             running = self._start(stage, {number: tests.get(number, []) for number in sorted(left.keys() - tried)})
             is_over = False
             while not is_over:
-                is_over = running is None or running.poll() is not None  # before the last look at what it found
+                is_over = running is None or running.poll() is not None  # check first, so that no result is missed
                 for at, number, test in lines(self._tried):
                     if at == stage and test and number in left:
                         yield left.pop(number), test
@@ -207,7 +212,7 @@ class Trials:
         self._tried.unlink()
 
     def _start(self, stage: str, tests: dict[int, list[str]]) -> subprocess.Popen[bytes] | None:
-        """The process that tries these mutants, if any test is there."""
+        """Start the process that tries these mutants. Returns None if none of their test files exists."""
         trials, files = self._copy / "trials", set()
         for number, names in tests.items():
             there = [name for name in names if (ROOT / name.split("::")[0]).exists()]
@@ -217,7 +222,10 @@ class Trials:
         return self._pytest("--timeout=0", *sorted(files), **environment) if files else None
 
     def _reaching(self, stage: str) -> dict[int, list[str]]:
-        """The tests that reach each mutant, first those of its module, then those in files of which most tests do."""
+        """Return the tests to try for each mutant, from those that reach it.
+
+        The test file of the mutant's module comes first, then the files in which the largest share of tests reach it.
+        """
         sizes: Counter[str] = Counter()
         reaching: dict[int, dict[str, list[Any]]] = defaultdict(lambda: defaultdict(list))
         for note in lines(self._reached):
@@ -234,7 +242,7 @@ class Trials:
         return chosen
 
     def _pytest(self, *arguments: str, **environment: object) -> subprocess.Popen[bytes]:
-        """Run it where a changed program can harm nobody."""
+        """Start pytest in namespaces in which a mutated program can do no harm."""
         kept = {name: value for name, value in os.environ.items() if not name.startswith(("DFS_", "XDG_"))}
         needed = {
             "PYTHONPATH": self._copy,  # or programs that tests start would run the unchanged source
@@ -245,7 +253,7 @@ class Trials:
         }
         with (self._copy / "output").open("w") as output:
             return subprocess.Popen(
-                [*APART.split(), LIMITED, "sh", sys.executable, *PYTEST.split(), *arguments],
+                [*ISOLATED.split(), LIMITED, "sh", sys.executable, *PYTEST.split(), *arguments],
                 cwd=self._copy,
                 env=kept | {name: str(value) for name, value in (needed | environment).items()},
                 stdin=subprocess.DEVNULL,
@@ -255,7 +263,7 @@ class Trials:
 
 
 def _quickest(tests: list[tuple[float, str]]) -> list[str]:
-    """As many as fit into the time, but at least one."""
+    """Return the fastest tests that fit into FILE_S together, but at least one."""
     chosen, sum_s = [], 0.0
     for seconds, test in sorted(tests):
         sum_s += seconds
@@ -265,7 +273,7 @@ def _quickest(tests: list[tuple[float, str]]) -> list[str]:
     return chosen
 
 
-# -- the record
+# -- mutants.json and the command line
 
 
 def load() -> list[Mutant]:
@@ -286,43 +294,47 @@ def save(recorded: list[Mutant]) -> None:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.mutants")
-    parser.add_argument("paths", nargs="*", default=PACKAGES, help="folders or modules; all if there are none")
+    parser.add_argument("paths", nargs="*", default=PACKAGES, help="directories or modules (default: all)")
     parser.add_argument("--draw", type=int, default=0, metavar="COUNT", help="record new mutants")
-    parser.add_argument("--unnoticed", action="store_true", help="those that no test noticed")
-    asked = parser.parse_args()
+    parser.add_argument("--unnoticed", action="store_true", help="retry the mutants that no test detected")
+    options = parser.parse_args()
     if not os.environ.get("MUTANTS_APART"):
-        _start_apart()
-    signal.signal(signal.SIGINT, signal.SIG_DFL)  # the system ends and removes everything
+        _restart_isolated()
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # the kernel kills the children and frees their files
     recorded = load()
-    if asked.draw and all(mutant.test is not None for mutant in recorded):
+    if options.draw and all(mutant.test is not None for mutant in recorded):
         known = {mutant.name for mutant in recorded}
-        recorded += [mutant for mutant in draw(asked.draw, len(known)) if mutant.name not in known]
+        recorded += [mutant for mutant in draw(options.draw, len(known)) if mutant.name not in known]
     now = [find(mutant) for mutant in recorded]
-    today = {mutant.name: mutant for mutant in now if mutant}
+    current = {mutant.name: mutant for mutant in now if mutant}
     gone = [mutant for mutant, found in zip(recorded, now, strict=True) if not found]
-    save([*today.values(), *gone])
-    kind = {None} if asked.draw else {""} if asked.unnoticed else {mutant.test for mutant in recorded} - {None, ""}
-    inside = [mutant for mutant in today.values() if mutant.module.startswith(tuple(asked.paths))]
-    wanted = [mutant for mutant in inside if mutant.test in kind]
+    save([*current.values(), *gone])
+    kind = {None} if options.draw else {""} if options.unnoticed else {mutant.test for mutant in recorded} - {None, ""}
+    inside = [mutant for mutant in current.values() if mutant.module.startswith(tuple(options.paths))]
+    selected = [mutant for mutant in inside if mutant.test in kind]
     lost = []
-    for number, (mutant, test) in enumerate(Trials([*today.values()]).run(wanted), 1):
-        said = "unclear, since a test fails without it, too" if test is None else test or "not noticed"
-        print(f"{number}/{len(wanted)} {mutant.name}: {mutant.code}\n    {said}", flush=True)
+    for number, (mutant, test) in enumerate(Trials([*current.values()]).run(selected), 1):
+        result = "unclear: a test also fails without the mutant" if test is None else test or "not detected"
+        print(f"{number}/{len(selected)} {mutant.name}: {mutant.code}\n    {result}", flush=True)
         if mutant.test and not test:
-            lost.append(f"{said}: {mutant.name}: {mutant.code}\n    before by {mutant.test}")
+            lost.append(f"{result}: {mutant.name}: {mutant.code}\n    previously detected by {mutant.test}")
         elif test is not None:
-            today[mutant.name] = replace(mutant, test=test)
-            save([*today.values(), *gone])
+            current[mutant.name] = replace(mutant, test=test)
+            save([*current.values(), *gone])
     for mutant in gone:
-        print(f"gone, with its function or what it changed there: {mutant.name}: {mutant.code}")
+        print(f"gone, because its function or code was removed: {mutant.name}: {mutant.code}")
     for text in lost:
         print(text)
-    print(f"{len(wanted) - len(lost)} of {len(wanted)} are noticed" if not asked.draw else f"{len(wanted)} were tried")
+    print(
+        f"{len(selected) - len(lost)} of {len(selected)} detected"
+        if not options.draw
+        else f"{len(selected)} were tried"
+    )
     return 1 if lost else 0
 
 
-def _start_apart() -> None:
-    """Begin again with an empty /dev/shm, which is gone with the last process that sees it."""
+def _restart_isolated() -> None:
+    """Re-execute this program with a private, empty /dev/shm, which disappears when its last process exits."""
     user = [] if os.getuid() == 0 else ["--map-root-user"]
     mount = ["sh", "-c", f'mount -t tmpfs -o size=6g tmpfs {MEMORY} && exec "$@"', "sh"]
     command = ["unshare", *user, "--mount", *mount, sys.executable, "-m", "tests.mutants", *sys.argv[1:]]

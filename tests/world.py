@@ -1,8 +1,9 @@
-"""A real node in this process and a real client of it: what a node promises is tested with this.
+"""A real node in the test's process and a real client connected to it, for testing a node's behaviour.
 
-Only its chunks are kept in memory. `world` is started once for all tests of a file, so each test uses keys of its own
-(`World.key`). Tests that change settings or members, or count what is there, take `own_world`. Both live in one event
-loop of the file: a coroutine as a fixture that uses them needs `@pytest_asyncio.fixture(loop_scope="module")`.
+The only difference from production is that chunks are kept in memory. The `world` fixture is started once per test
+file, so each test must use separate keys (`World.key`). Tests that change settings or members, or that count everything
+in the cluster, use `own_world`. Both run in one event loop per file, so an async fixture that uses them needs
+`@pytest_asyncio.fixture(loop_scope="module")`.
 """
 
 import asyncio
@@ -47,7 +48,9 @@ async def until(reached: Callable[[], bool]) -> None:
 
 
 async def recorded(watcher: Subscription, part: str) -> str:
-    """Wait for a line with this text in the list of events of a node. `watcher`: of `Node.events.subscribe()`."""
+    """Wait for an event whose text contains `part`, and return the text. `watcher` is from
+    `Node.events.subscribe()`.
+    """
     async with asyncio.timeout(30):
         while True:
             event = await watcher.next()
@@ -56,7 +59,7 @@ async def recorded(watcher: Subscription, part: str) -> str:
 
 
 async def answer_when(ask, reached):
-    """Ask until the answer is as wanted."""
+    """Call `ask` repeatedly until its result satisfies `reached`, and return that result."""
     async with asyncio.timeout(30):
         while not reached(answer := await ask()):
             await asyncio.sleep(0.01)
@@ -68,7 +71,7 @@ async def status_when(client: Client, reached: Callable[[NodeStatus], object]) -
 
 
 class _Yes(io.StringIO):
-    """A terminal at which somebody agrees to everything."""
+    """A fake terminal that answers yes to every question."""
 
     def isatty(self) -> bool:
         return True
@@ -78,34 +81,34 @@ class _Yes(io.StringIO):
 
 
 class World:
-    """The node, its client, and what can happen between them."""
+    """A node and its client, with hooks to inject faults between them."""
 
     founded: InitResult
     node: Node
     client: Client
 
     def __init__(self, folder: Path) -> None:
-        """Use `running`."""
+        """Use `World.running` instead of calling this directly."""
         self.place = folder
-        self.chunks: dict[NodeId, MemoryChunkStore] = {}  # of each node; a test may damage or lose some
-        self.nodes: dict[NodeId, Node] = {}  # those that run
-        self.requests: list[Message] = []  # of clients
-        self.answers: dict[type[Message], Message | Callable[[Any], Message | None]] = {}  # unless None
-        self.held: dict[type[Message], asyncio.Event] = {}  # what such requests wait for
-        self.meanwhile: dict[type[Message], Callable[[], Awaitable[object]]] = {}  # once, before it is answered
-        self.changes: dict[type[Message], Callable[[Any], Message]] = {}  # to answers of these types
-        self.cut_after: int | None = None  # so many bytes of a retrieved file, the link is lost once
-        self.is_stuck = False  # transfers stop when they have first told the client of their progress
-        self.link: Link | None = None  # the node's end of the one that a client used last
-        self.folder = ""  # for the keys of this test
-        self._stack, self._ends = AsyncExitStack(), dict[NodeId, AsyncExitStack]()
-        self._stores: dict[str, MemoryChunkStore] = {}  # by folder
-        self.folders: dict[NodeId, str] = {}  # below `place`
+        self.chunks: dict[NodeId, MemoryChunkStore] = {}  # by node; a test may damage or delete chunks
+        self.nodes: dict[NodeId, Node] = {}  # the running nodes
+        self.requests: list[Message] = []  # all requests from clients
+        self.answers: dict[type[Message], Message | Callable[[Any], Message | None]] = {}  # canned responses
+        self.held: dict[type[Message], asyncio.Event] = {}  # requests of these types wait for the event
+        self.meanwhile: dict[type[Message], Callable[[], Awaitable[object]]] = {}  # run once, before the handler
+        self.changes: dict[type[Message], Callable[[Any], Message]] = {}  # rewrite responses of these types
+        self.cut_after: int | None = None  # drop the link once, after this many bytes of a download
+        self.is_stuck = False  # transfers hang after their first progress event
+        self.link: Link | None = None  # the node's end of the link that a client used last
+        self.folder = ""  # the key prefix of the current test
+        self._stack, self._node_stacks = AsyncExitStack(), dict[NodeId, AsyncExitStack]()
+        self._stores: dict[str, MemoryChunkStore] = {}  # by name of the data directory
+        self.folders: dict[NodeId, str] = {}  # names of the data directories below `place`
 
     @classmethod
     @asynccontextmanager
     async def running(cls, folder: Path):
-        """A cluster of one node."""
+        """Create and run a one-node cluster in `folder`."""
         world = cls(folder)
         world.founded = await asyncio.to_thread(
             init, folder / "n1", listen="127.0.0.1:0", capacity=GIB, chunk_bytes=CHUNK
@@ -113,7 +116,7 @@ class World:
         async with world._stack as stack:
             world.node = await world._start("n1")
             world.client = await stack.enter_async_context(Client.connect(world.control))
-            await until(lambda: world.node.full.writer.chunk_bytes() == CHUNK)  # the settings are read
+            await until(lambda: world.node.full.writer.chunk_bytes() == CHUNK)  # wait for the settings to load
             yield world
 
     async def _start(self, name: str) -> Node:
@@ -122,10 +125,10 @@ class World:
         async def opened(place: Path, *, capacity_bytes: int | None, durability: Durability) -> ChunkStore:
             return store
 
-        around = Environment(open_store=opened, local_requests=self._around)
-        ending = await self._stack.enter_async_context(AsyncExitStack())
-        node = await ending.enter_async_context(Node(NodeConfig.load(self.place / name), around))
-        self._ends[node.node_id], self.nodes[node.node_id] = ending, node
+        environment = Environment(open_store=opened, local_requests=self._with_faults)
+        node_stack = await self._stack.enter_async_context(AsyncExitStack())
+        node = await node_stack.enter_async_context(Node(NodeConfig.load(self.place / name), environment))
+        self._node_stacks[node.node_id], self.nodes[node.node_id] = node_stack, node
         self.chunks[node.node_id], self.folders[node.node_id] = store, name
         return node
 
@@ -134,7 +137,7 @@ class World:
         return Path(str(self.node.ready_line["control"]))
 
     def key(self, name: str = "") -> str:
-        """A key that only this test uses. Without a name, the beginning of all of them."""
+        """Return a key that only this test uses. Without `name`, return the prefix of all such keys."""
         return f"{self.folder}/{name}"
 
     async def put(self, *names: str, data: bytes = b"x") -> None:
@@ -143,15 +146,15 @@ class World:
             await self.client.store(self.key(name), data)
 
     async def names(self, prefix: str = "") -> list[str]:
-        """The keys of this test, as in `put`."""
+        """Return this test's keys that start with `prefix`, as the names that `put` takes."""
         return [entry.key.removeprefix(self.key()) async for entry in self.client.keys(self.key(prefix))]
 
     def asked(self, kind):
-        """The requests of one kind that clients sent during this test."""
+        """Return the requests of type `kind` that clients sent during this test."""
         return [request for request in self.requests if isinstance(request, kind)]
 
     async def ask(self, request: Message, upload: bytes = b"") -> tuple[Message, bytes]:
-        """The answer to a request that `Client` never sends, with the bytes behind it."""
+        """Send a raw request, such as one that `Client` never sends. Return the response and the bytes after it."""
         link = await connect_local(self.control)
         try:
             async with await link.open(request, timeout_s=10, last=not upload) as exchange:
@@ -167,22 +170,22 @@ class World:
             await link.close()
 
     async def join(self, role: str = "vault") -> Node:
-        """Another node, linked to the first one. It ends with this world."""
+        """Add a node to the cluster and wait until it is connected to the first node. It stops with this world."""
         name = f"n{len(self.chunks) + 1}"
-        line = await self.node.invite(role, 600.0)
-        await asyncio.to_thread(join, line, self.place / name, listen="127.0.0.1:0", capacity=GIB)
+        invitation = await self.node.invite(role, 600.0)
+        await asyncio.to_thread(join, invitation, self.place / name, listen="127.0.0.1:0", capacity=GIB)
         node = await self._start(name)
         await until(lambda: node.node_id in self.node.full.context.peers.alive())
         return node
 
     async def client_of(self, node: Node) -> Client:
-        """A client of another node than the first, which ends with this world."""
+        """Return a client of `node`. It is closed with this world."""
         return await self._stack.enter_async_context(Client.connect(str(node.ready_line["control"])))
 
     async def stop(self, node: Node) -> None:
-        """End a node, without waiting for the others."""
+        """Stop a node, without waiting for the others to notice."""
         del self.nodes[node.node_id]
-        await self._ends.pop(node.node_id).aclose()
+        await self._node_stacks.pop(node.node_id).aclose()
 
     async def end(self, node: Node) -> None:
         """Stop a node that has joined, and wait until the first one has noticed."""
@@ -190,13 +193,14 @@ class World:
         await until(lambda: node.node_id not in self.node.full.context.peers.alive())
 
     async def start(self, name: str) -> Node:
-        """A node that has ended runs again. `name`: of its folder; the first one has `n1`."""
+        """Start a stopped node. `name` is the name of its data directory, which is `n1` for the first node."""
         return await self._start(name)
 
     async def run(self, *arguments, node=None, folder="", given=""):
-        """A command as somebody types it at a node, by default at the first one: exit code and output.
+        """Run a `dfs-core` command on `node`, by default the first one. Return its exit code and output.
 
-        Questions are answered with yes. `folder`: of a node that does not run. `given`: on standard input.
+        `folder` selects a node by the name of its data directory, for one that is not running. `given` is the standard
+        input; without it, all questions are answered with yes.
         """
         place = self.place / (folder or self.folders[(node or self.node).node_id])
         home, listen = str(self.place / "home"), "127.0.0.1:0"
@@ -213,21 +217,24 @@ class World:
 
     @asynccontextmanager
     async def stopped(self) -> AsyncGenerator[None]:
-        """The first node is away meanwhile."""
+        """Stop the first node for the duration of the block."""
         await self.stop(self.node)
         yield
         self.node = await self._start("n1")
 
     def lose_link(self, message: Message) -> Message:
-        """The link is lost once: in `answers` before the node does anything, in `changes` with its answer."""
+        """Drop the client's link once.
+
+        Put this in `answers` to drop it before the node handles a request, or in `changes` to lose the response.
+        """
         assert self.link is not None
         self.answers.pop(type(message), None)
         self.changes.pop(type(message), None)
-        self.link.drop("the test cuts it")
+        self.link.drop("dropped by the test")
         return message
 
     def refuse(self, kind: type[Message], error: Exception) -> None:
-        """The answer to requests of this type is an error."""
+        """Make the node respond to requests of type `kind` with `error`."""
 
         def fail(_: Message) -> Message:
             raise error
@@ -235,17 +242,17 @@ class World:
         self.answers[kind] = fail
 
     def hold(self, kind: type[Message]) -> asyncio.Event:
-        """Requests of this type wait until the event is set."""
+        """Make requests of type `kind` wait until the returned event is set."""
         return self.held.setdefault(kind, asyncio.Event())
 
     def calm(self) -> None:
-        """The node and its links work as always."""
+        """Remove all injected faults."""
         for faults in (self.answers, self.changes, self.meanwhile, self.held):
             faults.clear()
         self.cut_after, self.is_stuck = None, False
 
     async def use_large_chunks(self) -> None:
-        """For tests of large files, which would take longer with many small ones."""
+        """Switch to chunks of 1 MiB, which speeds up tests with large files."""
         if self.node.full.writer.chunk_bytes() != MIB:
             await self.client.change_setting("chunk_bytes", MIB)
             await until(lambda: self.node.full.writer.chunk_bytes() == MIB)
@@ -258,25 +265,25 @@ class World:
                 await self.client.remove([entry.key for entry in page], purge=True)
 
     def lose(self, address: str, node: str) -> None:
-        """The node has this chunk no more, and does not know it."""
+        """Delete a chunk from a node's chunk store without the node noticing."""
         del self.chunks[NodeId.parse(node)].chunks[Address.parse(address)]
 
     @contextmanager
     def without_leader(self) -> Iterator[AsyncMock]:
-        """Nobody can say how far the log goes."""
-        with patch.object(self.node.full.consensus, "catch_up", AsyncMock(return_value=False)) as asked:
-            yield asked
+        """Make the first node fail to catch up with the log, as if there were no leader."""
+        with patch.object(self.node.full.consensus, "catch_up", AsyncMock(return_value=False)) as catch_up:
+            yield catch_up
 
-    def _around(self, handler: Handler) -> Handler:
+    def _with_faults(self, handler: Handler) -> Handler:
         async def handle(exchange: Exchange) -> None:
             request = exchange.request
             assert isinstance(request, Message)
             self.requests.append(request)
             self.link = exchange.link
             if self.is_stuck:
-                exchange.event = partial(self._tell_once, exchange.event)
+                exchange.event = partial(self._send_event_and_hang, exchange.event)
             if self.cut_after is not None and isinstance(request, RetrieveFile):
-                self._cut(exchange)
+                self._drop_link_later(exchange)
             exchange.respond = partial(self._respond, exchange.respond)
             if held := self.held.get(type(request)):
                 await held.wait()
@@ -297,33 +304,35 @@ class World:
             answer = change(answer)
         await respond(answer)
 
-    async def _tell_once(self, tell: Callable[[Message], Awaitable[None]], event: Message) -> None:
-        await tell(event)
+    async def _send_event_and_hang(self, send_event: Callable[[Message], Awaitable[None]], event: Message) -> None:
+        await send_event(event)
         await asyncio.Event().wait()
 
-    def _cut(self, exchange: Exchange) -> None:
-        send, tell = exchange.send, exchange.event
+    def _drop_link_later(self, exchange: Exchange) -> None:
+        send, send_event = exchange.send, exchange.event
 
-        async def send_some(data: bytes | bytearray | memoryview, *, last: bool = False) -> None:
+        async def send_or_drop(data: bytes | bytearray | memoryview, *, last: bool = False) -> None:
             if self.cut_after is None:
                 await send(data, last=last)
                 return
             await send(memoryview(data)[: self.cut_after])
             self.cut_after -= len(data)
-            end_at(0)
+            drop_if_due(0)
 
-        async def tell_some(event: Message) -> None:
-            await tell(event)
+        async def send_event_or_drop(event: Message) -> None:
+            await send_event(event)
             if isinstance(event, FileMoved):  # the node writes into the client's file
-                end_at(event.done)
+                drop_if_due(event.done)
 
-        def end_at(done: int) -> None:
+        def drop_if_due(done: int) -> None:
             if self.cut_after is not None and self.cut_after <= done:
                 self.cut_after = None
-                exchange.link.drop("the test cuts it")
-                raise PeerUnreachable(exchange.link.name, "the test cuts it")  # or the node would write on for a moment
+                exchange.link.drop("dropped by the test")
+                raise PeerUnreachable(
+                    exchange.link.name, "dropped by the test"
+                )  # or the node would keep writing briefly
 
-        exchange.send, exchange.event = send_some, tell_some
+        exchange.send, exchange.event = send_or_drop, send_event_or_drop
 
 
 _numbers = count(1)
@@ -337,7 +346,7 @@ async def world_of_file(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterat
 
 @pytest.fixture
 def world(world_of_file: World) -> Iterator[World]:
-    """The one of this file, as if it were new, but for the keys of other tests."""
+    """The file's shared world, with no faults or recorded requests. Keys of earlier tests remain."""
     made = world_of_file
     made.folder = f"test {next(_numbers)}"
     made.requests.clear()
@@ -347,7 +356,7 @@ def world(world_of_file: World) -> Iterator[World]:
 
 @pytest_asyncio.fixture(loop_scope="module")
 async def own_world(tmp_path: Path) -> AsyncIterator[World]:
-    """One for a single test."""
+    """A new world for a single test."""
     async with World.running(tmp_path) as made:
         made.folder = "test"
         yield made

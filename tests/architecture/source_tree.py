@@ -1,4 +1,4 @@
-"""The tree as the architecture tests see it: our modules and the files that are handed on."""
+"""Helpers for the architecture tests: the project's Python modules and the files that git tracks."""
 
 import ast
 import importlib.util
@@ -15,7 +15,7 @@ PACKAGES = ("dfs_core", "dfs_tui")
 
 @dataclass(frozen=True)
 class Source:
-    """One module of ours. `path` is relative to the root, with forward slashes."""
+    """One Python module of dfs. `path` is relative to the repository root, with forward slashes."""
 
     path: str
     text: str
@@ -26,7 +26,7 @@ class Source:
 
     @cached_property
     def nodes(self) -> tuple[ast.AST, ...]:
-        """Everything in it, parsed when somebody asks first."""
+        """All nodes of the module's syntax tree, parsed on first use."""
         return tuple(ast.walk(ast.parse(self.text)))
 
 
@@ -40,13 +40,13 @@ def sources() -> tuple[Source, ...]:
 
 
 def sources_with(pattern: str) -> list[Source]:
-    """The modules whose text matches. To parse all of them takes seconds."""
+    """Return the modules whose text matches `pattern`. Filtering first saves seconds of parsing."""
     return [source for source in sources() if re.search(pattern, source.text)]
 
 
 @cache
 def tracked_files() -> tuple[str, ...]:
-    """The files that git hands on; outside a checkout (an unpacked archive) every file that is not hidden or built."""
+    """Return the files that git tracks, or, in an unpacked archive, all files that are not hidden or built."""
     listed = subprocess.run(["git", "ls-files", "-z"], cwd=ROOT, capture_output=True, check=False)
     if listed.returncode == 0 and listed.stdout:
         return tuple(sorted(name for name in listed.stdout.decode().split("\0") if name and (ROOT / name).is_file()))
@@ -58,7 +58,7 @@ def tracked_files() -> tuple[str, ...]:
 
 @cache
 def text_of(name: str) -> str | None:
-    """A tracked file's text; None for pictures and other bytes."""
+    """Return the text of a tracked file, or None if the file is binary."""
     try:
         return (ROOT / name).read_text(encoding="utf-8")
     except UnicodeDecodeError:

@@ -1,4 +1,4 @@
-"""What people are told to type exists: each `'dfs-core …'` in a text of the program is a verb with these options."""
+"""Every `'dfs-core …'` that a message of the program suggests is an existing command with valid options."""
 
 import ast
 import re
@@ -18,7 +18,7 @@ COMMAND = re.compile(r"'dfs-core ([^'\n]+)'")
 
 
 def texts(nodes: Iterable[ast.AST]) -> Iterator[str]:
-    """All strings, with X for what is filled in."""
+    """Yield all string literals, with X in place of each f-string field."""
     for node in nodes:
         if isinstance(node, ast.Constant) and isinstance(node.value, str):
             yield node.value
@@ -45,7 +45,7 @@ def is_a_command(line: str) -> bool:
     return {word for word in words if word.startswith("-") and word.strip("-")} <= options
 
 
-def test_a_command_in_a_text_can_be_typed():
+def test_commands_suggested_in_messages_exist():
     lines = advised()
     assert len(lines) > 50
     assert [line for line in sorted(lines) if not is_a_command(line)] == []
@@ -63,7 +63,7 @@ def test_commands_and_metrics_of_the_operations_manual_exist():
 @pytest.mark.parametrize(
     "module", ["model/health", "cli/commands/doctor", "server/maintenance/health", "server/maintenance/alerts"]
 )
-def test_what_judges_the_cluster_takes_its_advice_from_one_place(module):
+def test_health_checks_take_their_advice_from_the_advice_module(module):
     (source,) = [each for each in sources() if each.path == f"dfs_core/{module}.py"]
     own = [line for text in texts(source.nodes) for line in COMMAND.findall(text)]
-    assert [line for line in own if not line.startswith("alerts list")] == [], "it belongs into dfs_core/advice.py"
+    assert [line for line in own if not line.startswith("alerts list")] == [], "move this advice to dfs_core/advice.py"

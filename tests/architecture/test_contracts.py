@@ -1,4 +1,4 @@
-"""Who may import whom: the contracts of pyproject.toml hold."""
+"""The code satisfies the import-linter contracts in pyproject.toml."""
 
 import subprocess
 import sys

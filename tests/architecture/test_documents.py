@@ -1,4 +1,4 @@
-"""Documents against the code: settings, safeguards, the files that they name, and links."""
+"""The documentation matches the code: generated pages, safeguards, file paths and links."""
 
 import re
 
@@ -16,11 +16,11 @@ def text_of(name: str) -> str:
 
 
 @pytest.mark.parametrize("what", ["settings", "rights", "cli"])
-def test_settings_rights_and_commands_are_documented_as_they_are(what):
+def test_generated_pages_on_settings_permissions_and_commands_are_up_to_date(what):
     assert text_of(f"docs/{what}.md") == maker(what).document(), f"run `python docs/make_{what}.py`"
 
 
-def test_the_fields_of_json_are_documented_as_they_are():
+def test_generated_page_on_json_fields_is_up_to_date():
     assert text_of("docs/json.md") == maker("cli").json_document(), "run `python docs/make_cli.py`"
 
 
@@ -30,8 +30,8 @@ def test_every_safeguard_names_the_test_that_removes_it():
     assert [(file, name) for file, name in tests if f"def {name}(" not in text_of(file)] == []
 
 
-def test_code_that_a_document_names_is_there():
-    """Paths like `chunks/manager.py`, below the root or one of our packages."""
+def test_files_named_in_documents_exist():
+    """Paths such as `chunks/manager.py` may be relative to the root, to a package or to docs/."""
     wrong = []
     for name in DOCUMENTS:
         for path in re.findall(r"`((?:[a-z_]+/)+[a-z_]+\.(?:py|md|json|toml))`", text_of(name)):
@@ -41,7 +41,7 @@ def test_code_that_a_document_names_is_there():
     assert not wrong, "\n".join(wrong)
 
 
-def test_links_between_documents_lead_somewhere():
+def test_links_between_documents_resolve():
     wrong = []
     for name in (*DOCUMENTS, *(file for file in tracked_files() if file in ("README.md", "CHANGELOG.md"))):
         for target, heading in re.findall(r"\]\(([^)#:\s]*)(?:#([^)]*))?\)", text_of(name)):

@@ -1,6 +1,6 @@
-"""What importing loads, seen from a fresh interpreter.
+"""Check which modules an import loads in a fresh interpreter.
 
-The import contracts cannot see it: importing any `dfs_core.x` runs `dfs_core/__init__.py` as well.
+The import contracts cannot check this, because importing any `dfs_core.x` also runs `dfs_core/__init__.py`.
 """
 
 import subprocess
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.xdist_group("source tree")
 
 HEAVY = ("asyncio", "ssl", "socket", "sqlite3", "textual", "rich", "click", "uvloop")
 NODE_PARTS = ("dfs_core.server", "dfs_core.replication", "dfs_core.store", "dfs_core.catalog", "sqlite3")
-LOOK = """
+LIST_MODULES = """
 import importlib, sys
 for name in sys.argv[1].split(","):
     importlib.import_module(name)
@@ -23,8 +23,10 @@ print("\\n".join(sys.modules))
 
 
 def loaded_by(*modules: str) -> set[str]:
-    """Everything that is in `sys.modules` once these have been imported, and nothing else was."""
-    done = subprocess.run([sys.executable, "-c", LOOK, ",".join(modules)], cwd=ROOT, capture_output=True, text=True)
+    """Import `modules` in a fresh interpreter, and return the names in its `sys.modules`."""
+    done = subprocess.run(
+        [sys.executable, "-c", LIST_MODULES, ",".join(modules)], cwd=ROOT, capture_output=True, text=True
+    )
     assert done.returncode == 0, done.stderr
     return set(done.stdout.split())
 
@@ -43,13 +45,13 @@ def test_importing_dfs_core_loads_nothing_else():
     assert not within(loaded, HEAVY)
 
 
-def test_the_pure_core_loads_no_loop_no_socket_and_no_screen():
+def test_the_pure_core_loads_no_event_loop_sockets_or_ui():
     pure = (*below("dfs_core.model"), *below("dfs_core.encoding"), *below("dfs_core.transport.protocol"))
     assert not within(loaded_by("dfs_core.errors", "dfs_core.limits", *pure), HEAVY)
 
 
-def test_crypto_loads_no_loop_no_tls_and_no_screen():
-    theirs = {"socket"}  # the cryptography library names it for its own ends; the contracts say that we do not
+def test_crypto_loads_no_event_loop_tls_or_ui():
+    theirs = {"socket"}  # the cryptography library imports it; the contracts check that dfs does not
     assert not within(loaded_by(*below("dfs_core.crypto")), tuple(set(HEAVY) - theirs))
 
 
@@ -59,11 +61,11 @@ def test_a_client_loads_no_node():
 
 
 def test_a_local_cluster_loads_no_node():
-    folders = {"dfs_core.store"}  # a data folder's marker tells which node it belongs to
+    folders = {"dfs_core.store"}  # for reading the marker of a data directory
     assert not within(loaded_by("dfs_core.local"), tuple(set(NODE_PARTS) - folders))
 
 
-def test_the_command_line_loads_no_node_before_it_is_asked_for_one():
+def test_the_command_line_loads_node_code_only_on_demand():
     assert not within(loaded_by("dfs_core.__main__", "dfs_core.cli.main"), (*NODE_PARTS, "textual"))
 
 
@@ -81,7 +83,7 @@ def test_asking_for_the_version_loads_no_command_line():
     assert not within(set(loaded), (*HEAVY, "msgspec", "blake3", "cryptography", "dfs_core.cli"))
 
 
-def test_the_view_of_the_dashboard_loads_no_terminal():
+def test_dashboard_state_and_render_modules_do_not_load_textual():
     plain = [module for module in below("dfs_tui") if module.endswith((".state", ".render"))]
     assert len(plain) > 10
     assert not within(loaded_by(*plain), ("asyncio", "ssl", "textual"))

@@ -1,4 +1,4 @@
-"""The public Python API and docs/client.md."""
+"""The public Python API matches docs/client.md and follows its conventions."""
 
 import contextlib
 import inspect
@@ -21,7 +21,7 @@ SECTIONS = re.split(r"^## ", (ROOT / "docs/client.md").read_text(encoding="utf-8
 
 
 def named_in(section: str) -> set[str]:
-    """The names in the first column of a section's table."""
+    """Return the names in the first column of a section's table."""
     (text,) = [part for part in SECTIONS if part.splitlines()[0].strip("`") == section]
     cells = [line.split("|")[1] for line in text.splitlines() if line.startswith("|")]
     return {name for cell in cells for name in re.findall(r"`(\w+)`", cell)}
@@ -34,10 +34,10 @@ def test_every_public_name_is_documented():
     assert set(dfs_core.client.__all__) == documented
 
 
-def test_everything_in_the_door_is_there():
+def test_every_exported_name_exists():
     for name in dfs_core.client.__all__:
         assert hasattr(dfs_core.client, name), name
-    assert sorted(dfs_core.client.__all__) == dfs_core.client.__all__, "kept in order"
+    assert sorted(dfs_core.client.__all__) == dfs_core.client.__all__, "__all__ must be sorted"
 
 
 def test_every_method_of_a_client_is_documented():
@@ -47,33 +47,33 @@ def test_every_method_of_a_client_is_documented():
 
 
 def test_every_event_that_is_sent_can_be_imported():
-    """An event answers nothing and is answered by nothing. What a transfer tells its own client is none."""
+    """An event is a message that is neither a request nor a response. A transfer's progress messages do not count."""
     messages = (*declared_in(control_messages), *declared_in(admin_messages))
     replies = {message.reply for message in messages}
     events = {message.__name__ for message in messages if not message.senders and message not in replies}
     assert events - {"FileMoved", "VerifyProgressed"} == named_in("Events")
 
 
-def test_the_errors_named_are_errors():
+def test_documented_errors_are_dfs_errors():
     for name in named_in("Errors"):
         assert issubclass(getattr(errors, name), errors.DfsError)
 
 
 def public_calls() -> Iterator[tuple[str, inspect.Signature]]:
-    """Everything that a program can call, with its arguments."""
-    for door in (dfs_core.client, dfs_core.local, dfs_core.server):
-        for name in door.__all__:
-            found = getattr(door, name)
+    """Yield the name and signature of every public function and method."""
+    for package in (dfs_core.client, dfs_core.local, dfs_core.server):
+        for name in package.__all__:
+            found = getattr(package, name)
             if inspect.isfunction(found):
                 yield name, inspect.signature(found)
             elif inspect.isclass(found) and not issubclass(found, tuple | msgspec.Struct | Exception):
-                for verb, method in inspect.getmembers(found, callable):
-                    if not verb.startswith("_") or verb == "__init__":
+                for method_name, method in inspect.getmembers(found, callable):
+                    if not method_name.startswith("_") or method_name == "__init__":
                         with contextlib.suppress(ValueError):  # some are built in
-                            yield f"{name}.{verb}", inspect.signature(method)
+                            yield f"{name}.{method_name}", inspect.signature(method)
 
 
-def test_a_path_may_be_text_and_one_value_stands_for_a_list_of_one():
+def test_path_parameters_accept_strings_and_list_parameters_accept_single_values():
     calls = dict(public_calls())
     assert len(calls) > 100
     wrong = [
@@ -82,7 +82,7 @@ def test_a_path_may_be_text_and_one_value_stands_for_a_list_of_one():
         for argument in signature.parameters.values()
         if argument.annotation == "Path" or re.match(r"(Sequence|Iterable|list|tuple)\[", str(argument.annotation))
     ]
-    # Its fields are what they are afterwards; `several` and `expand_path` take in the others.
+    # NodeConfig's fields are annotated with their types after conversion by `several` and `expand_path`.
     assert [each for each in wrong if not each.startswith("NodeConfig.__init__(")] == []
 
 

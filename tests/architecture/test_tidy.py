@@ -1,4 +1,4 @@
-"""Small promises about all the code, so that nobody has to remember them."""
+"""Conventions that apply to the whole code base, checked automatically."""
 
 import ast
 import re
@@ -21,16 +21,16 @@ def lines_with(pattern: str, endings: tuple[str, ...] = ("",)) -> str:
     return "\n".join(found)
 
 
-def test_nothing_is_left_to_be_done_later():
+def test_no_file_has_a_todo_marker():
     marks = r"\b(TO" + r"DO|FIX" + r"ME|XX" + r"X|HA" + r"CK)\b"
     assert not lines_with(marks, (".py", ".md", ".toml", ".tcss", "Makefile", "run"))
 
 
 MAY_SKIP = {
     "tests/architecture/test_tidy.py",
-    "tests/moving/test_documents.py",  # without the servers of other stores
-    "tests/quick.py",  # only for want of time
-    "tests/unit/server/test_receivers.py",  # without the mail programs of some systems
+    "tests/moving/test_documents.py",  # if the other S3 servers are not installed
+    "tests/quick.py",  # only when time runs out
+    "tests/unit/server/test_receivers.py",  # if the mail programs are not installed
 }
 
 
@@ -41,7 +41,7 @@ def test_no_test_is_skipped_or_expected_to_fail():
 
 
 def swallows(handler: ast.ExceptHandler) -> bool:
-    """It catches BaseException, and so cancellation, and does not raise it again at its end."""
+    """Return whether the handler catches BaseException, and so cancellation, without raising at its end."""
     named = isinstance(handler.type, ast.Name) and handler.type.id == "BaseException"
     return named and not isinstance(handler.body[-1], ast.Raise)
 
@@ -68,8 +68,8 @@ def calls(source: Source) -> list[tuple[int, str]]:
     ]
 
 
-def test_the_core_is_told_the_time_and_handed_its_dice():
-    """What the simulation runs must replay from a seed: no clock but `dfs_core.clock`, no dice of the whole process."""
+def test_the_core_uses_only_injected_clocks_and_randomness():
+    """Simulated code must replay from a seed, so it may use no clock but `dfs_core.clock` and no global randomness."""
     shell = tuple(f"dfs_core/{each}" for each in ("cli/", "local/", "client/", "gateway/", "s3_import/", "clock.py"))
     wrong = []
     for source in sources_with(IMPURE):
@@ -79,7 +79,7 @@ def test_the_core_is_told_the_time_and_handed_its_dice():
     assert not wrong, "\n".join(wrong)
 
 
-def test_nobody_rolls_the_dice_of_the_whole_process():
+def test_no_module_uses_the_global_random_generator():
     wrong = [
         f"{source.path}:{line}: {name}"
         for source in sources_with("random")
@@ -97,7 +97,7 @@ def test_nobody_rolls_the_dice_of_the_whole_process():
     assert not wrong, "\n".join(wrong)
 
 
-# Split so that this file does not name what it forbids.
+# The patterns are split so that this file does not match them.
 FORBIDDEN_TEXT = {
     "a path of one machine": r"(?<![\w.~-])/(?:ro" + r"ot|wo" + r"rk|work" + r"space|bui" + r"lds|Us" + r"ers/\w+)/\w",
     "a temporary path of one machine": r"/tmp/(?:ve" + r"nv|pl" + r"an|bash" + r"_jobs)",
@@ -107,26 +107,26 @@ FORBIDDEN_TEXT = {
 
 
 @pytest.mark.parametrize("what", FORBIDDEN_TEXT)
-def test_no_file_names_the_place_where_it_was_made(what):
+def test_no_file_contains_a_local_path_or_package_host(what):
     assert not lines_with(FORBIDDEN_TEXT[what])
 
 
-def test_no_lock_file_is_handed_on():
+def test_no_lock_file_is_tracked():
     """A lock file names the host that its author's packages came from."""
     locks = {"poetry.lock", "uv.lock", "Pipfile.lock", "pdm.lock", "requirements.lock"}
     assert not [name for name in tracked_files() if name.rpartition("/")[2] in locks]
 
 
-MAY_REACH_IN = {
-    "tests/cluster/test_raft_ablation.py": "it takes rules out of Raft",
-    "tests/cluster/test_raft_scenarios.py": "it takes rules out of Raft",
-    "tests/unit/catalog/test_damage.py": "it takes safeguards out of the databases",
-    "tests/unit/crypto/test_seal.py": "it takes the associated data out of a seal",
-    "tests/unit/store/test_packs_crash.py": "it takes safeguards out of the packs",
+MAY_USE_PRIVATE_NAMES = {
+    "tests/cluster/test_raft_ablation.py": "it disables rules of Raft",
+    "tests/cluster/test_raft_scenarios.py": "it disables rules of Raft",
+    "tests/unit/catalog/test_damage.py": "it disables safeguards of the databases",
+    "tests/unit/crypto/test_seal.py": "it removes the associated data from a seal",
+    "tests/unit/store/test_packs_crash.py": "it disables safeguards of the packs",
 }
-# Names that are defined: by `def` and `class`, in a module, or for the object's own use.
+# Private names that a file defines: with `def` or `class`, at module level, or as an attribute of `self`.
 _DEFINED = re.compile(r"(?:def |class |self\.|^)(_(?!_)\w+)", re.MULTILINE)
-# Names that are used: of another object, from another module, or as the string that `monkeypatch` gets.
+# Private names that a file uses: as an attribute of another object, in an import, or in a string for `monkeypatch`.
 _USED = re.compile(r"(?:(?<!self)\.|import (?:.*, )?|^    |(?<!r)\")(_(?!_)\w+)", re.MULTILINE)
 
 
@@ -135,9 +135,9 @@ def private_of_ours(text: str, ours: set[str]) -> set[str]:
 
 
 def test_tests_use_no_private_names_of_the_program():
-    """Otherwise a change of structure looks like a broken promise."""
+    """Otherwise a refactoring would break tests although behaviour has not changed."""
     ours = {name for source in sources() for name in _DEFINED.findall(source.text)} - {"_replace"}
     tests = [name for name in tracked_files() if re.match(r"tests/.*\.py$", name)]
     found = {name: used for name in tests if (used := private_of_ours(text_of(name) or "", ours))}
-    assert not {name: used for name, used in found.items() if name not in MAY_REACH_IN}
-    assert not MAY_REACH_IN.keys() - found.keys(), "they need not be listed any more"
+    assert not {name: used for name, used in found.items() if name not in MAY_USE_PRIVATE_NAMES}
+    assert not MAY_USE_PRIVATE_NAMES.keys() - found.keys(), "remove these files from MAY_USE_PRIVATE_NAMES"

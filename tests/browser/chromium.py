@@ -1,4 +1,4 @@
-"""A headless Chromium, driven over its DevTools protocol: go somewhere, press keys, look at the picture."""
+"""Drive a headless Chromium over the DevTools protocol: navigate, press keys and take screenshots."""
 
 import asyncio
 import base64
@@ -14,7 +14,7 @@ from typing import Any
 import aiohttp
 
 NAMES = ("chromium", "chromium-browser", "google-chrome", "google-chrome-stable", "chrome")
-PATIENCE_S = 90.0
+TIMEOUT_S = 90.0
 FLAGS = (
     "--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run",
     "--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-extensions",
@@ -23,13 +23,13 @@ FLAGS = (
 
 
 def binary() -> str | None:
-    """The browser to use: DFS_CHROMIUM, or the first that is found."""
+    """Return the browser to use: DFS_CHROMIUM, or else the first one found on PATH. Returns None if there is none."""
     given = os.environ.get("DFS_CHROMIUM")
     return given or next((found for name in NAMES if (found := shutil.which(name))), None)
 
 
 class Browser:
-    """One page."""
+    """A DevTools connection that controls one page at a time."""
 
     def __init__(self, socket: aiohttp.ClientWebSocketResponse) -> None:
         self._socket = socket
@@ -42,7 +42,7 @@ class Browser:
         if self._page:
             request["sessionId"] = self._page
         await self._socket.send_json(request)
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while True:
                 answer = await self._socket.receive_json()
                 if answer.get("id") == self._serial:
@@ -51,14 +51,14 @@ class Browser:
                     return result
 
     async def attach(self) -> None:
-        """From now on, calls are about a page of its own."""
+        """Open a blank page and direct all further calls to it."""
         target = await self.call("Target.createTarget", url="about:blank")
         attached = await self.call("Target.attachToTarget", targetId=target["targetId"], flatten=True)
         self._page = attached["sessionId"]
 
     @asynccontextmanager
     async def other_page(self) -> AsyncIterator[None]:
-        """Inside, calls are about another new page of the same browser."""
+        """Within the block, direct calls to a new page of the same browser."""
         page, self._page = self._page, ""
         try:
             await self.attach()
@@ -81,7 +81,7 @@ class Browser:
         return found["result"].get("value")
 
     async def until(self, expression: str) -> None:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not await self.value(expression):
                 await asyncio.sleep(0.1)
 
@@ -96,7 +96,7 @@ class Browser:
 
 @asynccontextmanager
 async def chromium() -> AsyncIterator[Browser]:
-    """A browser with nothing in it; gone afterwards, and its profile with it."""
+    """Run a browser with an empty temporary profile for the duration of the block."""
     program = binary()
     assert program is not None
     with tempfile.TemporaryDirectory(prefix="dfs-chromium-", ignore_cleanup_errors=True) as profile:
@@ -104,14 +104,14 @@ async def chromium() -> AsyncIterator[Browser]:
             program,
             *FLAGS,
             f"--user-data-dir={profile}",
-            env=os.environ | {"TMPDIR": profile},  # it leaves sockets there when it is ended
+            env=os.environ | {"TMPDIR": profile},  # it leaves sockets there when terminated
             stdout=asyncio.subprocess.DEVNULL,
             stderr=asyncio.subprocess.DEVNULL,
             start_new_session=True,
         )
         try:
             port = Path(profile) / "DevToolsActivePort"
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 while not port.is_file() or len(port.read_text().split()) < 2:
                     assert process.returncode is None, "the browser did not start"
                     await asyncio.sleep(0.1)
@@ -128,4 +128,4 @@ async def chromium() -> AsyncIterator[Browser]:
                 process.terminate()
             await process.wait()
             with suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)  # helpers of it, which still write to the profile
+                os.killpg(process.pid, signal.SIGKILL)  # its child processes still write to the profile

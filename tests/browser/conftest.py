@@ -1,4 +1,4 @@
-"""These tests need a Chromium. Where there is none they are not collected; .ci/run installs one where it can."""
+"""These tests need Chromium and are not collected without it. .ci/run installs it if possible."""
 
 from .chromium import binary
 

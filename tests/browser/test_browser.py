@@ -1,4 +1,4 @@
-"""The dashboard in a real browser: the link opens it, keys drive it, and a retrieved file is a download."""
+"""The dashboard in a real browser: its URL opens it, keys control it, and retrieving a file downloads it."""
 
 import asyncio
 import sys
@@ -14,19 +14,19 @@ from .chromium import Browser, chromium
 PNG = b"\x89PNG\r\n\x1a\n"
 DRAWN = "document.body !== null && document.body.classList.contains('-first-byte')"
 FOCUSED = "document.activeElement.className === 'xterm-helper-textarea'"
-PATIENCE_S = 90.0
+TIMEOUT_S = 90.0
 
 
-async def full_picture(browser: Browser) -> bytes:
-    """A picture of a screen full of text: that does not compress to less than 20 kB."""
-    async with asyncio.timeout(PATIENCE_S):
+async def full_screenshot(browser: Browser) -> bytes:
+    """Wait for a screenshot of more than 20 kB, which means that the screen is full of text, and return it."""
+    async with asyncio.timeout(TIMEOUT_S):
         while len(picture := await browser.picture()) <= 20_000:
             await asyncio.sleep(0.3)
     return picture
 
 
 async def check_foreign_page(browser: Browser, own_url: str) -> None:
-    """A page of another origin can neither read the dashboard's page nor open its socket."""
+    """Assert that a page of another origin can neither read the dashboard's page nor open its WebSocket."""
     async with browser.other_page():
         await browser.go("data:text/html,<title>foreign</title>")
         await browser.until("document.title === 'foreign'")
@@ -52,11 +52,11 @@ async def test_the_link_opens_the_dashboard_for_its_own_page_and_a_retrieved_fil
         await browser.until(FOCUSED)
         own_url = await browser.value("location.href")
         assert "token" not in own_url
-        assert (await full_picture(browser)).startswith(PNG)
+        assert (await full_screenshot(browser)).startswith(PNG)
 
         await check_foreign_page(browser, own_url)
 
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not any(saved.iterdir()):  # each further download would delay the first one
                 await browser.type("r")  # the first time, the keys may not be listed yet
                 await asyncio.sleep(1.0)
@@ -64,7 +64,7 @@ async def test_the_link_opens_the_dashboard_for_its_own_page_and_a_retrieved_fil
                 await asyncio.sleep(0.1)
         assert found[0].read_bytes()
 
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not await browser.value("document.body.classList.contains('-closed')"):
-                await browser.type("q")  # the second one may answer a question, which takes no answer at once
+                await browser.type("q")  # the second press may confirm a dialog, which ignores keys at first
                 await asyncio.sleep(0.5)

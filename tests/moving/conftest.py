@@ -1,6 +1,6 @@
-"""A cluster of one node with its S3 endpoint, and real servers from which buckets move there.
+"""Fixtures for migration tests: a one-node cluster with its S3 gateway, and real S3 servers to import from.
 
-`make moving` runs these tests. They are no part of `make test`, since the servers come from conda-forge.
+`make moving` runs these tests. They are not part of `make test`, because the servers come from conda-forge.
 """
 
 from collections.abc import Iterator
@@ -30,7 +30,7 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
 
 
 def client(url: str, store: Store) -> Any:
-    """A program of this store; only its address may be another one."""
+    """Return a boto3 client with the credentials of `store`, connected to `url`."""
     return boto3.client(
         "s3",
         endpoint_url=url,
@@ -47,13 +47,13 @@ class Here:
     url: str
 
     def take_key(self, store: Store) -> Any:
-        """The access key of the store is valid here, too. Returns its program with the new address."""
+        """Import the access key of `store` into dfs, and return a client that uses it with the S3 gateway."""
         given = store.secret.encode()
         self.cli.ok("access", "create", "program", "--key-id", store.key, "--secret-file", "-", given=given)
         return client(self.url, store)
 
     def import_from(self, store: Store, *words: str) -> tuple[int, str]:
-        """`dfs-core import`: exit code and all that it says."""
+        """Run `dfs-core import` from `store`, and return its exit code and all its output."""
         variables = {"AWS_ACCESS_KEY_ID": store.key, "AWS_SECRET_ACCESS_KEY": store.secret}
         ended = Cli(self.cli.home, variables).run("import", *words, "--endpoint", store.url, timeout_s=300)
         return ended.returncode, (ended.stdout + ended.stderr).decode()
@@ -68,8 +68,8 @@ def here(tmp_path: Path) -> Iterator[Here]:
         try:
             yield Here(cli, url)
         finally:
-            said = stop_endpoint(process)
-        assert "Traceback" not in said, said
+            stderr = stop_endpoint(process)
+        assert "Traceback" not in stderr, stderr
     finally:
         cli.run("local", "down")
 

@@ -1,4 +1,4 @@
-"""The commands of docs/gateways.md for moving here and away, with real servers."""
+"""The migration commands in docs/gateways.md work with real servers, both to and from dfs."""
 
 import json
 import os
@@ -15,7 +15,7 @@ from tests.support.programs import PROGRAMS, ended_well, found
 from .conftest import Here, client
 
 DOCUMENT = (Path(__file__).parents[2] / "docs" / "gateways.md").read_text(encoding="utf-8")
-EXAMPLES = {  # what the document has in the place of a key, a secret and an address
+EXAMPLES = {  # the document's placeholders for the access key, the secret and the URL
     "minio": ("minioadmin", "minioadmin", "http://127.0.0.1:9000"),
     "garage": ("GK…", "…", "http://127.0.0.1:3900"),
     "weed": ("KEY", "SECRET", "http://127.0.0.1:8333"),
@@ -23,19 +23,19 @@ EXAMPLES = {  # what the document has in the place of a key, a secret and an add
 
 
 def run(here: Here, folder: Path, name: str, *replaced: tuple[str, str]) -> str:
-    """The documented commands, as somebody types them in `folder`. Each must end well."""
+    """Run the documented commands for `name` in `folder`, assert that they succeed, and return their output."""
     (block,) = re.findall(rf"<!-- run with {name} -->\n```console\n(.*?)```", DOCUMENT, re.DOTALL)
     assert block.count("$ ") <= 10
     for old, new in replaced:
         block = block.replace(old, new)
     script = block.replace("\n$ ", "\n").removeprefix("$ ")
-    beside = str(Path(found("minio")).parent)  # another program is called `mc`, too
-    path = os.pathsep.join([str(Path(sys.executable).parent), beside, os.environ["PATH"]])
+    minio_dir = str(Path(found("minio")).parent)  # ahead of PATH: Midnight Commander is also called `mc`
+    path = os.pathsep.join([str(Path(sys.executable).parent), minio_dir, os.environ["PATH"]])
     return ended_well(["sh", "-ec", script], {**here.cli.environment, "HOME": str(folder), "PATH": path}, folder)
 
 
 @pytest.mark.parametrize("name", EXAMPLES)
-def test_the_documented_way_here_works(name, here, tmp_path, request):
+def test_the_documented_migration_to_dfs_works(name, here, tmp_path, request):
     if not found(name):
         pytest.skip(f"{name} is missing: {PROGRAMS[name]}")
     store: Store = request.getfixturevalue(name)
@@ -43,7 +43,7 @@ def test_the_documented_way_here_works(name, here, tmp_path, request):
     there.create_bucket(Bucket="photos")
     there.put_object(Bucket="photos", Key="a.jpg", Body=b"x", Metadata={"who": "me"})
     key, secret, url = EXAMPLES[name]
-    said = run(
+    output = run(
         here,
         tmp_path,
         name,
@@ -51,11 +51,11 @@ def test_the_documented_way_here_works(name, here, tmp_path, request):
         (f"ACCESS_KEY={secret} ", f"ACCESS_KEY={store.secret} "),
         (url, store.url),
     )
-    assert "photos: 1 object equal, 0 different" in said
+    assert "photos: 1 object equal, 0 different" in output
     assert objects(client(here.url, store), "photos") == objects(there, "photos")
 
 
-def test_the_documented_way_to_another_service_works(minio, here, tmp_path):
+def test_the_documented_migration_to_another_service_works(minio, here, tmp_path):
     if not Path(found("minio")).with_name("mc").exists():
         pytest.skip("the client of MinIO is missing: micromamba create -c conda-forge minio-client")
     given = Store("", "program", "a secret of dfs")

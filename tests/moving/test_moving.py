@@ -1,4 +1,4 @@
-"""Buckets of real servers are the same after the move: everything that a program can ask for is compared."""
+"""Buckets imported from real servers match the originals in everything that an S3 client can query."""
 
 import json
 import time
@@ -22,8 +22,8 @@ EVERYONE = {"Effect": "Allow", "Principal": {"AWS": ["*"]}}
 ACTIONS = ["s3:GetObject", "s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload"]
 
 
-def put_letters(store: Store, bucket: str, key: str, **metadata: str) -> None:
-    """Store an object with letters in its metadata that boto3 refuses, and most programs send."""
+def put_non_ascii_metadata(store: Store, bucket: str, key: str, **metadata: str) -> None:
+    """Store an object with non-ASCII metadata, which boto3 rejects but most clients send."""
     headers = {f"x-amz-meta-{name}": text for name, text in metadata.items()}
     request = AWSRequest("PUT", f"{store.url}/{bucket}/{quote(key)}", data=b"x", headers=headers)
     S3SigV4Auth(Credentials(store.key, store.secret), "s3", store.region).add_auth(request)
@@ -34,7 +34,7 @@ def put_letters(store: Store, bucket: str, key: str, **metadata: str) -> None:
 def fill(store: Store, s3: Any, bucket: str) -> None:
     for number, key in enumerate(ODD):
         s3.put_object(Bucket=bucket, Key=key, Body=b"%d" % number)
-    put_letters(store, bucket, "letters", title="Grüße", author="名前")
+    put_non_ascii_metadata(store, bucket, "letters", title="Grüße", author="名前")
     day = datetime(2030, 1, 1, tzinfo=UTC)
     s3.put_object(Bucket=bucket, Key="described", Body=b"x", ContentType="text/x", CacheControl="no-cache", Expires=day)
     s3.put_object(Bucket=bucket, Key="content/", Body=b"of a folder")
@@ -64,7 +64,7 @@ def test_buckets_of_minio_are_the_same_after_the_move(minio, here):
     for content in (b"1", b"2", b"3"):
         there.put_object(Bucket="ledger", Key="versions", Body=content)
     there.put_object(Bucket="ledger", Key="deleted", Body=b"x")
-    time.sleep(1.1)  # versions are sorted by their dates, which are whole seconds here
+    time.sleep(1.1)  # versions are sorted by mtime, which has whole seconds here
     there.delete_object(Bucket="ledger", Key="deleted")
     until = datetime.now(UTC).replace(microsecond=0) + timedelta(days=3)
     locked = {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": until}
@@ -74,17 +74,19 @@ def test_buckets_of_minio_are_the_same_after_the_move(minio, here):
     there.put_object_lock_configuration(Bucket="ledger", ObjectLockConfiguration=default)
 
     def compare() -> None:
-        time.sleep(1.1)  # the endpoint may show settings as they were a second ago
+        time.sleep(1.1)  # the gateway caches settings for up to a second
         for bucket in ("photos", "public", "empty", "ledger"):
             expected = settings(there, bucket)
             found = settings(now, bucket)
-            assert found.pop("get_bucket_cors")[0]["AllowedOrigins"] == ["*"], "as MinIO without any rule"
+            assert found.pop("get_bucket_cors")[0]["AllowedOrigins"] == ["*"], (
+                "MinIO allows all origins if it has no rule"
+            )
             assert found == expected
             assert versions(now, bucket) == versions(there, bucket)
         assert urllib3.request("GET", f"{here.url}/public/page.html").data == b"hello"
 
-    code, said = here.import_from(minio, "s3://", "--versions")
-    assert code == 0, said
+    code, output = here.import_from(minio, "s3://", "--versions")
+    assert code == 0, output
     compare()
     there.put_object(Bucket="photos", Key="new", Body=b"new")
     there.put_object(Bucket="photos", Key="plus+", Body=b"changed")
@@ -98,18 +100,18 @@ def test_buckets_of_minio_are_the_same_after_the_move(minio, here):
     there.delete_bucket_tagging(Bucket="photos")
     rules = {"Rules": [{**rule, "Expiration": {"Days": 3}}]}
     there.put_bucket_lifecycle_configuration(Bucket="photos", LifecycleConfiguration=rules)
-    code, said = here.import_from(minio, "s3://", "--versions", "--delete")
-    assert code == 0, said
+    code, output = here.import_from(minio, "s3://", "--versions", "--delete")
+    assert code == 0, output
     compare()
-    code, said = here.import_from(minio, "s3://", "--versions", "--delete")
-    assert code == 0 and said.count(" 0 copied") == 4, "nothing is left to do"
-    code, said = here.import_from(minio, "s3://", "--versions", "--verify")
-    assert code == 0 and said.count(" 0 different") == 4, said
+    code, output = here.import_from(minio, "s3://", "--versions", "--delete")
+    assert code == 0 and output.count(" 0 copied") == 4, "nothing is left to do"
+    code, output = here.import_from(minio, "s3://", "--versions", "--verify")
+    assert code == 0 and output.count(" 0 different") == 4, output
     there.put_object(Bucket="photos", Key="tagged", Body=b"y")
     now.put_object(Bucket="photos", Key="own", Body=b"y")
     now.delete_bucket_lifecycle(Bucket="photos")
-    code, said = here.import_from(minio, "s3://photos", "--verify")
-    assert code == 1 and "3 different" in said, said
+    code, output = here.import_from(minio, "s3://photos", "--verify")
+    assert code == 1 and "3 different" in output, output
 
 
 def test_buckets_of_garage_are_the_same_after_the_move(garage, here):
@@ -134,17 +136,17 @@ def test_buckets_of_seaweedfs_are_the_same_after_the_move(weed, here):
 
 
 def move_twice(store: Store, here: Here, there: Any, now: Any, bucket: str) -> None:
-    """Compare both sides, change the other one, and compare them again."""
-    code, said = here.import_from(store, f"s3://{bucket}")
-    assert code == 0, said
+    """Import a bucket and compare both sides, then change the source, import again and compare again."""
+    code, output = here.import_from(store, f"s3://{bucket}")
+    assert code == 0, output
     assert objects(now, bucket) == objects(there, bucket)
     there.put_object(Bucket=bucket, Key="plus+", Body=b"changed")
     there.delete_object(Bucket=bucket, Key="parts")
-    code, said = here.import_from(store, f"s3://{bucket}", "--delete")
-    assert code == 0, said
+    code, output = here.import_from(store, f"s3://{bucket}", "--delete")
+    assert code == 0, output
     assert objects(now, bucket) == objects(there, bucket)
-    code, said = here.import_from(store, f"s3://{bucket}", "--verify")
-    assert code == 0, said
+    code, output = here.import_from(store, f"s3://{bucket}", "--verify")
+    assert code == 0, output
     found, expected = settings(now, bucket), settings(there, bucket)
     found.pop("get_bucket_cors"), expected.pop("get_bucket_cors", None)
     assert found == expected

@@ -1,9 +1,10 @@
-"""Real nodes for tests: a cluster of three processes on free ports, always reaped, and the command line.
+"""Fixtures for process tests: a cluster of three node processes on free ports, and the command line.
 
     def test_something(cluster: LocalCluster, cli: Cli) -> None:
         done = cli.run("ls", "--json", node="n2")
 
-`cluster` is shared by a module's tests; a test that breaks nodes takes `make_cluster` and has its own.
+All tests of a module share `cluster`. A test that breaks nodes starts a separate cluster with `make_cluster`. The nodes
+are always stopped afterwards.
 """
 
 import asyncio
@@ -27,7 +28,7 @@ collect_ignore = [] if shutil.which("systemd-analyze") else ["test_service.py"]
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Tests that share the cluster of their module run on one worker; each worker would start a cluster of its own."""
+    """Run the tests that share a module's cluster on one xdist worker, because each worker would start another."""
     for item in items:
         if "cluster" in item.fixturenames and HERE in item.path.parents and not item.get_closest_marker("xdist_group"):
             item.add_marker(pytest.mark.xdist_group(item.path.stem))
@@ -52,7 +53,10 @@ def _up(root: Path, nodes: int, **environment: str) -> LocalCluster:
 
 
 async def _bring_up(cluster: LocalCluster, nodes: int) -> None:
-    """Tests count chunks, so the snapshot workers are paused; `workers resume snapshot` starts them again."""
+    """Start the nodes and pause their snapshot workers, because tests count chunks.
+
+    `workers resume snapshot` starts the workers again.
+    """
     await cluster.up(nodes, base_port=draw_base_port())
     for node in cluster.nodes():
         async with await Client.connect(node.control) as client:
@@ -63,7 +67,7 @@ async def _bring_up(cluster: LocalCluster, nodes: int) -> None:
 def make_cluster(tmp_path: Path) -> Iterator[Callable[..., LocalCluster]]:
     """`make_cluster(nodes=3)` starts a cluster for one test, in `tmp_path`/local.
 
-    `DFS_CAPACITY="20M"` and similar arguments set the environment of its nodes. In a coroutine: `await
+    Keyword arguments such as `DFS_CAPACITY="20M"` set environment variables of its nodes. In a coroutine, use `await
     to_thread(make_cluster)`.
     """
     roots: list[Path] = []
@@ -81,7 +85,7 @@ def make_cluster(tmp_path: Path) -> Iterator[Callable[..., LocalCluster]]:
 
 @pytest.fixture(scope="module")
 def home(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest) -> Iterator[Path]:
-    """The DFS_HOME of a module's shared cluster. It may be in memory, so it stays only if a test has failed."""
+    """The DFS_HOME of a module's shared cluster. It may use up memory, so it is kept only if a test has failed."""
     folder = tmp_path_factory.mktemp("home")
     yield folder
     if not request.session.testsfailed:
@@ -90,7 +94,7 @@ def home(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureReques
 
 @pytest.fixture(scope="module")
 def cluster(home: Path, request: pytest.FixtureRequest) -> Iterator[LocalCluster]:
-    """Three connected nodes, n1, n2 and n3, shared by the module's tests; or as many as the module's NODES says."""
+    """A running cluster that the module's tests share: nodes n1, n2 and n3, or as many as the module's NODES."""
     try:
         yield _up(home / "local", getattr(request.module, "NODES", 3))
     finally:

@@ -1,7 +1,7 @@
-"""What process tests do with clusters: wait for a condition, kill and pause nodes, damage and compare data.
+"""Helpers for process tests: wait for a condition, pause nodes, and find and compare their data.
 
-No test sleeps to let something happen: `eventually` repeats a question until the answer is right or the deadline is
-over, and then reports the last answer.
+Tests do not sleep for a fixed time. They use `eventually`, which polls until the result is right and reports the last
+result if it times out.
 """
 
 import asyncio
@@ -17,7 +17,7 @@ from dfs_core.local import LocalCluster
 from tests.support.chunks_on_disk import PackedChunk, chunks_on_disk
 
 NAMES = ("n1", "n2", "n3")
-ASK_AGAIN_S, ASK_AGAIN_S_MAX = 0.05, 0.25  # the pause grows: nodes and tests share two processors
+POLL_S, POLL_S_MAX = 0.05, 0.25  # back off, because nodes and tests share two CPUs
 DEADLINE_S = 60.0  # generous: these tests check what happens, not how fast
 
 
@@ -26,11 +26,12 @@ def content(seed: object, size: int) -> bytes:
 
 
 async def eventually(ask, right=bool, *, timeout_s=DEADLINE_S):
-    """The first answer of `ask` that is `right`; a DfsError counts as a wrong answer. Raises AssertionError at the
-    deadline.
+    """Call `ask` until its result satisfies `right`, and return that result.
+
+    A DfsError counts as a wrong result. Raises AssertionError after `timeout_s`.
     """
-    last: object = "no answer"
-    pause_s = ASK_AGAIN_S
+    last: object = "no result"
+    pause_s = POLL_S
     try:
         async with asyncio.timeout(timeout_s):
             while True:
@@ -41,26 +42,26 @@ async def eventually(ask, right=bool, *, timeout_s=DEADLINE_S):
                 except DfsError as error:
                     last = error
                 await asyncio.sleep(pause_s)
-                pause_s = min(1.2 * pause_s, ASK_AGAIN_S_MAX)
+                pause_s = min(1.2 * pause_s, POLL_S_MAX)
     except TimeoutError:
-        raise AssertionError(f"not true after {timeout_s:g} s; the last answer was {last!r}") from None
+        raise AssertionError(f"timed out after {timeout_s:g} s; the last result was {last!r}") from None
 
 
 async def client_of(cluster: LocalCluster, name: str) -> Client:
-    """A client of the node called `name`; the caller closes it."""
+    """Connect a client to the node called `name`. The caller must close it."""
     return await Client.connect(cluster.node(name).control)
 
 
 @contextlib.asynccontextmanager
 async def clients_of(cluster: LocalCluster, *names: str) -> AsyncIterator[list[Client]]:
-    """Clients of these nodes (by default of all running nodes), closed at the end."""
+    """Yield clients of the named nodes, by default of all running nodes, and close them afterwards."""
     chosen = names or [node.name for node in cluster.nodes() if node.state == "running"]
     async with contextlib.AsyncExitStack() as stack:
         yield [await stack.enter_async_context(await client_of(cluster, name)) for name in chosen]
 
 
 async def keys_of(client: Client, prefix: str = "") -> set[str]:
-    """The keys that this node lists, once its answer is certainly current."""
+    """Wait until the node's listing is not stale, then return the keys that start with `prefix`."""
     await eventually(lambda: client.page_keys(limit=1), lambda page: not page.stale)
     return {entry.key async for entry in client.keys(prefix)}
 
@@ -71,12 +72,12 @@ def running(cluster: LocalCluster) -> list[str]:
 
 def pid_of(cluster: LocalCluster, name: str) -> int:
     pid = cluster.node(name).pid
-    assert pid is not None, f"{name} does not run"
+    assert pid is not None, f"{name} is not running"
     return pid
 
 
 async def leader_of(cluster: LocalCluster) -> str:
-    """The name of the leader, once every running node names the same."""
+    """Wait until all running nodes agree on a leader, and return its name."""
 
     async def leaders() -> set[str]:
         async with clients_of(cluster) as clients:
@@ -88,7 +89,7 @@ async def leader_of(cluster: LocalCluster) -> str:
 
 @contextlib.contextmanager
 def paused(cluster: LocalCluster, name: str) -> Iterator[None]:
-    """Inside the block, the node's process is stopped (SIGSTOP) and keeps its sockets."""
+    """Suspend the node's process with SIGSTOP for the duration of the block. Its sockets stay open."""
     pid = pid_of(cluster, name)
     os.kill(pid, signal.SIGSTOP)
     try:
@@ -98,7 +99,7 @@ def paused(cluster: LocalCluster, name: str) -> Iterator[None]:
 
 
 async def everywhere(cluster: LocalCluster, key: str, data: bytes) -> None:
-    """Every running node returns `data` for `key`, not marked as stale, once it has caught up."""
+    """Assert that every running node returns `data` for `key`, after waiting until its response is not stale."""
     for name in running(cluster):
         async with await client_of(cluster, name) as client:
 
@@ -111,7 +112,7 @@ async def everywhere(cluster: LocalCluster, key: str, data: bytes) -> None:
 
 
 async def copies_are(cluster: LocalCluster, key: str, copies: int) -> None:
-    """Wait until every chunk of `key` has `copies` copies, counted by asking the holders."""
+    """Wait until every chunk of `key` has `copies` copies, as reported by the holders."""
     async with await client_of(cluster, running(cluster)[0]) as client:
 
         async def counted() -> int:

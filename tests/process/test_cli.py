@@ -40,14 +40,14 @@ def test_a_command_without_standard_streams_works(cli, tmp_path):
 
 
 def in_terminal(cli: Cli, *words: str):
-    """Start the command with a terminal as all three streams."""
+    """Start the command with all three standard streams on a pseudo-terminal."""
     command, *arguments = cli.command(*words)
     environment = {**cli.environment, "TERM": "xterm-256color", "COLUMNS": "100", "LINES": "30"}
     return pexpect.spawn(command, arguments, env=environment, timeout=60, dimensions=(30, 100))
 
 
 def interrupt(running):
-    """Press Ctrl-C, which ends the command with one line."""
+    """Press Ctrl-C, and assert that the command exits with a one-line message."""
     running.sendintr()
     running.expect(rb"dfs-core: interrupted; run the same command again to continue\r\n")
     running.expect(pexpect.EOF)
@@ -56,7 +56,7 @@ def interrupt(running):
     assert b"Traceback" not in running.before
 
 
-def test_a_long_store_shows_a_bar_with_rate_and_time_left_and_ctrl_c_ends_it(cli, tmp_path):
+def test_a_long_upload_shows_a_bar_with_rate_and_time_left_and_ctrl_c_ends_it(cli, tmp_path):
     with (tmp_path / "interrupted").open("wb") as file:
         file.truncate(8 * 2**30)
     running = in_terminal(cli, "store", str(tmp_path / "interrupted"))
@@ -67,7 +67,7 @@ def test_a_long_store_shows_a_bar_with_rate_and_time_left_and_ctrl_c_ends_it(cli
     assert cli.run("stat", "interrupted").returncode == 3
 
 
-async def test_text_typed_at_the_terminal_is_stored_after_its_end_and_not_after_ctrl_c(cluster, cli):
+async def test_text_typed_at_the_terminal_is_stored_after_eof_and_not_after_ctrl_c(cluster, cli):
     typing = in_terminal(cli, "store", "-", "--key", "half")
     typing.sendline(b"half a line")
     async with await client_of(cluster, "n1") as client:
@@ -96,7 +96,7 @@ printf '<%s>' "$@"
 
 
 @pytest.mark.parametrize("name", [*filter(shutil.which, SHELLS)])  # those that are installed
-def test_tab_completes_verbs_keys_by_folder_and_names_of_nodes(cli, tmp_path, name):
+def test_tab_completes_commands_keys_by_folder_and_names_of_nodes(cli, tmp_path, name):
     for key in ("letters/2024/may", "letters/first one.txt", "list"):
         cli.ok("store", "-", "--key", key, given=b"x")
     command = tmp_path / "dfs-core"
@@ -104,7 +104,7 @@ def test_tab_completes_verbs_keys_by_folder_and_names_of_nodes(cli, tmp_path, na
     command.chmod(0o755)
     path = f"{tmp_path}:{os.environ['PATH']}"
     environment = {**cli.environment, "HOME": str(tmp_path), "PATH": path, "TERM": "dumb"}
-    environment["XDG_RUNTIME_DIR"] = str(tmp_path)  # fish would leave a folder in /tmp
+    environment["XDG_RUNTIME_DIR"] = str(tmp_path)  # fish would leave a directory in /tmp
     options, install = SHELLS[name]
     shell = pexpect.spawn(name, options, env=environment, cwd=str(tmp_path), encoding="utf-8", timeout=60)
     with shim(tmp_path / "dfs-core.real"), closing(shell):
@@ -121,7 +121,7 @@ def test_tab_completes_verbs_keys_by_folder_and_names_of_nodes(cli, tmp_path, na
             shell.expect_exact(completed)
 
 
-async def test_sync_watch_goes_on_while_its_node_restarts_and_tells_what_it_does(cluster, cli, tmp_path):
+async def test_sync_watch_survives_a_node_restart_and_reports_its_activity(cluster, cli, tmp_path):
     folder = tmp_path / "tree"
     folder.mkdir()
     (folder / "first").write_text("first")
@@ -130,7 +130,7 @@ async def test_sync_watch_goes_on_while_its_node_restarts_and_tells_what_it_does
     try:
         async with await client_of(cluster, "n1") as near, await client_of(cluster, "n2") as client:
 
-            async def told() -> WatchedFolder:
+            async def reported() -> WatchedFolder:
                 (found,) = (await near.status()).folders
                 return found
 
@@ -139,10 +139,10 @@ async def test_sync_watch_goes_on_while_its_node_restarts_and_tells_what_it_does
 
             await is_stored("first", "first")
             line = await asyncio.wait_for(asyncio.to_thread(running.stdout.readline), 30)
-            assert line.startswith(b"stored watched/first"), "a log has each line at once"
-            await eventually(told, lambda found: found.changed == "watched/first")
+            assert line.startswith(b"stored watched/first"), "each line must be flushed immediately"
+            await eventually(reported, lambda found: found.changed == "watched/first")
             os.mkfifo(folder / "pipe")
-            await eventually(told, lambda found: "a fifo, not a regular file" in found.problem)
+            await eventually(reported, lambda found: "a fifo, not a regular file" in found.problem)
             await client.store("watched/theirs", b"from another node")
             await eventually(lambda: asyncio.to_thread((folder / "theirs").exists))
             await cluster.stop("n1")
@@ -150,11 +150,11 @@ async def test_sync_watch_goes_on_while_its_node_restarts_and_tells_what_it_does
             await cluster.start("n1")
             await is_stored("meanwhile", "written without a node")
         running.send_signal(signal.SIGINT)
-        _, said = await asyncio.to_thread(running.communicate, timeout=60)
+        _, stderr = await asyncio.to_thread(running.communicate, timeout=60)
     finally:
         running.kill()
     assert running.returncode == 130
-    assert said.endswith(b"interrupted; run the same command again to continue\n")
+    assert stderr.endswith(b"interrupted; run the same command again to continue\n")
 
 
 async def content_of(client: Client, key: str) -> str | None:

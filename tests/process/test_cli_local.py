@@ -23,10 +23,10 @@ def test_nodes_outlive_the_command_and_start_again_with_their_files(make_cluster
     (first,) = make_cluster(1).nodes()
     assert [set(node) for node in status()] == [FIELDS]
     assert first.pid is not None
-    assert os.getsid(first.pid) == first.pid, "Ctrl-C in the terminal of 'up' does not reach it"
+    assert os.getsid(first.pid) == first.pid, "Ctrl-C in the terminal of 'up' must not reach the node"
     own.ok("store", "-", "--key", "file", given=b"tea" * 1000)
 
-    os.kill(first.pid, signal.SIGTERM)  # by somebody else
+    os.kill(first.pid, signal.SIGTERM)  # not through 'local down'
     asyncio.run(eventually(lambda: asyncio.to_thread(status), lambda nodes: nodes[0]["state"] == "crashed"))
     racing = [own.start("local", "up", "--nodes", "2", "--base-port", f"{draw_base_port()}") for _ in range(2)]
     for running in racing:
@@ -38,16 +38,16 @@ def test_nodes_outlive_the_command_and_start_again_with_their_files(make_cluster
 
     own.ok("local", "down")
     assert {(node["state"], node["pid"]) for node in status()} == {("stopped", None)}
-    (own.home / "node").mkdir()  # this machine has a node of its own that does not run
+    (own.home / "node").mkdir()  # this machine also has a default node, which is not running
     up = own.run("local", "up", "--nodes", "2")
     assert b"other commands use this machine's own node" in up.stderr
     assert [node["listen"] for node in status()] == [node["listen"] for node in before]
     assert own.ok("cat", "file", node="n2") == b"tea" * 1000
 
 
-async def test_a_node_is_added_restarted_and_removed_although_the_record_was_damaged(tmp_path):
+async def test_a_node_is_added_restarted_and_removed_although_cluster_json_was_damaged(tmp_path):
     cluster = LocalCluster(tmp_path / "local")
-    told: list[str] = []
+    steps: list[str] = []
     try:
         await cluster.up(1, base_port=draw_base_port())
         added = await cluster.add(wish=NodeWish(folder=str(tmp_path / "disk"), capacity=1 << 30))
@@ -56,9 +56,9 @@ async def test_a_node_is_added_restarted_and_removed_although_the_record_was_dam
         assert cluster.log_tail("n2", 3)
         before, record = cluster.nodes(), tmp_path / "local" / "cluster.json"
         record.write_bytes(record.read_bytes()[:-6])
-        assert cluster.nodes() == before, "also the one in a folder of its own"
-        assert await cluster.up(2, lambda name, step: told.append(step)) == before
-        assert "cluster.json was damaged" in told[-1]
+        assert cluster.nodes() == before, "including the node with a custom data directory"
+        assert await cluster.up(2, lambda name, step: steps.append(step)) == before
+        assert "cluster.json was damaged" in steps[-1]
         await cluster.remove("n2", force=True)
         assert [node.name for node in cluster.nodes()] == ["n1"]
         assert not (tmp_path / "disk" / "data").exists()

@@ -1,4 +1,4 @@
-"""Requests at the same time, large files and slow clients: all correct, none blocked, in bounded memory."""
+"""Concurrent requests, large files and slow clients: results are correct, nothing blocks, and memory is bounded."""
 
 import asyncio
 import filecmp
@@ -21,7 +21,7 @@ from .helpers import NAMES, client_of, clients_of, content, everywhere, keys_of,
 pytestmark = pytest.mark.xdist_group("concurrency")
 
 
-async def test_concurrent_stores_of_one_key_make_two_versions_and_agree_on_the_current(cluster):
+async def test_concurrent_uploads_to_one_key_make_separate_versions_and_all_nodes_agree(cluster):
     for size in (1000, 2 * MIB):
         key = f"contested/{size}"
         contents = {name: content((key, name), size) for name in NAMES}
@@ -41,13 +41,13 @@ async def test_concurrent_stores_of_one_key_make_two_versions_and_agree_on_the_c
 
 
 def memory_peaks(cluster: LocalCluster) -> dict[str, int]:
-    """The peak resident memory of each running node since its start, in bytes (Linux)."""
-    told = {name: Path(f"/proc/{pid_of(cluster, name)}/status").read_text() for name in running(cluster)}
-    return {name: int(text.partition("VmHWM:")[2].split()[0]) * 1024 for name, text in told.items()}
+    """Return the peak resident memory of each running node since its start, in bytes. Linux only."""
+    statuses = {name: Path(f"/proc/{pid_of(cluster, name)}/status").read_text() for name in running(cluster)}
+    return {name: int(text.partition("VmHWM:")[2].split()[0]) * 1024 for name, text in statuses.items()}
 
 
 async def test_stalled_clients_do_not_block_others(cluster):
-    """Many stores that stop sending and many retrieves that nobody reads, all through one node."""
+    """One node has many uploads that stop sending, and many downloads that are never read."""
     data = content("not read", 40 * MIB)
     async with AsyncExitStack() as stack:
         client = await stack.enter_async_context(await client_of(cluster, "n1"))
@@ -72,7 +72,7 @@ async def test_stalled_clients_do_not_block_others(cluster):
 MEMORY_MAX = 300 * MIB
 
 
-# Measured between two small processes: memory of a forked child before its exec counts towards its peak, and pytest is
+# Measure from a small intermediate process: a child's memory before its exec counts towards its peak, and pytest is
 # large.
 _PEAK = """
 import resource, subprocess, sys
@@ -82,7 +82,7 @@ print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)
 
 
 def peak_of(command: list[str], environment: dict[str, str]) -> int:
-    """Run a command that must succeed; returns its peak resident memory in bytes."""
+    """Run a command that must succeed, and return its peak resident memory in bytes."""
     done = subprocess.run([sys.executable, "-c", _PEAK, *command], env=environment, stdout=subprocess.PIPE, check=True)
     return int(done.stdout) * 1024
 

@@ -33,7 +33,7 @@ from .helpers import (
 
 pytestmark = pytest.mark.xdist_group("corruption")
 
-CHUNK = 2 * MIB  # smaller ones share pack files
+CHUNK = 2 * MIB  # smaller chunks would be stored in packs
 
 
 def flipped(data: bytes) -> bytes:
@@ -41,7 +41,7 @@ def flipped(data: bytes) -> bytes:
     return data[:at] + bytes([data[at] ^ 0x10]) + data[at + 1 :]
 
 
-# What each makes of the bytes of a chunk: a flipped bit, a cut, an empty file, a longer one, zeros.
+# Ways to damage a chunk: flip a bit, truncate it, empty it, extend it, fill it with zeros.
 DAMAGES: tuple[Callable[[bytes], bytes], ...] = (
     flipped,
     lambda data: data[:-1],
@@ -55,16 +55,16 @@ DAMAGES: tuple[Callable[[bytes], bytes], ...] = (
 def cluster(cluster: LocalCluster) -> LocalCluster:
     """The shared cluster, with a chunk size that splits files of a few MiB."""
 
-    async def cut_shorter() -> None:
+    async def set_chunk_size() -> None:
         async with await client_of(cluster, "n1") as client:
             await client.change_setting("chunk_bytes", CHUNK)
 
-    asyncio.run(cut_shorter())
+    asyncio.run(set_chunk_size())
     return cluster
 
 
 async def store(cluster: LocalCluster, key: str, data: bytes) -> list[str]:
-    """Store through n1 and wait for all copies; returns the addresses of the chunks."""
+    """Store a file through n1, wait for all copies, and return the addresses of its chunks."""
     async with await client_of(cluster, "n1") as client:
         await client.store(key, data)
         await copies_are(cluster, key, 3)
@@ -76,17 +76,17 @@ def files_of(cluster: LocalCluster, name: str, addresses: Sequence[str]) -> list
     return [held[address] for address in addresses]
 
 
-async def healed(cluster: LocalCluster, name: str, sound: dict[str, bytes]) -> None:
+async def repaired(cluster: LocalCluster, name: str, intact: dict[str, bytes]) -> None:
 
-    async def look() -> dict[str, bytes]:
+    async def read_chunks() -> dict[str, bytes]:
         held = chunk_files(cluster, name)
         found = {}
-        for address in sound.keys() & held.keys():
+        for address in intact.keys() & held.keys():
             with contextlib.suppress(FileNotFoundError, IsADirectoryError):  # the node may be replacing it
                 found[address] = held[address].read_bytes()
         return found
 
-    await eventually(look, lambda found: found == sound)
+    await eventually(read_chunks, lambda found: found == intact)
 
 
 def quarantined(cluster: LocalCluster, name: str) -> set[str]:
@@ -98,23 +98,23 @@ async def test_damaged_copies_on_one_node_are_never_returned_but_reported_and_re
     data = content("damaged", (len(DAMAGES) + 4) * CHUNK)
     addresses = await store(cluster, "damaged", data)
     files = files_of(cluster, "n2", addresses)
-    sound = {path.name: path.read_bytes() for path in files}
+    intact = {path.name: path.read_bytes() for path in files}
     async with await client_of(cluster, "n2") as client:
         damaged_before = (await client.status()).damaged
 
     for path, damage in zip(files, DAMAGES, strict=False):
         path.write_bytes(damage(path.read_bytes()))
     one, other, folder, removed = files[len(DAMAGES) :]
-    one.write_bytes(sound[other.name])  # valid chunks under wrong names
-    other.write_bytes(sound[one.name])
+    one.write_bytes(intact[other.name])  # valid chunks under wrong names
+    other.write_bytes(intact[one.name])
     folder.unlink()
     folder.mkdir()  # as a file system check may do
-    removed.unlink()  # which leaves nothing to report
+    removed.unlink()  # a missing file is not reported as damage
 
     async with clients_of(cluster) as clients:
         for client in clients:
             assert await client.retrieve("damaged") == data
-    await healed(cluster, "n2", sound)
+    await repaired(cluster, "n2", intact)
     await copies_are(cluster, "damaged", 3)
     async with await client_of(cluster, "n2") as client:
         assert (await client.status()).damaged >= damaged_before + len(files) - 1
@@ -143,18 +143,18 @@ async def test_damaged_packs_are_found_by_a_scrub_and_replaced(cluster, cli, dam
     addresses = {address for key, data in files.items() for address in await store(cluster, key, data)}
     damage(cluster, addresses)
     found = await asyncio.to_thread(cli.run, "scrub", "--now", node="n2")
-    assert found.returncode == int(damage is not remove_packs), "what is missing is no damage"
+    assert found.returncode == int(damage is not remove_packs), "missing chunks do not count as damage"
     for key, data in files.items():
         await everywhere(cluster, key, data)
 
-    async def sound() -> set[str]:
+    async def intact() -> set[str]:
         held = chunks_of(cluster, "n2")
         return {each for each in addresses & held.keys() if str(Address.of(held[each].read_bytes())) == each}
 
-    await eventually(sound, lambda found: found == addresses)
+    await eventually(intact, lambda found: found == addresses)
 
 
-async def test_a_chunk_with_only_damaged_copies_is_not_returned_and_a_new_store_repairs_it(cluster, cli, tmp_path):
+async def test_a_chunk_with_only_damaged_copies_is_not_returned_and_a_new_upload_repairs_it(cluster, cli, tmp_path):
     data = content("no copy left", 2 * CHUNK)
     addresses = await store(cluster, "none/left", data)
     for name in NAMES:
@@ -170,14 +170,14 @@ async def test_a_chunk_with_only_damaged_copies_is_not_returned_and_a_new_store_
         for client in clients:
             with pytest.raises((IntegrityError, NotFound)):
                 await client.retrieve("none/left")
-            assert await client.retrieve("none/left", end=1000) == data[:1000], "its first chunk is sound"
-            assert "none/left" in await keys_of(client), "a key is not forgotten because its bytes are"
+            assert await client.retrieve("none/left", end=1000) == data[:1000], "the first chunk is intact"
+            assert "none/left" in await keys_of(client), "the key is still listed although its content is lost"
         await clients[0].store("none/left", data)
     await everywhere(cluster, "none/left", data)
     await copies_are(cluster, "none/left", 3)
 
 
-async def test_a_node_makes_its_damaged_catalog_again(cluster, cli):
+async def test_a_node_rebuilds_its_damaged_catalog(cluster, cli):
     await store(cluster, "rows", content("rows", 1 * MIB))
     node = cluster.node("n3")
     catalog = Path(node.data_dir) / "catalog.sqlite"
@@ -188,13 +188,13 @@ async def test_a_node_makes_its_damaged_catalog_again(cluster, cli):
                 return [entry.size async for entry in client.keys("rows")]
         return []
 
-    await eventually(sizes, lambda found: found == [1 * MIB])  # it has applied the store
+    await eventually(sizes, lambda found: found == [1 * MIB])  # n3 has applied the upload
     with contextlib.closing(sqlite3.connect(catalog, timeout=30)) as rows, rows:
         assert rows.execute("UPDATE version SET size = size + 1 WHERE key = 'rows'").rowcount == 1
-    cli.run("scrub", "--now", node="n3")  # the node starts again meanwhile, so this command may fail
+    cli.run("scrub", "--now", node="n3")  # the node restarts during this command, so it may fail
     await eventually(sizes, lambda found: found == [1 * MIB])
     assert any(name.startswith("catalog") for name in quarantined(cluster, "n3"))
-    assert cluster.node("n3").pid == node.pid, "the same process"
+    assert cluster.node("n3").pid == node.pid, "the node restarts within the same process"
     await everywhere(cluster, "rows", content("rows", 1 * MIB))
 
 

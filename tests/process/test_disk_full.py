@@ -1,4 +1,4 @@
-"""A node whose disk is full goes on. The nodes run in the process of the test, on real file systems."""
+"""A node keeps working when its disk is full. The nodes run in the test's process, on real file systems."""
 
 import asyncio
 from contextlib import AsyncExitStack, suppress
@@ -28,7 +28,7 @@ async def test_a_node_with_a_full_disk_still_deletes_and_stores_again_with_free_
         ]
 
         async def held() -> set[str]:
-            """Which chunks of this test are on the small disk."""
+            """Return this test's chunks that are on the small disk."""
             return chunks & chunks_on_disk(disk / "node").keys()
 
         await client.change_setting("grace_ms", 0)

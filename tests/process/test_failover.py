@@ -1,4 +1,4 @@
-"""Programs that run on use another node when theirs ends, and nothing of theirs is lost or done twice."""
+"""Long-running clients fail over to another node when theirs dies, without losing or repeating any write."""
 
 import asyncio
 import json
@@ -14,7 +14,7 @@ from tests.process.helpers import client_of, content, eventually
 from tests.support.cli import Cli
 
 
-async def test_programs_go_on_with_another_node_when_theirs_is_killed(make_cluster, tmp_path, monkeypatch):
+async def test_clients_fail_over_when_their_node_is_killed(make_cluster, tmp_path, monkeypatch):
     cluster = await asyncio.to_thread(make_cluster)
     cli, folder = Cli(tmp_path, {"DFS_MDNS": "off"}), tmp_path / "folder"
     folder.mkdir()

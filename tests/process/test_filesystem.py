@@ -1,4 +1,4 @@
-"""`dfs://` for fsspec: its own tests for file systems, on real nodes, and what they leave out."""
+"""The fsspec file system `dfs://` on real nodes: fsspec's own test suite, and cases that it does not cover."""
 
 import gc
 import gzip
@@ -30,23 +30,23 @@ def append(fs: DfsFileSystem, path: str, number: int) -> None:
         file.write(b"%d\n" % number)
 
 
-def by_address(fs: DfsFileSystem, path: str, mode: str = "wb", **options: Any) -> fsspec.core.OpenFile:
+def open_url(fs: DfsFileSystem, path: str, mode: str = "wb", **options: Any) -> fsspec.core.OpenFile:
     return fsspec.open(f"dfs://{path}", mode, control=fs.storage_options["control"], **options)
 
 
-WAYS = {  # of writing a file, each with blocks of 4 bytes if it can
+WAYS = {  # ways to write a file, with blocks of 4 bytes where possible
     "bytes": lambda fs, path: fs.open(path, "wb", block_size=4),
     "text": lambda fs, path: fs.open(path, "w", block_size=4),
     "appended": lambda fs, path: fs.open(path, "ab", block_size=4),
     "compressed": lambda fs, path: fs.open(path, "wb", compression="gzip", block_size=4),
     "compressed text": lambda fs, path: fs.open(path, "wt", compression="xz"),
-    "by address": by_address,
-    "compressed text by address": partial(by_address, mode="w", compression="gzip"),
+    "by address": open_url,
+    "compressed text by address": partial(open_url, mode="w", compression="gzip"),
     "closing": lambda fs, path: closing(fs.open(path, "wb", block_size=4)),
 }
 
 
-ANSWERS: list[Callable[[Any, str], Any]] = [  # of a file system with the files a, d/b and d/e/c below a folder
+CALLS: list[Callable[[Any, str], Any]] = [  # calls on a directory with the files a, d/b and d/e/c
     lambda fs, at: fs.cat([f"{at}/a", f"{at}/none"], on_error="omit"),
     lambda fs, at: fs.cat([f"{at}/a", f"{at}/none"]),
     lambda fs, at: [fs.cat_file(f"{at}/a", *span) for span in ((1, 3), (-2,), (0, -2), (3, 100), (100, 200))],
@@ -99,7 +99,7 @@ class Fixtures(abstract.AbstractFixtures):
 
 
 class TestCopy(abstract.AbstractCopyTests, Fixtures):
-    test_copy_glob_edge_cases = None  # fsspec reads the patterns itself; those of the other tests show what it asks for
+    test_copy_glob_edge_cases = None  # fsspec expands patterns itself; the other tests cover the calls it makes
 
 
 class TestGet(abstract.AbstractGetTests, Fixtures):
@@ -119,7 +119,7 @@ class TestPipe(abstract.AbstractPipeTests, Fixtures):
 
 
 class TestMore(Fixtures):
-    def test_it_answers_as_the_file_system_of_fsspec_in_memory(self, fs, fs_path):
+    def test_it_behaves_like_the_memory_file_system_of_fsspec(self, fs, fs_path):
         def answer(files: Any, at: str, ask: Callable[[Any, str], Any]) -> str:
             files.pipe({f"{at}/a": b"12345", f"{at}/d/b": b"678", f"{at}/d/e/c": b""})
             try:
@@ -128,7 +128,7 @@ class TestMore(Fixtures):
                 return type(error).__name__
 
         memory = MemoryFileSystem()
-        for number, ask in enumerate(ANSWERS):
+        for number, ask in enumerate(CALLS):
             assert answer(fs, f"{fs_path}/{number}", ask) == answer(memory, f"/{fs_path}/{number}", ask)
         memory.rm(f"/{fs_path}", recursive=True)
 
@@ -146,9 +146,9 @@ class TestMore(Fixtures):
             assert file.read(5) == data[1_000_000:1_000_005]
         assert fs.size(f"{fs_path}/a") == len(data) + 3
 
-    def test_programs_that_append_at_once_lose_nothing(self, fs, fs_path):
+    def test_concurrent_appends_lose_nothing(self, fs, fs_path):
         with fs.open(f"{fs_path}/log", "ab") as first, fs.open(f"{fs_path}/log", "ab", block_size=10) as second:
-            second.write(b"a long second line\n")  # sent at once, so it cannot be sent again
+            second.write(b"a long second line\n")  # sent immediately, so it cannot be retried
             first.write(b"first line\n")
             first.close()
             with pytest.raises(VersionChanged):
@@ -157,7 +157,7 @@ class TestMore(Fixtures):
             list(pool.map(partial(append, fs, f"{fs_path}/log"), range(12)))
         assert sorted(fs.cat(f"{fs_path}/log").split()) == sorted([b"first", b"line", *(b"%d" % n for n in range(12))])
 
-    def test_a_new_file_replaces_none(self, fs, fs_path):
+    def test_exclusive_creation_does_not_replace_a_file(self, fs, fs_path):
         fs.pipe_file(f"{fs_path}/a", b"1", mode="create")
         with pytest.raises(FileExistsError):
             fs.pipe_file(f"{fs_path}/a", b"2", mode="create")
@@ -213,7 +213,7 @@ class TestMore(Fixtures):
             assert fs.cat([*old]) == old
         assert fs.cat([*old]) == dict(zip(old, (b"", b"12345678", b"never closed", b"new", b"old"), strict=True))
 
-    def test_an_unknown_storage_option_chooses_no_other_cluster(self):
+    def test_an_unknown_storage_option_is_rejected(self):
         with pytest.raises(TypeError, match=r"'datadir'.*data_dir"):
             fsspec.open("dfs://a", datadir="/srv/node")
 
@@ -241,13 +241,13 @@ class TestMore(Fixtures):
         assert fs.cat(f"dfs:///{fs_path}/a") == b"1"
         assert fs.find(f"/{fs_path}") == [f"{fs_path}/a"]
 
-    def test_without_a_node_no_file_is_said_to_be_missing(self, tmp_path):
+    def test_existence_checks_raise_if_no_node_is_running(self, tmp_path):
         fs = fsspec.filesystem("dfs", control=str(tmp_path / "control.sock"))
         for question in (fs.exists, fs.isfile, fs.isdir):
             with pytest.raises(NodeNotRunning):
                 question("a")
 
-    def test_it_is_found_by_its_address_and_goes_to_other_processes(self, fs, fs_path):
+    def test_it_can_be_opened_by_url_and_pickled(self, fs, fs_path):
         fs.pipe(f"{fs_path}/a", b"1")
         assert pickle.loads(pickle.dumps(fs)).cat(f"{fs_path}/a") == b"1"
         with fsspec.open(f"dfs://{fs_path}/a", control=fs.storage_options["control"]) as file:

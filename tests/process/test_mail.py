@@ -1,4 +1,4 @@
-"""Alerts by mail from a node that runs as a service. msmtp hands them to a server of the test."""
+"""Mail alerts from a node that runs as a service. msmtp delivers them to a test server."""
 
 import asyncio
 import subprocess
@@ -8,7 +8,7 @@ from email import message_from_string
 from tests.support.mail_server import MailServer
 from tests.support.programs import place_of
 
-# As systemd starts a node with `NoNewPrivileges=yes`.
+# Sends an alert. It is run with no new privileges, like a node under systemd's `NoNewPrivileges=yes`.
 AS_SERVICE = """
 import asyncio, sys
 from dfs_core.server.maintenance import alert_delivery
@@ -21,17 +21,17 @@ setpriv = place_of("setpriv")
 msmtp = place_of("msmtp")
 
 
-def from_service(setpriv: str, command: str, patience_s: float = 5.0) -> str:
-    """Why a service cannot send a mail with this command; empty: it has sent it."""
-    line = [setpriv, "--no-new-privs", sys.executable, "-c", AS_SERVICE, command, str(patience_s)]
+def from_service(setpriv: str, command: str, timeout_s: float = 5.0) -> str:
+    """Send a mail with `command` as a service would. Return the error, or an empty string on success."""
+    line = [setpriv, "--no-new-privs", sys.executable, "-c", AS_SERVICE, command, str(timeout_s)]
     return subprocess.run(line, capture_output=True, text=True, check=True).stdout.strip()
 
 
-def test_a_service_says_why_a_mail_command_may_have_failed(setpriv):
-    """Exim ends with an error, and Postfix tries again for ever."""
+def test_a_service_reports_why_a_mail_command_may_have_failed(setpriv):
+    """Without privileges, Exim exits with an error and Postfix retries forever."""
     assert "add the plain mail address" in from_service(setpriv, "false")
-    said = from_service(setpriv, "sleep 60", patience_s=0.1)
-    assert "no response" in said and "add the plain mail address" in said
+    error = from_service(setpriv, "sleep 60", timeout_s=0.1)
+    assert "no response" in error and "add the plain mail address" in error
 
 
 async def test_a_service_can_use_msmtp(setpriv, msmtp):

@@ -1,4 +1,4 @@
-"""Chunks in a real SeaweedFS keep the contract."""
+"""The object storage backend satisfies the chunk store contract on a real SeaweedFS."""
 
 import os
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""Every command of the runnable code blocks in README.md and of the pages on operation, run as written."""
+"""Run the commands in the runnable code blocks of README.md and the operations manual exactly as written."""
 
 import ast
 import asyncio
@@ -25,7 +25,7 @@ from tests.support.systemd import install_systemd
 
 pytestmark = pytest.mark.timeout(360)  # some scripts start and stop nodes for minutes on a busy machine
 
-NODES = 1  # for the examples in Python; the commands make clusters of their own
+NODES = 1  # for the Python examples; the shell commands create separate clusters
 
 ROOT = Path(__file__).parents[2]
 
@@ -53,7 +53,7 @@ def commands(block: str) -> list[str]:
 
 @pytest.fixture
 def shell(tmp_path: Path) -> Iterator[dict[str, str]]:
-    """An environment in which `dfs-core` runs this source with a home folder of its own."""
+    """An environment in which `dfs-core` runs this source tree with a separate DFS_HOME."""
     programs = tmp_path / "bin"
     programs.mkdir()
     environment = dict(Cli(tmp_path / "home").environment)
@@ -63,15 +63,15 @@ def shell(tmp_path: Path) -> Iterator[dict[str, str]]:
 
 
 def run(script: str, shell: dict[str, str], work: Path) -> subprocess.CompletedProcess[str]:
-    """The script's clusters have ports of their own: those of "local up" would be another test's, too."""
+    """Run a shell script in `work`. 'local up' gets free ports, because other tests would share its default ones."""
     work.mkdir()
     script = script.replace("dfs-core local up", f"dfs-core local up --base-port {draw_base_port()}")
     command = ["sh", "-c", f"set -e\n{script}"]
     pipe = subprocess.PIPE
     child = subprocess.Popen(command, cwd=work, env=shell, stdout=pipe, stderr=pipe, text=True, start_new_session=True)
     try:
-        said = child.communicate(timeout=300)
-        return subprocess.CompletedProcess(command, child.returncode, *said)
+        output = child.communicate(timeout=300)
+        return subprocess.CompletedProcess(command, child.returncode, *output)
     finally:
         with contextlib.suppress(ProcessLookupError):
             os.killpg(child.pid, signal.SIGKILL)  # processes that the script left behind
@@ -90,7 +90,7 @@ def test_a_code_block_of_the_readme_runs(block, shell, tmp_path):
 
 
 def machine(number: int) -> str:
-    """Run the following commands as on another machine: with a home folder of its own and a free port."""
+    """Return shell commands that switch to another simulated machine, with a separate home and a free port."""
     home = f"$PWD/machine-{number}"
     return f"mkdir {home}\nexport HOME={home} DFS_HOME={home} XDG_CONFIG_HOME={home} DFS_LISTEN=127.0.0.1:0\n"
 
@@ -99,7 +99,7 @@ HOMES = re.findall(r"<!-- run (?:on the rented machine|in each home) -->\n```con
 
 
 def connect(blocks: list[str]) -> str:
-    """A script that runs each block on a machine of its own, and waits until the nodes are connected."""
+    """Return a script that runs each block on a separate simulated machine and waits until the nodes connect."""
     address = f"127.0.0.1:{draw_base_port()}"
     script = f"trap 'kill $(cat machine-*/pid*); wait' EXIT\n{machine(0)}export DFS_LISTEN={address}\n"
     for number, block in enumerate(blocks):
@@ -120,7 +120,8 @@ def test_the_code_blocks_for_several_homes_connect_the_nodes(shell, tmp_path):
     assert "Traceback" not in done.stderr
 
 
-# `python3 -m venv FOLDER` with the pip of the tests' environment: unpacking another one takes longer than all the rest.
+# A `python3 -m venv DIRECTORY` that reuses the pip of the test environment, because installing pip takes longer than
+# all the rest.
 PYTHON3 = f"""#!/bin/sh
 {shlex.quote(sys.executable)} "$@" --without-pip
 printf '#!/bin/sh\\nexec "%s/bin/python3" -m pip "$@"\\n' "$3" > "$3/bin/pip"
@@ -135,12 +136,12 @@ def test_the_code_blocks_for_several_machines_install_dfs_and_store_photographs(
         (tmp_path / "bin" / name).chmod(0o755)
     # pip finds what dfs needs in the environment of the tests, and not on the network.
     shell |= {"PIP_NO_DEPS": "1", "PIP_NO_BUILD_ISOLATION": "0", "PYTHONPATH": sysconfig.get_path("purelib")}
-    shell["PIP_NO_COMPILE"] = "0"  # as --no-compile: what is used is compiled at its first start
+    shell["PIP_NO_COMPILE"] = "0"  # means --no-compile: modules are compiled on first use
     installed = '[ "$(command -v dfs-core)" = ~/dfs-env/bin/dfs-core ]'
     install = "\n".join([f"cd {shlex.quote(str(ROOT))}", *commands(INSTALL), 'cd "$OLDPWD"', installed, ""])
     (add,) = commands(PHOTOGRAPHS)
     blocks = [FIRST, OTHER]  # each further machine does what the second one does
-    if sys.platform == "darwin":  # launchd would go on running the nodes
+    if sys.platform == "darwin":  # launchd would keep the nodes running
         blocks = [block.replace("service install", "node &") for block in blocks]
     script = connect(blocks).replace("dfs-core", install + "dfs-core", 1)
     script += f"""
@@ -173,7 +174,7 @@ dfs-core recovery snapshot
 """
 
 
-# An operator's laptop, whose thief deletes everything after the vault could restore it.
+# A thief uses an operator's laptop to delete everything, once the vault is able to restore it.
 THEFT = """
 dfs-core recovery export sheet.txt
 dfs-core join "$(dfs-core invite --role operator)" --data-dir laptop --name laptop
@@ -244,8 +245,8 @@ def checkout(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def surroundings() -> dict[str, str]:
-    """Without the variables of make: under `make test` they would change the output of the inner make."""
+def environment_without_make() -> dict[str, str]:
+    """Return the environment without make's variables, which under `make test` would affect the inner make."""
     return {name: value for name, value in os.environ.items() if not name.startswith(("MAKE", "MFLAGS", "GNUMAKE"))}
 
 
@@ -253,7 +254,7 @@ def begin(checkout: Path, target: str, pip: str = "") -> subprocess.Popen[str]:
     return subprocess.Popen(
         ["make", target, "PYTHON=./python"],
         cwd=checkout,
-        env={**surroundings(), "PIP": pip},
+        env={**environment_without_make(), "PIP": pip},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
@@ -278,11 +279,11 @@ def test_the_first_run_sets_up_the_environment_and_the_second_reuses_it(checkout
     assert second == first[2:]
 
 
-def test_an_error_of_pip_is_shown_in_short_and_the_next_run_retries(checkout):
-    said = make(checkout, "run", "fails")
-    assert "ERROR: No matching distribution found for blake3" in said
-    assert not any("Retrying" in line for line in said)
-    assert any("pip.log" in line for line in said)
+def test_an_error_of_pip_is_summarized_and_the_next_run_retries(checkout):
+    output = make(checkout, "run", "fails")
+    assert "ERROR: No matching distribution found for blake3" in output
+    assert not any("Retrying" in line for line in output)
+    assert any("pip.log" in line for line in output)
     assert make(checkout, "run")[-1] == "the dashboard"
 
 

@@ -1,4 +1,4 @@
-"""systemd runs the node. `conftest.py` leaves this module out where there is no systemd."""
+"""Running a node as a systemd service. `conftest.py` excludes this module if systemd is not installed."""
 
 import json
 import os
@@ -20,13 +20,13 @@ def systemd(tmp_path: Path) -> Cli:
     return Cli(tmp_path / "home", {"PATH": path, "XDG_CONFIG_HOME": str(tmp_path)})
 
 
-def test_a_service_runs_the_node_and_keeps_folders_the_same_until_it_is_removed(systemd, tmp_path):
-    """What keeps the folders is a process of its own, since a node of the system must not read homes."""
+def test_a_service_runs_the_node_and_syncs_folders_until_it_is_removed(systemd, tmp_path):
+    """The sync daemon is a separate process, because a system-wide node must not read home directories."""
     absent = systemd.run("service", "install")
     assert absent.returncode == 2 and b"dfs-core init" in absent.stderr
     systemd.ok("init", "--listen", "127.0.0.1:0", "--capacity", "1G", "--name", "attic")
     (tmp_path / "home/node/node.toml").open("a").write('mdns = "off"\n')
-    said = systemd.ok("service", "install")
+    output = systemd.ok("service", "install")
     folder = tmp_path / "letters"
     folder.mkdir()
 
@@ -37,7 +37,7 @@ def test_a_service_runs_the_node_and_keeps_folders_the_same_until_it_is_removed(
             assert time.monotonic() < give_up_at, systemd.run("folder", "list")
 
     try:
-        assert b"journalctl --user -u dfs" in said
+        assert b"journalctl --user -u dfs" in output
         calls = (tmp_path / "calls").read_text().splitlines()
         assert calls[:3] == ["--user daemon-reload", "--user enable dfs.service", "--user restart dfs.service"]
         assert json.loads(systemd.ok("status", "--json"))["name"] == "attic"
@@ -49,7 +49,7 @@ def test_a_service_runs_the_node_and_keeps_folders_the_same_until_it_is_removed(
         store("first")
         (unit,) = (tmp_path / "systemd/user").glob("dfs-folders*")
         assert f"--user enable {unit.name}" in (tmp_path / "calls").read_text()
-        assert b"syncs 1 folder" in systemd.ok("service", "install"), "both are started again"
+        assert b"syncs 1 folder" in systemd.ok("service", "install"), "the node and the sync daemon are restarted"
         store("second")
     finally:
         removed = systemd.ok("service", "remove")

@@ -1,4 +1,4 @@
-"""What is called free can be stored, on real file systems that are small."""
+"""The space that a cluster reports as free can really be used. Runs on small real file systems."""
 
 import asyncio
 import os
@@ -26,7 +26,7 @@ Mount = Callable[[int], Path]
 
 @pytest.fixture
 def mount(tmp_path: Path) -> Iterator[Mount]:
-    """Makes a file system with so many MiB."""
+    """`mount(size)` mounts a tmpfs of `size` MiB and returns its path."""
     with ExitStack() as mounted:
 
         def make(size: int) -> Path:
@@ -40,12 +40,12 @@ def mount(tmp_path: Path) -> Iterator[Mount]:
 
 
 async def run(running: AsyncExitStack, folder: Path) -> Node:
-    """The nodes are in the process of the test: three processes take five seconds to start."""
+    """Start a node in the test's process, because three node processes would take five seconds to start."""
     return await running.enter_async_context(Node(NodeConfig.load(folder)))
 
 
-async def room_of(client: Client) -> int:
-    """What the cluster calls free, once all nodes have reported."""
+async def free_space_of(client: Client) -> int:
+    """Wait until all nodes have reported their free space, and return the cluster's."""
     found = await client.status()
     async with asyncio.timeout(60):
         while not all(peer.free > 0 for peer in found.peers):
@@ -60,7 +60,7 @@ async def noise(size: int) -> AsyncIterator[bytes]:
 
 
 async def begin(client: Client, size: int, until: int) -> None:
-    """Cancel a store of `size` bytes once `until` are sent. NotEnoughCopies: it does not fit."""
+    """Start an upload of `size` bytes and cancel it after `until`. Raises NotEnoughCopies if it does not fit."""
     sent = asyncio.Event()
 
     async def parts() -> AsyncIterator[bytes]:
@@ -78,13 +78,13 @@ async def begin(client: Client, size: int, until: int) -> None:
         await storing
 
 
-async def one_that_is_cancelled(client: Client, room: int, _: Path) -> None:
-    await begin(client, room, room // 2)
+async def cancelled_upload(client: Client, free_bytes: int, _: Path) -> None:
+    await begin(client, free_bytes, free_bytes // 2)
 
 
-async def a_folder_of_small_files(client: Client, room: int, folder: Path) -> None:
-    """`sync` stores what fits. These are files, so only their owner can say that they may go."""
-    for number in range(3 * room // 2 // MIB):
+async def sync_of_small_files(client: Client, free_bytes: int, folder: Path) -> None:
+    """Overfill the cluster with `sync`. The files that fit are committed, so the user has to delete them."""
+    for number in range(3 * free_bytes // 2 // MIB):
         (folder / str(number)).write_bytes(os.urandom(MIB))
     control = (await client.status()).control
     done = await asyncio.to_thread(Cli(folder.parent).run, "sync", folder, "folder", "--control", control)
@@ -94,29 +94,31 @@ async def a_folder_of_small_files(client: Client, room: int, folder: Path) -> No
     await client.free("deleted")
 
 
-async def an_upload_in_parts(client: Client, room: int, _: Path) -> None:
-    """The program gives up when a part is refused, and ends the upload."""
+async def multipart_upload(client: Client, free_bytes: int, _: Path) -> None:
+    """Send a multipart upload that is too large. The client aborts it when a part is refused."""
     key, ready = await client.create_access("key"), asyncio.get_running_loop().create_future()
     serving = asyncio.create_task(serve(client, "127.0.0.1", 0, ready=ready.set_result))
     s3 = Endpoint(await ready, key.access_key_id, key.secret_access_key).client()
     parts = TransferConfig(multipart_threshold=16 * MIB, multipart_chunksize=16 * MIB, max_concurrency=2)
     await asyncio.to_thread(s3.create_bucket, Bucket="bucket")
     with pytest.raises(ClientError, match=r"InsufficientStorage.*'dfs-core free' shows"):
-        await asyncio.to_thread(s3.upload_fileobj, BytesIO(os.urandom(3 * room // 2)), "bucket", "film", Config=parts)
+        await asyncio.to_thread(
+            s3.upload_fileobj, BytesIO(os.urandom(3 * free_bytes // 2)), "bucket", "film", Config=parts
+        )
     serving.cancel()
     await asyncio.wait({serving})
 
 
-WAYS: tuple[Callable[[Client, int, Path], Awaitable[None]], ...] = (
-    one_that_is_cancelled,  # its chunks wait until somebody needs their room
-    a_folder_of_small_files,
-    an_upload_in_parts,
+FAILING_UPLOADS: tuple[Callable[[Client, int, Path], Awaitable[None]], ...] = (
+    cancelled_upload,  # its chunks stay until their space is needed
+    sync_of_small_files,
+    multipart_upload,
 )
 
 
 @pytest.mark.timeout(300)  # it writes hundreds of MiB through three nodes
-async def test_what_is_called_free_can_be_stored_also_after_stores_that_failed_and_not_much_more(mount, tmp_path):
-    """On three disks of different sizes. One belongs to a vault, which holds what it is ordered to delete."""
+async def test_reported_free_space_is_accurate_even_after_failed_uploads(mount, tmp_path):
+    """Uses three disks of different sizes. One belongs to a vault, which has a deletion hold."""
     folders = [mount(size) / "node" for size in (115, 130, 145)]
     async with AsyncExitStack() as running:
         await asyncio.to_thread(init, folders[0], listen="127.0.0.1:0", chunk_bytes=2 * MIB)  # not in packs
@@ -125,11 +127,11 @@ async def test_what_is_called_free_can_be_stored_also_after_stores_that_failed_a
             await asyncio.to_thread(join, await first.invite(role, 60.0), folder, listen="127.0.0.1:0")
             await run(running, folder)
         client = await running.enter_async_context(Client.connect(str(first.ready_line["control"])))
-        room = await room_of(client)
-        for way in WAYS:
-            (tmp_path / way.__name__).mkdir()
-            await way(client, room, tmp_path / way.__name__)
-            await begin(client, room * 9 // 10, 10 * MIB)
-        await client.store_stream(noise(room * 9 // 10), "film", size=room * 9 // 10)
-        with pytest.raises(NotEnoughCopies, match="do not fit"):  # the log and what is being written vary
-            await client.store_stream(noise(room // 4), "more", size=room // 4)
+        free_bytes = await free_space_of(client)
+        for upload in FAILING_UPLOADS:
+            (tmp_path / upload.__name__).mkdir()
+            await upload(client, free_bytes, tmp_path / upload.__name__)
+            await begin(client, free_bytes * 9 // 10, 10 * MIB)
+        await client.store_stream(noise(free_bytes * 9 // 10), "film", size=free_bytes * 9 // 10)
+        with pytest.raises(NotEnoughCopies, match="do not fit"):  # with a margin: the log and temporary files vary
+            await client.store_stream(noise(free_bytes // 4), "more", size=free_bytes // 4)

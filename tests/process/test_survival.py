@@ -1,4 +1,4 @@
-"""Nodes are killed, hang, lose their databases or their majority: the others go on, and all catch up."""
+"""Nodes are killed, hang, or lose their databases or their majority. The others keep working, and all catch up."""
 
 import asyncio
 import contextlib
@@ -57,7 +57,7 @@ async def test_with_two_of_three_nodes_down_reads_go_on_and_are_marked_stale(clu
     assert any("'dfs-core recovery force-quorum'" in reason for reason in status.reasons)
 
 
-async def test_acknowledged_stores_survive_a_power_cut_of_all_nodes(cluster):
+async def test_acknowledged_uploads_survive_a_power_cut_of_all_nodes(cluster):
     acknowledged: dict[str, bytes] = {}
 
     async def store_many(name: str) -> None:
@@ -72,16 +72,16 @@ async def test_acknowledged_stores_survive_a_power_cut_of_all_nodes(cluster):
         return len(acknowledged)
 
     pids = [pid_of(cluster, name) for name in NAMES]
-    stores = [asyncio.create_task(store_many(name)) for name in NAMES]
+    uploads = [asyncio.create_task(store_many(name)) for name in NAMES]
     await eventually(count, lambda found: found >= 30)
     for pid in pids:
         os.kill(pid, signal.SIGKILL)
     known = dict(acknowledged)
     for name in NAMES:
         await cluster.kill(name)
-    for task in stores:
+    for task in uploads:
         task.cancel()
-    await asyncio.gather(*stores, return_exceptions=True)
+    await asyncio.gather(*uploads, return_exceptions=True)
 
     await cluster.up(3)
     async with clients_of(cluster) as clients:
@@ -100,7 +100,7 @@ async def test_a_node_killed_while_it_starts_can_be_started(cluster):
         os.kill(node.pid, signal.SIGKILL)
         with contextlib.suppress(NodeFailed):
             await starting
-        # It may have been ready before, and counts as running until it has ended.
+        # The node may already have been ready, and then counts as running until it has exited.
         await eventually(lambda: asyncio.to_thread(cluster.node, "n2"), lambda now, killed=node.pid: now.pid != killed)
     await cluster.start("n2")
     await everywhere(cluster, "kept", PHOTO)
@@ -113,14 +113,14 @@ SEED = 1
 
 @pytest.mark.timeout(720)
 def test_five_nodes_with_random_faults_lose_nothing_and_recover_by_themselves(tmp_path):
-    assert may_read_proc(), "the proxies ask Linux's /proc who opened a connection"
-    said: list[str] = []
+    assert may_read_proc(), "the proxies need Linux's /proc to find the process that opened a connection"
+    log: list[str] = []
     try:
-        thrash = Thrash(tmp_path, SEED, said.append)
-        figures = asyncio.run(thrash.run(STORM_S))
+        thrash = Thrash(tmp_path, SEED, log.append)
+        stats = asyncio.run(thrash.run(STORM_S))
     except BaseException as error:
-        error.add_note("\n".join(said))
+        error.add_note("\n".join(log))
         raise
-    assert figures.acknowledged, "nothing was stored"
-    assert not figures.lacks(), figures
-    assert figures.happened[FILLED] or not thrash.cluster.may_fill, figures
+    assert stats.acknowledged, "nothing was stored"
+    assert not stats.lacks(), stats
+    assert stats.happened[FILLED] or not thrash.cluster.may_fill, stats

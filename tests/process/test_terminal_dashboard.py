@@ -1,4 +1,4 @@
-"""The dashboard in a pseudo-terminal with node processes: what a person sees and presses, from start to end."""
+"""End-to-end tests of the dashboard in a pseudo-terminal, with real node processes."""
 
 import asyncio
 import hashlib
@@ -20,7 +20,7 @@ from tests.support.terminal import Terminal
 
 @pytest.fixture
 def home(tmp_path: Path) -> Iterator[Path]:
-    """A DFS_HOME whose nodes are stopped afterwards in any case."""
+    """A DFS_HOME whose nodes are always stopped after the test."""
     folder = tmp_path / "home"
     try:
         yield folder
@@ -67,8 +67,8 @@ def test_a_session_stores_and_retrieves_a_file_kills_a_node_and_leaves_a_cluster
     terminal.sees("Retrieved my holiday kill.raw")
     assert digest(place / dropped.name) == digest(dropped)
 
-    # The same path typed by the terminal instead of pasted: no letter triggers a command, and it counts as a drop as
-    # well.
+    # Some terminals type a dropped path instead of pasting it. It must count as a drop, and no letter may trigger a
+    # command.
     terminal.press("1")
     terminal.sees("[1 Cluster]")  # on a busy machine the 1 may arrive together with the following keys
     terminal.child.send(f"{dropped} ")
@@ -94,16 +94,16 @@ def test_a_session_stores_and_retrieves_a_file_kills_a_node_and_leaves_a_cluster
     terminal.press("k")
     assert terminal.leaves() == 0
     assert set(states(home).values()) == {"running"}
-    told = f"are still running; stop with: .*dfs-core local down --root {home / 'local'}".encode()
-    assert re.search(told, terminal.raw)
+    hint = f"are still running; stop with: .*dfs-core local down --root {home / 'local'}".encode()
+    assert re.search(hint, terminal.raw)
     assert b"Traceback" not in terminal.raw
 
     second = Terminal([], {"DFS_HOME": str(home)})
     second.sees("nodes 3/3")
     second.press("q")
-    assert second.leaves() == 0, "it does not ask about nodes that it only found"
+    assert second.leaves() == 0, "no question about nodes that this dashboard did not start"
     assert set(states(home).values()) == {"running"}
-    assert re.search(told, second.raw), "but it says that they keep running"
+    assert re.search(hint, second.raw), "the dashboard reports that they keep running"
 
 
 @pytest.mark.timeout(200)
@@ -117,7 +117,7 @@ def test_quitting_while_nodes_start_leaves_none_running(home, end):
         terminal.press("s")
         assert terminal.leaves() == 0
     else:
-        terminal.child.ptyproc.fileobj.close()  # after os.close, pexpect would close the number a second time
+        terminal.child.ptyproc.fileobj.close()  # after os.close, pexpect would close the descriptor again
         terminal.child.wait()
     assert set(states(home).values()) == {"stopped"}
 
@@ -165,6 +165,6 @@ def test_the_demo_has_real_nodes_and_leaves_nothing_behind(killed, tmp_path):
             asyncio.run(asyncio.wait_for(wait_until(lambda: not root.exists()), 60))
         else:
             terminal.press("q")
-            assert terminal.leaves() == 0, "it asks about no node"
+            assert terminal.leaves() == 0, "the demo exits without a question"
         assert not list(Path(folder).iterdir())
         assert not [pid for pid, mark in processes if start_mark(pid) == mark]

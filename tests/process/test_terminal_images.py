@@ -1,4 +1,4 @@
-"""Pictures in terminals that can draw them: where they are on screen, and that nothing of them is left behind."""
+"""Images in terminals with a graphics protocol are drawn in the right place and removed completely."""
 
 import re
 import sys
@@ -12,7 +12,7 @@ from pyte.graphics import FG_BG_256
 
 from tests.support.terminal import COLUMNS, ROWS, Terminal
 
-WIDE, HIGH = 8, 17  # pixels of a cell
+WIDE, HIGH = 8, 17  # size of a cell in pixels
 PLACEHOLDER = "\U0010eeee"
 PROGRAM = """
 import io, sys
@@ -30,17 +30,17 @@ async def retrieve(self, key, *, version=0, start=0, end=-1):
     return file.getvalue().ljust(end, b"\\0")[start:end]
 
 GeneratedClient.retrieve = retrieve
-# A transfer of somebody else would take a line from the picture.
+# Another client's transfer would take a line from the picture.
 connect.demo = lambda clock: GeneratedSource(GeneratedCluster(wall_s=clock.wall(), busy=False), clock)
 sys.exit(main(["--demo"]))
 """
-# Where a command of a graphics protocol begins, and how it ends.
+# The start and end sequences of each graphics protocol's commands.
 COMMANDS = {b"\x1b_G": b"\x1b\\", b"\x1b]1337;": b"\x07", b"\x1bP": b"\x1b\\"}
 NAMES = {"kitty": "kitty(0.35.2)", "iterm2": "iTerm2 3.5.4", "sixel": "XTerm(390)", "none": "VTE(7600)"}
 
 
 class DrawingScreen(pyte.Screen):
-    """Knows which cells show a part of a picture. Text that is written there erases it."""
+    """A screen that tracks which cells show part of an image. Writing text to a cell erases that part."""
 
     def __init__(self, columns: int, lines: int) -> None:
         self.drawn: set[tuple[int, int]] = set()
@@ -54,7 +54,7 @@ class DrawingScreen(pyte.Screen):
     def draw_picture(self, width: int, height: int) -> None:
         x, y = self.cursor.x, self.cursor.y
         self.drawn |= {(x + column, y + row) for column in range(width) for row in range(height)}
-        self.cursor.y += height  # wherever it goes, the program must not rely on it
+        self.cursor.y += height  # terminals differ here, so the program must not rely on it
         self.cursor.x = 0
 
     def set_mode(self, *modes: int, **options: bool) -> None:
@@ -66,17 +66,17 @@ class DrawingScreen(pyte.Screen):
         super().reset_mode(*modes, **options)
 
     def _switch(self, modes: tuple[int, ...]) -> None:
-        if 1049 in modes:  # the other screen
+        if 1049 in modes:  # the alternate screen
             self.reset()
             self.drawn.clear()
 
 
 class DrawingTerminal(Terminal):
-    """Answers as a terminal does that has one of the protocols, and draws pictures."""
+    """Emulates a terminal with one of the graphics protocols: responds to queries and draws images."""
 
     def __init__(self, protocol: str, home: Path) -> None:
         self.protocol = protocol
-        self.images: dict[int, tuple[int, int]] = {}  # of kitty: columns and rows by number
+        self.images: dict[int, tuple[int, int]] = {}  # kitty only: columns and rows by image ID
         self._unread = b""
         environment = {"DFS_HOME": str(home), "PS1": "READY> ", "TMUX": ""}
         super().__init__(["--norc", "--noprofile", "-i"], environment, program="/bin/bash")
@@ -84,7 +84,7 @@ class DrawingTerminal(Terminal):
         self._stream = pyte.ByteStream(self.screen)
 
     def feed(self, data: bytes) -> None:
-        """Take the commands of the protocols out, and answer questions."""
+        """Handle the graphics commands and queries in `data`, and pass the rest to the screen."""
         data = self._unread + data
         self._unread = b""
         while data:
@@ -136,19 +136,19 @@ class DrawingTerminal(Terminal):
         return {(x, y) for x, y, cell in cells if cell.data[0] == PLACEHOLDER and cell.fg in colours}
 
     def resize(self, columns: int, rows: int) -> None:
-        """What is on screen stays there until the program writes over it."""
+        """Resize the terminal. Its content stays until the program overwrites it."""
         self.screen.resize(rows, columns)
         self.screen.drawn = {(x, y) for x, y in self.screen.drawn if x < columns and y < rows}
         self.child.setwinsize(rows, columns)
 
     def lose_all(self) -> None:
-        """Another terminal is attached, which got nothing yet."""
+        """Clear the screen and all images, as if a new terminal had been attached."""
         self.screen.erase_in_display(2)
         self.screen.drawn.clear()
         self.images.clear()
 
     def shows_picture(self, columns: int, rows: int) -> bool:
-        """Is there one whole picture, at least this large, with no text in it?"""
+        """Return whether one complete image of at least this size is shown, with no text in it."""
         cells = self.pictured
         if not cells:
             return False
@@ -157,7 +157,7 @@ class DrawingTerminal(Terminal):
         return whole and right - left >= columns and bottom - top >= rows and self.is_clean()
 
     def is_clean(self) -> bool:
-        """Does no picture cover a text, and no text look like a part of a picture?"""
+        """Return whether no image covers any text, and no placeholder is left without its image."""
         cells = self.pictured
         if self.protocol == "kitty":
             every = [(x, y) for x in range(self.screen.columns) for y in range(self.screen.lines)]
@@ -174,14 +174,14 @@ def home(tmp_path: Path) -> Iterator[Path]:
 
 @pytest.fixture
 def opened(home: Path) -> Iterator[Callable[[str], DrawingTerminal]]:
-    """`opened(protocol)`: a terminal with the dashboard in it, which ends with the test."""
+    """`opened(protocol)` starts the dashboard in a terminal, which is closed after the test."""
     with ExitStack() as ending:
 
         def start(protocol: str) -> DrawingTerminal:
             terminal = DrawingTerminal(protocol, home)
             ending.callback(terminal.child.close, force=True)
             terminal.sees("READY>")
-            # As `make run` does: the shell has the terminal only when both processes have stopped.
+            # Use a parent shell, as `make run` does: bash gets the terminal back only when both have stopped.
             terminal.child.send(f"/bin/sh -c '{sys.executable} {home / 'program.py'}; true'\r")
             terminal.sees("HEALTHY")
             return terminal
@@ -194,7 +194,7 @@ def test_a_terminal_without_pictures_gets_half_blocks(terminal_is, setting, home
     with (home / "dashboard.toml").open("a") as settings:
         settings.write(f'\npictures = "{setting}"')
     terminal = opened(terminal_is)
-    assert b"\x1b[>q" not in terminal.raw, "it is asked when there is a picture to show"
+    assert b"\x1b[>q" not in terminal.raw, "the terminal is queried only when an image is needed"
     terminal.press("e")
     terminal.sees("▀" * 20)
     assert (b"\x1b[>q" in terminal.raw) == (setting == "auto")

@@ -1,4 +1,4 @@
-"""Unknown, wrong and former members are refused with one line, and the node keeps working."""
+"""Vaults never get secrets, key names or plaintext, and plaintext appears neither on disk nor on the network."""
 
 import asyncio
 import json
@@ -31,14 +31,15 @@ async def client(cluster: LocalCluster) -> Client:
 
 
 def memory_of(pid: int) -> Iterator[bytes]:
-    """The memory of one of our processes, one mapping at a time: configuration, messages and secrets that were not
-    erased.
+    """Yield the writable memory of a node that the test started, one mapping at a time.
+
+    It contains the node's configuration, its messages, and any secrets that were not erased.
     """
     with Path(f"/proc/{pid}/maps").open() as maps, Path(f"/proc/{pid}/mem").open("rb", buffering=0) as memory:
         for line in maps:
-            place, rights, *rest = line.split()
+            place, permissions, *rest = line.split()
             start, end = (int(number, 16) for number in place.split("-"))
-            if rights.startswith("rw") and not (rest and rest[-1].startswith("[v")):
+            if permissions.startswith("rw") and not (rest and rest[-1].startswith("[v")):
                 memory.seek(start)
                 with suppress(OSError):  # mapped without a page
                     yield memory.read(end - start)
@@ -61,15 +62,20 @@ async def test_a_vault_stores_chunks_but_neither_secrets_nor_key_names(cluster, 
         canary = b"canary-text-that-nobody-else-writes " * 40_000
         for number in range(6):
             await client.store(f"very-secret-name-{number}", canary + bytes([number]) * 1_000_000)
-        door = await Client.connect(ready["control"])
-        await eventually(door.status, lambda status: status.chunks)  # no store waits for the vault's copy
-        for refused in (door.page_keys(), door.store("x", b"y"), door.retrieve(KEY), door.invite("full", 60)):
+        vault_client = await Client.connect(ready["control"])
+        await eventually(vault_client.status, lambda status: status.chunks)  # uploads do not wait for the vault's copy
+        for refused in (
+            vault_client.page_keys(),
+            vault_client.store("x", b"y"),
+            vault_client.retrieve(KEY),
+            vault_client.invite("full", 60),
+        ):
             with pytest.raises(NotAllowed):
                 await refused
-        await door.close()
+        await vault_client.close()
         await client.take_snapshot()
         await client.rotate_secret()
-        # The vault has the pointers and the new authority, too.
+        # Wait until the vault also has the snapshot pointers and the new authority.
         await eventually(client.snapshots, lambda found: found.snapshots[-1].known == NODES + 1)
         files = list((Path(cluster.nodes()[0].data_dir) / "secrets").iterdir())
         assert len(files) == 2
@@ -96,14 +102,14 @@ CANARY = b"the quick brown canary sings where nobody should hear it; "
 SECRET_KEY_NAME = "a-very-telling-name/of-a-canary.txt"
 
 
-async def test_plain_content_appears_in_no_data_folder_and_on_no_connection(tmp_path):
+async def test_plain_content_appears_in_no_data_directory_and_on_no_connection(tmp_path):
     """Two nodes reach each other only through proxies, which record all bytes."""
-    heard, large, folders = bytearray(), CANARY * 60_000, [tmp_path / "one", tmp_path / "two"]
+    traffic, large, folders = bytearray(), CANARY * 60_000, [tmp_path / "one", tmp_path / "two"]
 
     async def pump(source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
         with suppress(ConnectionError):
             while data := await source.read(65536):
-                heard.extend(data)
+                traffic.extend(data)
                 sink.write(data)
                 await sink.drain()
         sink.close()
@@ -132,8 +138,8 @@ async def test_plain_content_appears_in_no_data_folder_and_on_no_connection(tmp_
         await one.store(f"{SECRET_KEY_NAME}.small", CANARY)
         assert await two.retrieve(SECRET_KEY_NAME) == large
         assert await two.retrieve(f"{SECRET_KEY_NAME}.small") == CANARY
-    assert len(heard) > len(large), "the nodes connected without the proxies"
+    assert len(traffic) > len(large), "the nodes connected without the proxies"
     for text in (CANARY, SECRET_KEY_NAME.encode()):
-        assert text not in heard
+        assert text not in traffic
     for path in tmp_path.rglob("*"):
         assert not path.is_file() or CANARY not in path.read_bytes(), path

@@ -1,4 +1,4 @@
-"""Copies of the data in the archives, opened by today's program on free ports."""
+"""Unpack the archived data of earlier releases, and run the current version on it with free ports."""
 
 import asyncio
 import json
@@ -15,7 +15,7 @@ from tests.support.cli import Cli, draw_base_port
 from .program import extract
 
 HERE = Path(__file__).parent
-ARCHIVES = {  # state → archive, and the release that left it
+ARCHIVES = {  # state → archive, and the release that wrote it
     "stopped": "format-1",  # 0.1.0
     "killed": "format-1",
     "held": "held",  # 0.3.0
@@ -26,10 +26,7 @@ WRITTEN: Mapping[str, Any] = json.loads((HERE / "format-1.json").read_text())  #
 
 
 def unpacked(state: str, folder: Path) -> Path:
-    """A copy of `state` below `folder`.
-
-    Its local cluster will listen on ports of this test.
-    """
+    """Unpack the archived `state` below `folder`, assign free ports to its local cluster, and return its DFS_HOME."""
     with tarfile.open(HERE / f"{ARCHIVES[state]}.tar.xz") as archive:
         wanted = [entry for entry in archive if entry.name.startswith(f"{state}/")]
         extract(archive, folder, wanted)
@@ -44,7 +41,7 @@ def unpacked(state: str, folder: Path) -> Path:
 
 @contextmanager
 def running(home: Path) -> Iterator[LocalCluster]:
-    """The three nodes of the local cluster below `home`, connected; stopped at the end. They are made if missing."""
+    """Run the three-node local cluster below `home` for the duration of the block. Missing nodes are created."""
     cluster = LocalCluster(home / "local")
     try:
         asyncio.run(cluster.up(3, base_port=None if cluster.nodes() else draw_base_port()))
@@ -55,7 +52,7 @@ def running(home: Path) -> Iterator[LocalCluster]:
 
 @contextmanager
 def node_running(cli: Cli, folder: Path, *addresses: str) -> Iterator[dict[str, Any]]:
-    """A node beside the local cluster, run by `cli`, which dials these addresses; yields its readiness line."""
+    """Run an additional node from `folder` that connects to `addresses`, and yield its parsed ready line."""
     bootstrap = [word for address in addresses for word in ("--bootstrap", address)]
     process = cli.start("node", "--data-dir", folder, "--listen", "127.0.0.1:0", *bootstrap)
     try:

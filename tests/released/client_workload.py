@@ -1,9 +1,9 @@
-"""A client that stores, lists, retrieves and removes through some nodes; the released program runs it as today's does.
+"""A client workload that stores, lists, retrieves and removes files. It runs under released and current versions.
 
     python -m tests.released.client_workload NAME CONTROL...
 
-What a key has in it follows from the key alone, so each of many such clients knows what the others must have stored.
-It uses what the released `dfs_core.client` has, and nothing else.
+A file's content is derived from its key, so each client can check what the others have stored. This module must use
+only what the released `dfs_core.client` offers.
 """
 
 import asyncio
@@ -13,26 +13,26 @@ import sys
 
 from dfs_core.client import Client, KeyNotFound
 
-SIZES = (0, 700, 5_000, 70_000)  # empty, in the catalog, one chunk, two of the smallest that a cluster may cut
+SIZES = (0, 700, 5_000, 70_000)  # empty, inline in the catalog, one chunk, two chunks of the minimum size
 
 
 def content(key: str) -> bytes:
-    """What is stored under `key`, which ends in its size; such keys never change."""
+    """Return the content for `key`, which ends in the size. Such keys are never overwritten."""
     return random.Random(key).randbytes(int(key.rpartition("-")[2]))
 
 
 async def act(name: str, *controls: str) -> None:
-    """Do everything through each node and look at it through the next one; then read all that anybody stored."""
+    """Make changes through each node and check them through the next one, then read the files of all clients."""
     clients = [await Client.connect(control) for control in controls]
     for number, client in enumerate(clients):
         await change(f"{name}/{number}", client, clients[(number + 1) % len(clients)])
     for number, client in enumerate(clients):
-        await look(client, number, len(clients))
+        await verify(client, number, len(clients))
         await client.close()
 
 
 async def change(name: str, client: Client, other: Client) -> None:
-    """What one client changes, another one sees at once."""
+    """Make changes through one client and assert that the other sees them immediately."""
     keys = [f"{name}/of-{size}" for size in SIZES]
     for key in keys:
         stored = await client.store(key, content(key), mode=0o640, mtime_ns=-5)
@@ -55,8 +55,8 @@ async def change(name: str, client: Client, other: Client) -> None:
     assert (found.mode, found.mtime_ns, found.chunks) == (0o640, -5, 2)
 
 
-async def look(client: Client, number: int, clients: int) -> None:
-    """Read one of so many parts of everything, and see how the cluster is."""
+async def verify(client: Client, number: int, clients: int) -> None:
+    """Verify every `clients`-th file, starting at `number`, and check status, peers, health and events."""
     entries = [entry async for entry in client.keys("") if "/of-" in entry.key]
     for entry in entries[number::clients]:
         assert await client.retrieve(entry.key) == content(entry.key), entry.key

@@ -1,4 +1,4 @@
-"""What the tests of released programs and data share. All that start nodes run on one worker, one after the other."""
+"""Fixtures for the tests of released versions. Tests that use them run in sequence on one xdist worker."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -25,18 +25,18 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 @pytest.fixture(scope="session")
 def program() -> Path:
-    """The released program: as PYTHONPATH it is the one that is run."""
+    """The source directory of release 0.1.0. Set PYTHONPATH to it to run that release."""
     return released()
 
 
-@pytest.fixture(scope="module")  # nodes that ran to the end of the session would take processor time from other tests
+@pytest.fixture(scope="module")  # with session scope, the nodes would take CPU time from other tests
 def home(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """What the released program left after an orderly stop: a DFS_HOME with a local cluster, a vault, an operator."""
+    """A DFS_HOME with a local cluster, a vault and an operator, as release 0.1.0 left it after a clean shutdown."""
     return unpacked("stopped", tmp_path_factory.mktemp("released"))
 
 
 @pytest.fixture(scope="module")
 def cluster(home: Path) -> Iterator[LocalCluster]:
-    """The cluster below `home`, run by today's program."""
+    """The cluster below `home`, running the current version."""
     with running(home) as cluster:
         yield cluster

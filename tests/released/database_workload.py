@@ -1,5 +1,6 @@
-"""What an older release changes in the databases of a folder: `run("tests.released.database_workload", program,
-FOLDER)`.
+"""Modify the databases of a data directory, under the current version or an older release.
+
+For an older release, call `run("tests.released.database_workload", program, DIRECTORY)`.
 """
 
 import sys
@@ -18,7 +19,7 @@ except ImportError:  # this module also runs under releases before 0.9.0
 
 
 def use(folder: Path) -> None:
-    """One start: another leader replaces the newest entry, and adds ten."""
+    """Simulate one run of a node, in which a new leader replaces the newest log entry and appends ten more."""
     state, log = NodeState(folder / "state.sqlite"), LogStore(folder / "log.sqlite")
     applier = Applier(folder / "catalog.sqlite")
     drafts = Drafts(state.next_boot())

@@ -1,9 +1,9 @@
-"""Runs every verb that prints JSON on a running cluster, and lists the fields that came and what was in them.
+"""Run every command that prints JSON against a live cluster, and list the fields of its output with their types.
 
     python -m tests.released.json_output > tests/released/printed.json
 
-lists those of the last released program. `test_json_output.py` compares them with today's, and names the verbs that
-need more than a running cluster.
+records the fields of the latest release. `test_json_output.py` compares them with the current ones, and lists the
+commands that need more than a running cluster.
 """
 
 import contextlib
@@ -25,7 +25,7 @@ from .names import written
 from .program import LAST_COMMIT, run_here_or_there
 
 _AN_ID = re.compile("[0-9a-f]{64}")
-_SAY_HOW_IT_IS = ("check", "doctor", "health", "repair", "scrub", "verify")  # by their exit code, too
+_STATUS_COMMANDS = ("check", "doctor", "health", "repair", "scrub", "verify")  # a non-zero exit code is a finding
 
 
 # In the order in which they run; {node} is n3, {line} an invitation.
@@ -82,7 +82,7 @@ local up
 
 
 def fields(cluster: LocalCluster, folder: Path) -> dict[str, Any]:
-    """By command line: the type of each field of what it printed. `folder` is for files that this makes."""
+    """Return the type of each output field, by command line. `folder` is the commands' working directory."""
     (folder / "file").write_bytes(b"content" * 1000)
     (invited,) = _printed(cluster, folder, "invite", "--role", "operator", "--json")
     values = {"node": cluster.node("n3").node_id[:12], "line": invited["line"]}
@@ -94,26 +94,26 @@ def fields(cluster: LocalCluster, folder: Path) -> dict[str, Any]:
 
 
 def _printed(cluster: LocalCluster, folder: Path, *words: str) -> list[Any]:
-    """The objects on standard output, one a line. AssertionError: the command failed."""
-    printed, said = io.TextIOWrapper(io.BytesIO()), io.TextIOWrapper(io.BytesIO())
+    """Run a command and return the JSON objects that it printed, one per line. Raises AssertionError if it fails."""
+    printed, stderr = io.TextIOWrapper(io.BytesIO()), io.TextIOWrapper(io.BytesIO())
     variables = {"DFS_HOME": str(cluster.root.parent), "DFS_MDNS": "off"}
     with (
         mock.patch.dict(os.environ, variables),
-        mock.patch.object(sys, "stderr", said),
+        mock.patch.object(sys, "stderr", stderr),
         contextlib.redirect_stdout(printed),
         contextlib.chdir(folder),
     ):
         code = main(words)
-    assert code == 0 or words[0] in _SAY_HOW_IT_IS, (words, said.buffer.getvalue().decode())
+    assert code == 0 or words[0] in _STATUS_COMMANDS, (words, stderr.buffer.getvalue().decode())
     return [json.loads(line) for line in printed.buffer.getvalue().splitlines() if "--json" in words]
 
 
 def _shape(value: Any) -> Any:
-    """Types instead of values; of a list, what its items have in common."""
+    """Replace each value by the name of its type. A list becomes one item that merges the shapes of all its items."""
     if isinstance(value, list):
         items: Any = {}
         for item in value:
-            items = _joined(items, _shape(item))
+            items = _merge(items, _shape(item))
         return [items]
     if isinstance(value, dict):
         if value and all(_AN_ID.fullmatch(name) for name in value):
@@ -122,16 +122,16 @@ def _shape(value: Any) -> Any:
     return "none" if value is None else "number" if type(value) in (int, float) else type(value).__name__
 
 
-def _joined(one: Any, other: Any) -> Any:
+def _merge(one: Any, other: Any) -> Any:
     if isinstance(one, dict) and isinstance(other, dict):
-        return {name: _joined(one.get(name, "none"), other.get(name, "none")) for name in {**one, **other}}
+        return {name: _merge(one.get(name, "none"), other.get(name, "none")) for name in {**one, **other}}
     if isinstance(one, list) and isinstance(other, list):
-        return [_joined(one[0], other[0])]
+        return [_merge(one[0], other[0])]
     return other if one in ("none", {}, [{}]) else one
 
 
 def made() -> dict[str, Any]:
-    """The fields that this program prints, with a new cluster."""
+    """Start a new cluster and return the fields that the running version prints."""
     with tempfile.TemporaryDirectory(prefix="dfs-") as name, running(Path(name)) as cluster:
         work = Path(name, "work")
         work.mkdir()

@@ -1,9 +1,9 @@
-"""Makes buckets.tar.xz: what two full nodes and a witness of release 0.4.0 leave after an orderly stop.
+"""Create buckets.tar.xz: two full nodes and a witness of release 0.4.0 after a clean shutdown.
 
     python -m tests.released.make_buckets
 
-It has what 0.4.0 brought: a witness, and a bucket with versions, locked objects, rules and tags. What a release has
-left stays as it is; copy this program to record what a later one brings.
+It contains what 0.4.0 introduced: a witness, and a bucket with versions, locked objects, lifecycle rules and tags.
+Never regenerate the archive of a release; copy this script to record the features of a later one.
 """
 
 import asyncio
@@ -26,8 +26,8 @@ from ..process.gateways.conftest import Endpoint, create_access, start_endpoint,
 from ..support.cli import Cli
 from .program import FOURTH_COMMIT, run_here_or_there
 
-BASE_PORT = 31_900  # nothing else listens there when the old addresses are dialled: tests use ports below 31,000
-LEFT_OUT = {"reserve", "node.log", "ready.json", "lock", "node.lock", "control.sock"}  # each is made anew
+BASE_PORT = 31_900  # restored nodes dial their old addresses, so stay clear of test ports, which are below 31,000
+LEFT_OUT = {"reserve", "node.log", "ready.json", "lock", "node.lock", "control.sock"}  # recreated at start
 BUCKET, UNTIL = "photos", datetime(2200, 1, 1, tzinfo=UTC)
 LOCKED, KEPT = ("locked", b"until 2200"), ("kept", b"until the hold ends")
 RULES = {"Rules": [{"ID": "old", "Status": "Enabled", "Filter": {"Prefix": "tmp/"}, "Expiration": {"Days": 7}}]}
@@ -35,7 +35,7 @@ TAGS = [{"Key": "album", "Value": "summer"}]
 
 
 def fill(s3: Any) -> None:
-    """A bucket whose two objects nobody may delete, each with a newer removal."""
+    """Create a bucket with two locked objects, each hidden by a delete marker."""
     s3.create_bucket(Bucket=BUCKET, ObjectLockEnabledForBucket=True)
     s3.put_bucket_lifecycle_configuration(Bucket=BUCKET, LifecycleConfiguration=RULES)
     locks = ({"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": UNTIL}, {"ObjectLockLegalHoldStatus": "ON"})
@@ -57,7 +57,7 @@ async def join_vault(client: Client, vault: Path) -> None:
 
 @contextlib.contextmanager
 def vault_running(folder: Path) -> Iterator[subprocess.Popen[bytes]]:
-    """The vault's node, killed at the end unless it has ended."""
+    """Run the vault's node, and kill it at the end of the block if it is still running."""
     command = [sys.executable, "-m", "dfs_core", "node", "--data-dir", str(folder)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, cwd=folder) as process:
         try:
@@ -94,7 +94,7 @@ async def make(folder: Path) -> None:
 
 
 def pack(kept: Path, archive: Path) -> None:
-    """One archive in which what nodes have in common is kept once."""
+    """Pack `kept` into `archive`, sorted by file name so that the nodes' identical files compress well."""
 
     def without_owner(entry: tarfile.TarInfo) -> tarfile.TarInfo:
         entry.uid = entry.gid = 0

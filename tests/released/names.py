@@ -1,9 +1,9 @@
-"""Lists what people may rely on: names of the Python packages, verbs and options, exit codes, variables, settings.
+"""List the public interface: Python names, commands and options, exit codes, variables, settings and messages.
 
     python -m tests.released.names > tests/released/names.json
 
-lists the names of the last released program, from the repository's history. `test_names.py` compares them with
-today's, which `listed` returns when it is called in a test.
+records the interface of the latest release, taken from the git history. `test_names.py` compares it with the current
+one, which `listed` returns when a test calls it.
 """
 
 import argparse
@@ -51,7 +51,7 @@ INNER_PATHS = (
     "dfs_core.transport.link.Link",
 )
 _USED_BY_SYNTAX = ("__aenter__", "__aexit__", "__aiter__", "__enter__", "__exit__", "__iter__")
-DEPTH = 5  # of the JSON that is broken into lines
+DEPTH = 5  # JSON nested deeper than this stays on one line
 _PRIVATE_VARIABLES = {"DFS_CONTROL"}  # no program reads it
 
 
@@ -101,7 +101,7 @@ def _described(value: Any) -> dict[str, Any]:
         return {kind: found for kind, found in _class(value).items() if found}
     if inspect.isfunction(value):
         return {"call": _call(value)}
-    return {}  # a constant, or the name of a type
+    return {}  # a constant or a type alias
 
 
 def _class(value: type) -> dict[str, Any]:
@@ -125,7 +125,7 @@ def _class(value: type) -> dict[str, Any]:
 
 
 def _fields(value: type) -> list[dict[str, Any]]:
-    """The fields of a value, in the order in which they are handed to it."""
+    """Return the fields of a Struct, dataclass or NamedTuple, in the order of its constructor's parameters."""
     if issubclass(value, msgspec.Struct):
         fields = [(field.name, _type(field.type), field.required) for field in msgspec.structs.fields(value)]
     elif dataclasses.is_dataclass(value):
@@ -144,13 +144,13 @@ def _fields(value: type) -> list[dict[str, Any]]:
 
 
 def _type(annotation: Any) -> str:
-    """As written in Python, without the modules' names: classes may move."""
+    """Return a type annotation as text, without module names, because classes may move."""
     text = annotation.__name__ if inspect.isclass(annotation) and not typing.get_args(annotation) else str(annotation)
     return re.sub(r"\b\w+\.", "", text)
 
 
 def _attributes(value: type) -> Iterator[str]:
-    """What instances have: properties, and what is declared in the class or set by its methods."""
+    """Yield the public attributes of a class's instances: its properties and the attributes that its methods set."""
     for base in value.__mro__:
         if not base.__module__.startswith(("dfs_core.client", "dfs_core.local", "dfs_core.errors")):
             continue
@@ -166,7 +166,7 @@ def _attributes(value: type) -> Iterator[str]:
 
 
 def _call(function: Any) -> list[str]:
-    """How a function is called, and what has to be done with what it returns."""
+    """Return how a function's result is used ("await", "async for", "async with" or ""), and its signature."""
     signature = inspect.signature(function)
     parameters = [
         each.replace(annotation=each.empty, default=each.empty if each.default is each.empty else _Plain(each.default))
@@ -177,7 +177,7 @@ def _call(function: Any) -> list[str]:
 
 
 class _Plain:
-    """A default as it is written in Python; what cannot be written is `...`."""
+    """A default value whose repr is its Python literal, or `...` if it has no simple one."""
 
     def __init__(self, value: Any) -> None:
         self._value = value.value if isinstance(value, enum.Enum) else value
@@ -224,7 +224,7 @@ def _dfs_core() -> dict[str, Any]:
 
 
 def _parameter(parameter: click.Parameter, context: click.Context) -> dict[str, Any]:
-    """What is not said is no, none, or one."""
+    """Describe an option or argument. Values that are false or empty, and an `nargs` of 1, are omitted."""
     kind, default = parameter.type, parameter.get_default(context, call=True)
     found = {
         "names": sorted(parameter.opts) if isinstance(parameter, click.Option) else [],
@@ -241,7 +241,7 @@ def _parameter(parameter: click.Parameter, context: click.Context) -> dict[str, 
 
 
 def _dfs_tui() -> list[dict[str, Any]]:
-    """The options that `dfs-tui` makes for its parser."""
+    """Return the options that `dfs-tui` adds to its argument parser."""
     from dfs_tui.__main__ import options_of
 
     make, made = argparse.Action.__init__, list[argparse.Action]()
@@ -267,7 +267,7 @@ def _dfs_tui() -> list[dict[str, Any]]:
 
 
 def _variables() -> list[str]:
-    """Every DFS_… variable that the program reads."""
+    """Return every DFS_… environment variable that the program reads."""
     from dfs_core.server.config import NodeConfig
 
     found = {f"DFS_{field.name.upper()}" for field in dataclasses.fields(NodeConfig) if field.name != "data_dir"}
@@ -286,7 +286,7 @@ def _settings() -> dict[str, Any]:
 
 
 def _messages() -> dict[str, Any]:
-    """What nodes and clients say to each other, by tag, and the structures in it: their order counts."""
+    """Return the fields of each protocol message by tag, and of the structures nested in them. Field order matters."""
     from dfs_core.encoding.messages import BY_TAG
 
     found, waiting = {}, dict(BY_TAG)
@@ -306,14 +306,14 @@ def _structures(annotation: Any) -> Iterator[type[msgspec.Struct]]:
 
 
 def _commands() -> dict[str, Any]:
-    """What the log consists of, by tag."""
+    """Return the fields of each log command by tag."""
     from dfs_core.encoding.commands import AnyCommand
 
     return {str(each.__struct_config__.tag): _fields(each) for each in typing.get_args(AnyCommand)}
 
 
 def written(value: Any, depth: int = DEPTH) -> str:
-    """JSON with a line for each thing that a person would call one."""
+    """Format `value` as JSON with one dictionary entry per line, down to `depth` levels."""
     if not isinstance(value, dict) or not value or not depth:
         return json.dumps(value)
     lines = [f"{json.dumps(name)}: {written(value[name], depth - 1)}" for name in sorted(value)]

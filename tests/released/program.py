@@ -1,4 +1,4 @@
-"""The released program, taken from the repository's own history and run with the packages of this environment."""
+"""Extract released versions from the git history, and run them with the packages of this environment."""
 
 import contextlib
 import io
@@ -21,9 +21,9 @@ ROOT = Path(__file__).parents[2]
 
 
 def program(commit: str = COMMIT) -> Path:
-    """The folder with the released packages: as PYTHONPATH it runs the released program.
+    """Return a directory with the source of `commit`. Set PYTHONPATH to it to run that release.
 
-    It stays for the next test run, with the compiled modules. AssertionError: the repository's history is not here.
+    The directory is cached between test runs, with its bytecode. Raises AssertionError if the clone lacks the commit.
     """
     folder = ROOT / ".pytest_cache" / "released" / commit
     if folder.exists():
@@ -35,8 +35,8 @@ def program(commit: str = COMMIT) -> Path:
         check=False,
     )
     assert packed.returncode == 0, (
-        f"commit {commit[:7]} is needed, with which today's program has to work: run this in a full clone"
-        f" ('git fetch --unshallow' makes one of a shallow clone); git said: {packed.stderr.decode().strip()}"
+        f"commit {commit[:7]} is needed to test compatibility with that release: run this in a full clone"
+        f" ('git fetch --unshallow' completes a shallow clone); git said: {packed.stderr.decode().strip()}"
     )
     folder.parent.mkdir(parents=True, exist_ok=True)
     with (
@@ -44,26 +44,26 @@ def program(commit: str = COMMIT) -> Path:
         tarfile.open(fileobj=io.BytesIO(packed.stdout)) as archive,
     ):
         extract(archive, f"{parts}/whole")
-        with contextlib.suppress(OSError):  # another worker was quicker
+        with contextlib.suppress(OSError):  # another worker was faster
             Path(parts, "whole").rename(folder)
     return folder
 
 
 def extract(archive: tarfile.TarFile, folder: Path | str, members: list[tarfile.TarInfo] | None = None) -> None:
-    """Unpack an archive of this project. Python 3.11.2, which Debian 12 has, does not know the argument `filter`."""
+    """Unpack one of the project's archives. Avoids the `filter` argument, which Debian 12's Python 3.11.2 lacks."""
     archive.extraction_filter = getattr(tarfile, "data_filter", None)
     archive.extractall(folder, members)
 
 
 def run(module: str, folder: Path, *arguments: str) -> str:
-    """Run a module of this folder as it runs with the released program, unpacked in `folder`; what it printed."""
+    """Run a test module under the release whose source is in `folder`, and return its standard output."""
     kept = {name: value for name, value in os.environ.items() if not name.startswith("DFS_")}
     path = os.pathsep.join((str(folder), str(ROOT)))
     with forked():
         return subprocess.run(
             [sys.executable, "-m", module, *arguments],
             check=True,
-            cwd=folder,  # which Python looks in first
+            cwd=folder,  # Python searches the working directory first
             env={**kept, "PYTHONPATH": path, "DFS_MDNS": "off"},
             stdout=subprocess.PIPE,
             text=True,
@@ -71,7 +71,10 @@ def run(module: str, folder: Path, *arguments: str) -> str:
 
 
 def run_here_or_there(module: str, make: Callable[[], str], commit: str = COMMIT) -> None:
-    """The main program of a module that lists what the released program has: prints what `make` returns with that."""
+    """Print what `make` returns under the release `commit`, or with `--here` under the running version.
+
+    This is the main function of the modules that record a release. It runs `module` again under that release.
+    """
     if "--here" in sys.argv:
         print(make(), end="")
         return

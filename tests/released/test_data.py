@@ -1,4 +1,4 @@
-"""What the released program stored opens whole with today's: keys, versions, bytes, dates, modes, settings."""
+"""The current version reads all that released versions stored: keys, versions, content, mtimes, modes and settings."""
 
 import asyncio
 import contextlib
@@ -29,7 +29,7 @@ KEPT, PURGED = ("kept/of-0", "kept/of-700", "kept/of-5000"), ("purged/of-5001", 
 
 
 async def same_versions(client: Client, key: str, versions: list[dict[str, Any]]) -> None:
-    """`client` has just these versions of `key`, with all that was recorded of each."""
+    """Assert that `key` has exactly these versions, with the recorded attributes and content."""
     found = [entry async for entry in client.history(key)]
     assert len(found) == len(versions), key
     for entry, wanted in zip(reversed(found), versions, strict=True):
@@ -43,7 +43,7 @@ async def same_versions(client: Client, key: str, versions: list[dict[str, Any]]
 
 
 async def same_files(cluster: LocalCluster, written: dict[str, list[dict[str, Any]]]) -> None:
-    """Every node lists what was stored, and hands out a third of it."""
+    """Assert that every node lists all keys, and check a third of the files through each node."""
     current = {key for key, versions in written.items() if not versions[-1]["removed"]}
     async with clients_of(cluster) as clients:
         for number, client in enumerate(clients):
@@ -53,7 +53,7 @@ async def same_files(cluster: LocalCluster, written: dict[str, list[dict[str, An
 
 
 async def new_files_work(cluster: LocalCluster) -> None:
-    """Files are stored, replaced and removed through one node, and so on all others."""
+    """Assert that files stored, replaced and removed through one node appear that way on the others."""
     async with clients_of(cluster) as (first, *others):
         before = await keys_of(first)
         for data in (b"new", b"newer" * 50_000):
@@ -75,7 +75,7 @@ async def test_all_that_was_stored_is_there_and_new_files_can_be_stored(cluster)
         assert (settings["copies"], settings["chunk_bytes"], settings["out_ms"]) == (4, 65_536, 15_000)
 
 
-async def test_a_vault_and_an_operator_of_before_are_members_as_ever(cluster, home):
+async def test_a_vault_and_an_operator_from_the_release_are_still_members(cluster, home):
     addresses = [node.listen for node in cluster.nodes()]
     with node_running(Cli(home), home / "vault", *addresses) as vault:
         async with await Client.connect_tls(home / "operator", addresses[1]) as operator:
@@ -98,7 +98,7 @@ async def test_after_a_power_cut_all_that_was_acknowledged_is_there(tmp_path):
         await cluster.down()
 
 
-async def test_packs_and_what_a_vault_holds_open_whole(tmp_path):
+async def test_packs_and_chunks_under_a_deletion_hold_are_intact(tmp_path):
     home = await asyncio.to_thread(unpacked, "held", tmp_path)
     cli, cluster, vault = Cli(home), LocalCluster(home / "local"), home / "vault"
     past = ("recovery", "files", home / "local" / "recovery-sheet.txt", "--from", vault)
@@ -124,8 +124,8 @@ async def test_packs_and_what_a_vault_holds_open_whole(tmp_path):
         await cluster.down()
 
 
-async def test_a_witness_and_locked_objects_are_as_they_were(tmp_path):
-    """One of the two full nodes stays away, so nothing is answered without the witness."""
+async def test_a_witness_and_locked_objects_are_intact(tmp_path):
+    """One of the two full nodes stays offline, so the majority depends on the witness."""
     home = await asyncio.to_thread(unpacked, "buckets", tmp_path)
     cli, cluster = Cli(home), LocalCluster(home / "local")
     await cluster.start("n1")
@@ -205,7 +205,7 @@ def _relocate_synced_folder(home: Path) -> Path:
     return documents
 
 
-async def test_the_sheet_of_before_and_a_vault_bring_every_file_back(tmp_path):
+async def test_a_recovery_sheet_and_a_vault_from_the_release_restore_every_file(tmp_path):
     home, new = await asyncio.to_thread(unpacked, "stopped", tmp_path), tmp_path / "new"
     cli, sheet = Cli(home), home / "local" / "recovery-sheet.txt"
     with node_running(cli, home / "vault") as vault:

@@ -1,4 +1,4 @@
-"""Databases of releases without checksums get them, and may go back and forward between the releases."""
+"""Databases from releases without page checksums get them, and survive downgrades and upgrades."""
 
 import os
 import tarfile
@@ -49,8 +49,8 @@ def read_log(folder: Path) -> Any:
         log.close()
 
 
-def check_whole(folder: Path, entries: int) -> None:
-    """All entries are there, and the catalog has what they say."""
+def check_intact(folder: Path, entries: int) -> None:
+    """Assert that the log has `entries` entries, and that replaying it reproduces the catalog."""
     _, saved = read_log(folder)
     assert len(saved) == entries
     for name, expected in (("catalog.sqlite", entries), ("again.sqlite", 0)):
@@ -63,10 +63,10 @@ def check_whole(folder: Path, entries: int) -> None:
 
 
 @pytest.mark.parametrize("level", [0, 1, 2])
-def test_databases_of_the_last_release_open_whole_and_get_checksums(tmp_path, level):
+def test_databases_of_0_2_0_are_intact_and_get_checksums(tmp_path, level):
     folder = unpacked(level, tmp_path)
     upgrade_databases(folder)
-    check_whole(folder, ENTRIES)
+    check_intact(folder, ENTRIES)
     assert read_log(folder)[0].term == 7
     state = NodeState(folder / "state.sqlite")
     assert (state.get("members"), state.next_boot()) == (b"who was here", 4)
@@ -74,7 +74,7 @@ def test_databases_of_the_last_release_open_whole_and_get_checksums(tmp_path, le
     assert all(has_checksums(path) for path in folder.glob("*.sqlite"))
 
 
-def test_a_catalog_without_room_for_checksums_is_installed_with_them(tmp_path):
+def test_a_catalog_without_reserved_bytes_for_checksums_is_installed_with_them(tmp_path):
     older = unpacked(2, tmp_path) / "catalog.sqlite"
     assert not has_checksums(older)
     install_snapshot(older, tmp_path / "new.sqlite")
@@ -82,17 +82,17 @@ def test_a_catalog_without_room_for_checksums_is_installed_with_them(tmp_path):
     assert rows(older) == rows(tmp_path / "new.sqlite")
 
 
-def no_room(path: Path) -> None:
+def disk_full(path: Path) -> None:
     raise apsw.FullError(path)
 
 
-@pytest.mark.xdist_group("second program")  # it is imported once
-@pytest.mark.parametrize("room_until", [0, 2, 9], ids=["no room for checksums", "room at first", "room"])
-def test_a_folder_may_go_back_to_the_last_release_and_forward_again(tmp_path, monkeypatch, room_until):
+@pytest.mark.xdist_group("second program")  # one fork server for that release
+@pytest.mark.parametrize("full_at", [0, 2, 9], ids=["disk full", "disk fills up later", "enough space"])
+def test_a_data_directory_survives_downgrades_to_0_2_0_and_upgrades(tmp_path, monkeypatch, full_at):
     folder, entries = unpacked(2, tmp_path), ENTRIES
     for step, older in enumerate((False, True, True, False, False, True)):
-        if step == room_until:
-            monkeypatch.setattr(page_checksums, "rewrite", no_room)
+        if step == full_at:
+            monkeypatch.setattr(page_checksums, "rewrite", disk_full)
         if older:
             run("tests.released.database_workload", program(SECOND_COMMIT), str(folder))
         else:
@@ -101,7 +101,7 @@ def test_a_folder_may_go_back_to_the_last_release_and_forward_again(tmp_path, mo
         entries += 11
     for _ in range(2):
         upgrade_databases(folder)
-        check_whole(folder, entries)
+        check_intact(folder, entries)
         monkeypatch.undo()
     assert all(has_checksums(path) and path not in page_checksums.unchecked for path in folder.glob("[cl]*.sqlite"))
 

@@ -1,4 +1,4 @@
-"""Programs that read the output of `--json` find every field that the released program printed."""
+"""The output of `--json` still has every field that the latest release printed."""
 
 import json
 from collections.abc import Iterator
@@ -16,18 +16,22 @@ def test_every_field_is_printed():
     assert not wrong, "\n".join(wrong)
 
 
-def test_every_verb_that_has_json_was_run():
+def test_every_command_with_json_output_is_covered():
     elsewhere = {"local add", "service status"}  # tests/process
     elsewhere |= {"recovery drill", "recovery files", "recovery force-quorum", "recovery restore"}  # the same
-    elsewhere |= {"held", "lost", "queue"}  # tests/unit/cli; they print nothing where nothing went wrong
+    elsewhere |= {"held", "lost", "queue"}  # tests/unit/cli; they print nothing on a healthy cluster
     elsewhere |= {"folder add", "folder list"}  # test_data.py; both print the same fields
-    verbs = json.loads(Path(__file__).with_name("names.json").read_text())["dfs-core"]["verbs"]
-    with_json = {verb for verb, options in verbs.items() if {"names": ["--json"], "type": "boolean"} in options}
-    assert {verb for verb in with_json if not any(f"{line} ".startswith(f"{verb} ") for line in RELEASED)} == elsewhere
+    commands = json.loads(Path(__file__).with_name("names.json").read_text())["dfs-core"]["verbs"]
+    with_json = {
+        command for command, options in commands.items() if {"names": ["--json"], "type": "boolean"} in options
+    }
+    assert {
+        command for command in with_json if not any(f"{line} ".startswith(f"{command} ") for line in RELEASED)
+    } == elsewhere
 
 
 def missing(released: Any, today: Any, place: str = "") -> Iterator[str]:
-    """What of the released shape is not in today's; an empty list or nothing says nothing about what would be there."""
+    """Yield each way in which the current shape lacks part of the released one. Nulls and empty lists match all."""
     if released in ("none", {}) or today == "none":
         return
     if isinstance(released, list) and isinstance(today, list):

@@ -1,4 +1,4 @@
-"""Whatever worked with the released program's names, options, fields and exit codes works with today's."""
+"""The names, options, fields and exit codes of the latest release still work in the current version."""
 
 import ast
 import importlib
@@ -13,12 +13,12 @@ from .names import listed
 
 RELEASED: dict[str, Any] = json.loads(Path(__file__).with_name("names.json").read_text())
 
-SET_BY_FOUNDING = {"copies", "chunk_bytes"}
+SET_BY_INIT = {"copies", "chunk_bytes"}
 
 pytestmark = pytest.mark.xdist_group("names")  # one worker lists them, once
 
-_TEXTS = {"text", "path", "place", "directory", "file"}  # each takes what the others do
-_WIDER = {("duration", "moment")}  # the second takes all that the first does: "2h" is the moment two hours ago
+_TEXTS = {"text", "path", "place", "directory", "file"}  # interchangeable types: each accepts any text
+_WIDER = {("duration", "moment")}  # the second type accepts all values of the first: "2h" means two hours ago
 
 
 @pytest.fixture(scope="module")
@@ -28,10 +28,10 @@ def today() -> dict[str, Any]:
 
 def test_python_names_are_there_and_called_as_before(today):
     wrong = [
-        f"{package}.{name}: {trouble}"
+        f"{package}.{name}: {problem}"
         for package, names in RELEASED["python"].items()
         for name, released in names.items()
-        for trouble in changed(released, today["python"][package].get(name))
+        for problem in changed(released, today["python"][package].get(name))
     ]
     assert not wrong, "\n".join(wrong)
 
@@ -42,13 +42,13 @@ def test_exported_names_can_be_imported_from_the_modules_that_defined_them():
         assert getattr(importlib.import_module(module), name) is getattr(importlib.import_module(package), name)
 
 
-def test_the_command_line_takes_what_it_took(today):
+def test_the_command_line_accepts_all_released_commands_and_options(today):
     wrong = [
-        f"dfs-core {verb}: {trouble}"
-        for verb, parameters in RELEASED["dfs-core"]["verbs"].items()
-        for trouble in refused(parameters, today["dfs-core"]["verbs"].get(verb))
+        f"dfs-core {command}: {problem}"
+        for command, parameters in RELEASED["dfs-core"]["verbs"].items()
+        for problem in refused(parameters, today["dfs-core"]["verbs"].get(command))
     ]
-    wrong += [f"dfs-tui: {trouble}" for trouble in refused(RELEASED["dfs-tui"], today["dfs-tui"])]
+    wrong += [f"dfs-tui: {problem}" for problem in refused(RELEASED["dfs-tui"], today["dfs-tui"])]
     assert not wrong, "\n".join(wrong)
     assert RELEASED["dfs-core"]["aliases"].items() <= today["dfs-core"]["aliases"].items()
 
@@ -62,32 +62,32 @@ def test_variables_are_still_read(today):
 
 
 def test_settings_keep_their_bounds(today):
-    """A value that one version takes and the other refuses would part the catalogs of their nodes.
+    """If one version accepted a value that another rejects, the catalogs of their nodes would diverge.
 
-    So would a default that another version has not, except where the first entry of every log sets the value.
+    So would different defaults, except for the settings that the first entry of every log sets.
     """
 
     def compared(settings: dict[str, list[int]]) -> dict[str, list[int]]:
-        return {name: settings[name][name in SET_BY_FOUNDING :] for name in RELEASED["settings"] if name in settings}
+        return {name: settings[name][name in SET_BY_INIT :] for name in RELEASED["settings"] if name in settings}
 
     assert compared(today["settings"]) == compared(RELEASED["settings"])
 
 
 @pytest.mark.parametrize("kind", ["messages", "commands"])
-def test_what_nodes_say_to_each_other_is_read_by_both_versions(kind, today):
+def test_messages_and_log_commands_are_compatible_with_the_release(kind, today):
     wrong = [
-        f"{tag}: {trouble}"
+        f"{tag}: {problem}"
         for tag, fields in RELEASED[kind].items()
-        for trouble in (fields_changed(fields, today[kind][tag]) if tag in today[kind] else ["is gone"])
+        for problem in (fields_changed(fields, today[kind][tag]) if tag in today[kind] else ["is gone"])
     ]
     assert not wrong, "\n".join(wrong)
 
 
-# -- what is a change for the worse
+# -- detecting incompatible changes
 
 
 def changed(released: dict[str, Any], today: dict[str, Any] | None) -> Iterator[str]:
-    """What of a class, a function or a constant no longer works."""
+    """Yield the incompatible changes to a class, function or constant."""
     if today is None:
         yield "is gone"
         return
@@ -95,14 +95,14 @@ def changed(released: dict[str, Any], today: dict[str, Any] | None) -> Iterator[
         if kind in released:
             yield from call_changed(released[kind], today.get(kind))
     for name, call in released.get("methods", {}).items():
-        yield from (f"{name}: {trouble}" for trouble in call_changed(call, today.get("methods", {}).get(name)))
+        yield from (f"{name}: {problem}" for problem in call_changed(call, today.get("methods", {}).get(name)))
     if released.get("protocol"):
-        # Programs have classes that implement it: they lack what is new.
-        yield from (f"{name}: asked of old classes" for name in set(today["methods"]) - set(released["methods"]))
+        # Users' classes implement this protocol, and would lack any new method.
+        yield from (f"{name}: is new in a protocol" for name in set(today["methods"]) - set(released["methods"]))
     yield from fields_changed(released.get("fields", []), today.get("fields", []))
     has = {*today.get("attributes", []), *(field["name"] for field in today.get("fields", []))}
     yield from (f"{name}: is gone" for name in sorted(set(released.get("attributes", [])) - has))
-    yield from (f"is no {base} any more" for base in released.get("errors", []) if base not in today["errors"])
+    yield from (f"is no longer a {base}" for base in released.get("errors", []) if base not in today["errors"])
     for name, value in released.get("members", {}).items():
         if today["members"].get(name) != value:
             yield f"{name}: was {value!r}"
@@ -118,27 +118,27 @@ def call_changed(released: list[str], today: list[str] | None) -> Iterator[str]:
     for place, (name, (kind, default)) in enumerate(before.items()):
         if name not in now:
             yield f"has no parameter {name}"
-        elif kind == "by place" and (now[name][0] != kind or list(now)[place] != name):
-            yield f"{name}: is not number {place + 1} any more"
+        elif kind == "positional" and (now[name][0] != kind or list(now)[place] != name):
+            yield f"{name}: is no longer parameter {place + 1}"
         elif default is not None and now[name][1] != default:
             yield f"{name}: its default was {default}"
-    yield from (f"{name}: must be given now" for name in now if name not in before and now[name][1] is None)
+    yield from (f"{name}: is now required" for name in now if name not in before and now[name][1] is None)
 
 
 def parameters(signature: str) -> dict[str, tuple[str, str | None]]:
-    """By name: given by place or by name only, and the default."""
+    """Return the kind ("positional" or "keyword-only") and the default of each parameter, by name."""
     (function,) = ast.parse(f"def function{signature}: pass").body
     assert isinstance(function, ast.FunctionDef)
-    found, by_place = function.args, [*function.args.posonlyargs, *function.args.args]
-    defaults = [None] * (len(by_place) - len(found.defaults)) + [ast.unparse(each) for each in found.defaults]
-    listed = {each.arg: ("by place", default) for each, default in zip(by_place, defaults, strict=True)}
+    found, positional = function.args, [*function.args.posonlyargs, *function.args.args]
+    defaults = [None] * (len(positional) - len(found.defaults)) + [ast.unparse(each) for each in found.defaults]
+    listed = {each.arg: ("positional", default) for each, default in zip(positional, defaults, strict=True)}
     for each, default in zip(found.kwonlyargs, found.kw_defaults, strict=True):
-        listed[each.arg] = ("by name", None if default is None else ast.unparse(default))
+        listed[each.arg] = ("keyword-only", None if default is None else ast.unparse(default))
     return listed
 
 
 def fields_changed(released: list[dict[str, Any]], today: list[dict[str, Any]]) -> Iterator[str]:
-    """What of the fields of a value no longer fits; they may be handed over by place, so new ones come last."""
+    """Yield the incompatible changes to a list of fields. Fields can be positional, so new ones must come last."""
     for place, field in enumerate(released):
         found = today[place] if place < len(today) else {"name": "nothing"}
         if found["name"] != field["name"]:
@@ -146,8 +146,8 @@ def fields_changed(released: list[dict[str, Any]], today: list[dict[str, Any]]) 
         elif found["type"] != field["type"]:
             yield f"{field['name']}: was {field['type']}, is {found['type']}"
         elif found.get("required", False) > field.get("required", False):
-            yield f"{field['name']}: must be given now"
-    yield from (f"{new['name']}: must be given now" for new in today[len(released) :] if new.get("required"))
+            yield f"{field['name']}: is now required"
+    yield from (f"{new['name']}: is now required" for new in today[len(released) :] if new.get("required"))
 
 
 def refused(released: list[dict[str, Any]], today: list[dict[str, Any]] | None) -> Iterator[str]:
@@ -164,10 +164,10 @@ def refused(released: list[dict[str, Any]], today: list[dict[str, Any]] | None) 
             if found is None:
                 yield f"{name} is gone"
             else:
-                yield from (f"{name}: {trouble}" for trouble in parameter_changed(parameter, found))
+                yield from (f"{name}: {problem}" for problem in parameter_changed(parameter, found))
     known = {name for parameter in released for name in parameter.get("names", ())}
-    yield from (f"{name}: must be given now" for name in options if name not in known and options[name].get("required"))
-    yield from ("a new argument must be given" for parameter in places if parameter.get("required"))
+    yield from (f"{name}: is now required" for name in options if name not in known and options[name].get("required"))
+    yield from ("a new argument is required" for parameter in places if parameter.get("required"))
 
 
 def parameter_changed(released: dict[str, Any], today: dict[str, Any]) -> Iterator[str]:
@@ -175,21 +175,21 @@ def parameter_changed(released: dict[str, Any], today: dict[str, Any]) -> Iterat
     if before != now and not {before, now} <= _TEXTS and now != "text" and (before, now) not in _WIDER:
         yield f"took a {before}, now takes a {now}"
     if today.get("required") and not released.get("required"):
-        yield "must be given now"
+        yield "is now required"
     if missing := set(released.get("choices", ())) - set(today.get("choices", released.get("choices", ()))):
         yield f"does not take {', '.join(sorted(missing))} any more"
     for least, value in zip((True, False), today.get("range", ()), strict=False):
         bound = released.get("range", (None, None))[0 if least else 1]
         if value is not None and (bound is None or (value > bound if least else value < bound)):
             yield f"its range was {released.get('range')}, is {today['range']}"
-    if released.get("default") and today.get("default") not in (None, released["default"]):  # none: chosen later
+    if released.get("default") and today.get("default") not in (None, released["default"]):  # None: set at run time
         yield f"its default was {released['default']!r}, is {today['default']!r}"
-    for fact in ("variable", "nargs", "multiple"):
-        if released.get(fact) != today.get(fact) and (released.get(fact) or fact != "variable"):
-            yield f"{fact} was {released.get(fact)!r}, is {today.get(fact)!r}"
+    for attribute in ("variable", "nargs", "multiple"):
+        if released.get(attribute) != today.get(attribute) and (released.get(attribute) or attribute != "variable"):
+            yield f"{attribute} was {released.get(attribute)!r}, is {today.get(attribute)!r}"
 
 
-# -- that it tells a change for the worse from one for the better
+# -- tests of the detection itself
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,6 @@
-"""A cluster is upgraded node by node while old and new clients work with it through old and new nodes.
+"""A cluster is upgraded node by node while old and new clients use it through old and new nodes.
 
-The old ones are of version 0.1.0; one node is of the last release.
+The old nodes and clients run version 0.1.0. One node runs the latest release.
 """
 
 import asyncio
@@ -26,12 +26,12 @@ from .program import program as released
 from .user_files import save, tree
 
 
-def asked(cluster: LocalCluster, question: str) -> set[tuple[Any, ...]]:
-    """What the catalogs of the cluster's nodes answer; one item when all agree."""
+def query_catalogs(cluster: LocalCluster, query: str) -> set[tuple[Any, ...]]:
+    """Run a query on every node's catalog and return the distinct first rows: only one if all nodes agree."""
     found = set()
     for node in cluster.nodes():
         with contextlib.closing(sqlite3.connect(f"file:{node.data_dir}/catalog.sqlite?mode=ro", uri=True)) as catalog:
-            found.add(catalog.execute(question).fetchone())
+            found.add(catalog.execute(query).fetchone())
     return found
 
 
@@ -42,8 +42,8 @@ async def test_nodes_and_clients_of_both_versions_work_in_one_cluster(program, t
     new = LocalCluster(tmp_path / "local")
     running = contextlib.ExitStack()
 
-    async def everybody(*names: str) -> None:
-        """Both clients at once, through these nodes."""
+    async def run_both_clients(*names: str) -> None:
+        """Run the old and the new client concurrently through these nodes, and wait until all catalogs agree."""
         stage, controls = " ".join(names), [new.node(name).control for name in names]
         await asyncio.gather(
             asyncio.to_thread(run, "tests.released.client_workload", program, f"{stage}/old client", *controls),
@@ -51,32 +51,32 @@ async def test_nodes_and_clients_of_both_versions_work_in_one_cluster(program, t
         )
 
         async def same() -> int:
-            return len(asked(new, 'SELECT "index", digest FROM applied'))
+            return len(query_catalogs(new, 'SELECT "index", digest FROM applied'))
 
         await eventually(same, lambda count: count == 1)
 
     def trees() -> None:
-        """Names, folders' modes and empty folders that the released program does not know pass through its nodes."""
+        """Check that old nodes preserve names, directory modes and empty directories, which their version lacks."""
         cli, source = Cli(tmp_path), tmp_path / "source"
         source.mkdir()
         save(source)
         for folder, mode in (("empty folder", 0o755), ("private folder", 0o700)):
             (source / folder).mkdir(mode)
         wanted = tree(source)
-        for node, back in (("n1", "n3"), ("n3", "n1")):  # of which one has been upgraded
+        for node, back in (("n1", "n3"), ("n3", "n1")):  # only n1 has been upgraded
             cli.ok("store", "-r", source, "--prefix", node, node=node)
             cli.ok("retrieve", "-r", f"{node}/source", "-o", tmp_path / back, node=back)
             assert tree(tmp_path / back) == wanted
         (source / "link").symlink_to("empty folder")
         refused = cli.run("store", "-r", source, "--links", "keep", node="n3")
-        assert b"upgrade it first" in refused.stderr, "it would be a file that names the link's target"
+        assert b"upgrade it first" in refused.stderr, "an old node would store the symlink as a regular file"
         cli.ok("store", "-r", source, "--links", "keep", node="n1")
         given = ("access", "create", "web", "--key-id", "minioadmin", "--secret-file", "-")
         refused = cli.run(*given, "--data-dir", new.node("n1").data_dir, given=b"secret")
         assert b"an older dfs, which lacks this feature" in refused.stderr
 
     async def join_vault(place: Path) -> None:
-        """A new one joins through an old node, and runs to the end."""
+        """Join a vault of the current version through an old node, and run it until the test ends."""
         async with await Client.connect(new.node("n3").control) as client:
             line = (await client.invite("vault")).line
         await asyncio.to_thread(Cli(tmp_path).ok, "join", line, "--data-dir", place, "--listen", "127.0.0.1:0")
@@ -95,35 +95,35 @@ async def test_nodes_and_clients_of_both_versions_work_in_one_cluster(program, t
         await old.up(3, base_port=draw_base_port())
         async with await Client.connect(new.node("n1").control) as client:
             await client.change_setting("chunk_bytes", CHUNK_BYTES_MIN)
-        await everybody("n1", "n2")
+        await run_both_clients("n1", "n2")
         await change(new, "n1")
         await asyncio.to_thread(trees)
         await last.add()
         await join_vault(tmp_path / "vault")
-        await everybody("n1", "n4")
+        await run_both_clients("n1", "n4")
         await change(new, "n2")
-        await change(old, "n1")  # which went back
+        await change(old, "n1")  # a downgrade
         await old.add()
         async with await Client.connect(new.node("n2").control) as client:
-            # The last report of n1 before it went back counts until it sends another one.
+            # The last report of n1 before the downgrade counts until it sends another one.
             await eventually(
                 client.peers,
                 lambda peers: (
                     all(peer.version for peer in peers) and sum(peer.version == "0.1.0" for peer in peers) == 3
                 ),
             )
-        await everybody("n1", "n2")
+        await run_both_clients("n1", "n2")
     finally:
         await asyncio.to_thread(running.close)
         await new.down()
 
 
 async def test_once_all_nodes_are_upgraded_a_cluster_keeps_the_released_program_out(cluster, home, program):
-    """It has a vault and an operator: where chunks belong and who may do what is agreed anew then."""
+    """The cluster has a vault and an operator, so the upgrade also changes chunk placement and permissions."""
     old = LocalCluster(cluster.root, environment={"PYTHONPATH": str(program)})
 
     async def schemas() -> set[int]:
-        return {each for (each,) in asked(cluster, "PRAGMA user_version")}
+        return {each for (each,) in query_catalogs(cluster, "PRAGMA user_version")}
 
     with node_running(Cli(home), home / "vault", *(node.listen for node in cluster.nodes())):
         await eventually(schemas, lambda found: found == {1 + LEVEL_PERMISSIONS})
@@ -172,7 +172,7 @@ async def test_parts_that_the_released_program_stored_are_composed_once_all_node
         await upgrade("n3")
         async with await Client.connect(new.node("n2").control) as client:
             versions = [FileVersion(part.key, part.version) for part in parts]
-            # Refused until the leader has heard that the last node was upgraded, too.
+            # Refused until the leader has learned that the last node was upgraded, too.
             await eventually(lambda: client.compose("whole", versions, attributes={"a": "b"}))
             await client.remove("part", prefix=True, purge=True)
             made = await client.create_access("backup")

@@ -1,4 +1,4 @@
-"""A tree of small files as people, Windows and spreadsheets save them, under names in several encodings."""
+"""A tree of small test files whose names and contents use many encodings, line endings and special characters."""
 
 import codecs
 import itertools
@@ -9,7 +9,7 @@ from pathlib import Path
 TEXT = "Müller,7,„größer“\nÅsa,8,naïve\n"
 TABLE = "sep=;\nName;Größe;Datum\n'0049;1.234,50 €;01.02.2024\n"
 DOCUMENT = '{\n  "name": "Zoë",\n  "size": 1.0\n}\n'
-JAPANESE = "名前,表示\n写真,ソート\n"  # Shift JIS has backslashes in it
+JAPANESE = "名前,表示\n写真,ソート\n"  # in Shift JIS, these contain backslash bytes
 
 CONTENTS = {
     "utf-8": TEXT.encode(),
@@ -62,7 +62,7 @@ Tree = dict[bytes, tuple[int, int, bytes]]
 
 
 def save(folder: Path) -> None:
-    """Write a file of every content, and below a folder of every name a file of another one."""
+    """Write a file for each of CONTENTS, and for each of NAMES a directory that holds a file with another of them."""
     for content, data in CONTENTS.items():
         (folder / content).write_bytes(data)
     contents = itertools.cycle(CONTENTS.values())
@@ -71,17 +71,17 @@ def save(folder: Path) -> None:
         try:
             path.parent.mkdir()
             path.write_bytes(next(contents))
-        except OSError:  # a file system that takes UTF-8 names only
+        except OSError:  # a file system that accepts only UTF-8 names
             assert sys.platform == "darwin", path
         else:
             os.utime(path, ns=(0, 1_000_000_007 * number - 5))
 
 
 def tree(folder: Path) -> Tree:
-    """What is below `folder`: by the bytes of its name, the mode, and of a file its time and bytes."""
+    """Return the mode, mtime and content of everything below `folder`, by path. Directories have only a mode."""
     found: Tree = {}
     for path in folder.rglob("*"):
-        facts, a_file = path.lstat(), path.is_file()
+        status, is_file = path.lstat(), path.is_file()
         name = os.fsencode(path.relative_to(folder))
-        found[name] = (facts.st_mode, facts.st_mtime_ns if a_file else 0, path.read_bytes() if a_file else b"")
+        found[name] = (status.st_mode, status.st_mtime_ns if is_file else 0, path.read_bytes() if is_file else b"")
     return found

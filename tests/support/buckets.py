@@ -1,4 +1,4 @@
-"""All that programs can ask an S3 service about a bucket, in a form that can be compared."""
+"""Read a bucket's settings, objects and versions from any S3 service, in a form that can be compared."""
 
 import json
 from collections.abc import Callable
@@ -11,7 +11,7 @@ from dfs_core.gateway.metadata import decoded_words
 
 
 def _policy(text: str) -> Any:
-    """MinIO lists the actions in another order each time."""
+    """Parse a bucket policy and sort its actions, which MinIO lists in a different order each time."""
     return [{**each, "Action": sorted(each["Action"])} for each in json.loads(text)["Statement"]]
 
 
@@ -37,38 +37,40 @@ def settings(s3: Any, bucket: str) -> dict[str, Any]:
     return found
 
 
-def told(s3: Any, bucket: str, key: str, **version: str) -> dict[str, Any]:
+def _read_object(s3: Any, bucket: str, key: str, **version: str) -> dict[str, Any]:
     answer = s3.get_object(Bucket=bucket, Key=key, ChecksumMode="ENABLED", **version)
     names = ("ContentType", "ContentEncoding", "CacheControl", "ExpiresString", "Metadata", "ETag", "ChecksumSHA256")
     names += ("LastModified", "ObjectLockMode", "ObjectLockRetainUntilDate", "ObjectLockLegalHoldStatus")
     tags = []
-    with suppress(ClientError):  # Garage has none
+    with suppress(ClientError):  # Garage has no object tags
         same = {"VersionId": answer["VersionId"]} if "VersionId" in answer else version
         tags = sorted(map(str, s3.get_object_tagging(Bucket=bucket, Key=key, **same)["TagSet"]))
-    facts = {"ContentType": "binary/octet-stream"} | {name: answer[name] for name in names if name in answer}
+    attributes = {"ContentType": "binary/octet-stream"} | {name: answer[name] for name in names if name in answer}
     if key.endswith("/"):
-        del facts["ETag"]  # SeaweedFS loses their content, and keeps its tag
-    if facts.get("ObjectLockLegalHoldStatus") == "OFF":
-        del facts["ObjectLockLegalHoldStatus"]
-    facts["Metadata"] = {name: decoded_words(raw.encode("latin-1").decode()) for name, raw in facts["Metadata"].items()}
-    return {**facts, "content": answer["Body"].read(), "tags": tags}
+        del attributes["ETag"]  # SeaweedFS drops the content of such keys but keeps their ETag
+    if attributes.get("ObjectLockLegalHoldStatus") == "OFF":
+        del attributes["ObjectLockLegalHoldStatus"]
+    attributes["Metadata"] = {
+        name: decoded_words(raw.encode("latin-1").decode()) for name, raw in attributes["Metadata"].items()
+    }
+    return {**attributes, "content": answer["Body"].read(), "tags": tags}
 
 
 def objects(s3: Any, bucket: str) -> dict[str, Any]:
     found = {}
     for page in s3.get_paginator("list_objects_v2").paginate(Bucket=bucket):
         for each in page.get("Contents", []):
-            with suppress(s3.exceptions.NoSuchKey):  # SeaweedFS also lists some that were deleted
-                found[each["Key"]] = told(s3, bucket, each["Key"])
+            with suppress(s3.exceptions.NoSuchKey):  # SeaweedFS also lists some deleted keys
+                found[each["Key"]] = _read_object(s3, bucket, each["Key"])
     return found
 
 
 def versions(s3: Any, bucket: str) -> dict[str, list[Any]]:
-    """Those of each key, newest first. Delete markers are None."""
+    """Return the versions of each key, newest first, with None for a delete marker."""
     found: dict[str, list[tuple[Any, Any]]] = {}
     for page in s3.get_paginator("list_object_versions").paginate(Bucket=bucket):
         for each in page.get("Versions", []):
-            known = told(s3, bucket, each["Key"], VersionId=each["VersionId"])
+            known = _read_object(s3, bucket, each["Key"], VersionId=each["VersionId"])
             found.setdefault(each["Key"], []).append((each, known))
         for each in page.get("DeleteMarkers", []):
             found.setdefault(each["Key"], []).append((each, None))

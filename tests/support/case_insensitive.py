@@ -1,4 +1,4 @@
-"""A folder where upper and lower case are the same, as on a Mac or a USB stick."""
+"""Simulate a case-insensitive directory, as on macOS or a USB stick."""
 
 import os
 from collections.abc import Callable
@@ -12,13 +12,13 @@ _CALLS += ("scandir", "stat", "unlink", "utime")
 
 
 def ignore_case(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Every call of `os` finds what exists in `folder` by any spelling.
+    """Patch the file functions of `os` so that they ignore the case of names below `folder`.
 
-    As on Linux, renaming a file to another spelling of its own name does nothing.
+    As on Linux, renaming a file to a name that differs only in case does nothing.
     """
     listdir = os.listdir
 
-    def found(path: Any) -> Any:
+    def resolve(path: Any) -> Any:
         if not isinstance(path, str | Path) or not Path(path).is_relative_to(folder):
             return path
         there = folder
@@ -32,7 +32,7 @@ def ignore_case(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
     def ignoring(call: Callable[..., Any]) -> Callable[..., Any]:
         def called(*paths: Any, **options: Any) -> Any:
-            return call(*map(found, paths), **options)
+            return call(*map(resolve, paths), **options)
 
         return called
 

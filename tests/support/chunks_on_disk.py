@@ -1,4 +1,4 @@
-"""The chunks in a node's folder, which may run: large ones are files, small ones are in packs."""
+"""Access the chunks in a data directory, even while its node runs. Large chunks are files; small ones are in packs."""
 
 import os
 from dataclasses import dataclass
@@ -9,7 +9,7 @@ from dfs_core.store.packs import open_packs_read_only
 
 @dataclass(frozen=True)
 class PackedChunk:
-    """A chunk in a pack, with those methods of `Path` that do not change its size."""
+    """A chunk inside a pack. It has the read and write methods of `Path`, but its size cannot change."""
 
     name: str
     pack: Path
@@ -21,7 +21,7 @@ class PackedChunk:
             return os.pread(file.fileno(), self.size, self.at)
 
     def write_bytes(self, data: bytes) -> None:
-        assert len(data) == self.size, "other chunks are behind it"
+        assert len(data) == self.size, "a packed chunk cannot change its size: other chunks follow it"
         with self.pack.open("r+b") as file:
             os.pwrite(file.fileno(), data, self.at)
 

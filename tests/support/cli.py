@@ -1,8 +1,8 @@
-"""`dfs-core` as a process with a home folder of its own, and free ports for its clusters.
+"""Run `dfs-core` as a subprocess with a separate DFS_HOME, and pick free ports for test clusters.
 
-The ports lie below the range for outgoing connections (from 32,768 on Linux), so a stopped node finds its port free
-again. Each worker of pytest-xdist draws different ports from its own share, because a cluster keeps its ports as long
-as its test lasts. Test runs on one machine tell each other which they have drawn.
+The ports lie below the ephemeral range (from 32,768 on Linux), so a stopped node finds its port still free when it
+restarts. A cluster keeps its ports for the whole test, so each pytest-xdist worker draws from a separate share of the
+range. Concurrent test runs on one machine reserve their ports with abstract Unix sockets.
 """
 
 import os
@@ -32,14 +32,14 @@ class Cli:
         self.environment = {**kept, "DFS_HOME": str(home), "PYTHONPATH": path, **(environment or {})}
 
     def command(self, *arguments: str | os.PathLike[str], node: str = "") -> list[str]:
-        """The command line; with `node`, the command talks to that node of the local cluster."""
+        """Return the command line. With `node`, the command connects to that node of the local cluster."""
         words = [os.fspath(argument) for argument in arguments]
         if node:
             words[1:1] = ["--data-dir", str(self.home / "local" / node / "data")]
         return [sys.executable, "-m", "dfs_core", *words]
 
     def run(self, *arguments, node="", given=b"", cwd=None, timeout_s=60):
-        """Run to the end and return the output and exit code; the test judges them."""
+        """Run a command to completion and return its output and exit code, without checking them."""
         with forked():
             return subprocess.run(
                 self.command(*arguments, node=node),
@@ -52,13 +52,13 @@ class Cli:
             )
 
     def ok(self, *arguments, node="", given=b"", cwd=None):
-        """Run a command that must succeed; returns its standard output."""
+        """Run a command, assert that it succeeds, and return its standard output."""
         done = self.run(*arguments, node=node, given=given, cwd=cwd)
         assert done.returncode == 0, f"{arguments}: {done.returncode}: {done.stderr.decode()}"
         return done.stdout
 
     def start(self, *arguments: str | os.PathLike[str], node: str = "") -> subprocess.Popen[bytes]:
-        """Start it and return at once, with all three streams as pipes."""
+        """Start a command with pipes for all three standard streams, and return without waiting."""
         with forked():
             return subprocess.Popen(
                 self.command(*arguments, node=node),
@@ -75,7 +75,7 @@ SHARES = 8  # workers with separate ports
 
 
 def base_ports(worker: str) -> Iterator[int]:
-    """Base ports in random order, repeated after the last one, for a worker called "gw0", "gw1" and so on."""
+    """Yield base ports in random order, in an endless cycle, for the xdist worker named "gw0", "gw1" and so on."""
     number = int(worker.removeprefix("gw")) if worker.removeprefix("gw").isdigit() else 0
     blocks = range(PORTS.start, PORTS.stop - BLOCK + 1, BLOCK)
     drawn = list(blocks[number % SHARES :: SHARES])
@@ -85,26 +85,29 @@ def base_ports(worker: str) -> Iterator[int]:
 
 
 BASE_PORTS = base_ports(os.environ.get("PYTEST_XDIST_WORKER", ""))
-_taken: list[socket.socket] = []  # they say so until this process ends
+_reservations: list[socket.socket] = []  # port reservations, held until this process exits
 
 
 def draw_base_port() -> int:
-    """A free base port that neither this process nor another test run here has drawn, while there are any."""
+    """Return a free base port that no test run on this machine has reserved, or any base port if none is left."""
     for base in islice(BASE_PORTS, len(PORTS) // BLOCK // SHARES):
-        if is_free(base) and _take(base):
+        if is_free(base) and _reserve(base):
             return base
     return next(BASE_PORTS)
 
 
-def _take(base: int) -> bool:
-    """Tell other test runs. Where there are no names for sockets without files (not on Linux), this tells nobody."""
+def _reserve(base: int) -> bool:
+    """Reserve a base port by binding an abstract Unix socket. Return False if it is already reserved.
+
+    Only Linux has abstract sockets. On other systems, this reserves nothing and returns True.
+    """
     if not sys.platform.startswith("linux"):
         return True
-    told = socket.socket(socket.AF_UNIX)
+    reservation = socket.socket(socket.AF_UNIX)
     try:
-        told.bind(f"\0dfs tests {base}")
+        reservation.bind(f"\0dfs tests {base}")
     except OSError:
-        told.close()
+        reservation.close()
         return False
-    _taken.append(told)
+    _reservations.append(reservation)
     return True

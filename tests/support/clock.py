@@ -1,4 +1,4 @@
-"""A clock that advances only when a test says so."""
+"""A clock that the test advances by hand."""
 
 import asyncio
 import heapq
@@ -38,9 +38,9 @@ class ManualClock:
         await woken
 
     def advance(self, seconds: float) -> None:
-        """Let `seconds` pass. Due sleepers run in the order of their times when the caller awaits."""
+        """Advance the time by `seconds`. Sleepers that are due run in time order when the caller next awaits."""
         if seconds < 0:
-            raise ValueError(f"time does not go back, got {seconds}")
+            raise ValueError(f"cannot advance by a negative time, got {seconds}")
         self._now += seconds
         self._wall += seconds
         while self._sleepers and self._sleepers[0][0] <= self._now:
@@ -49,6 +49,6 @@ class ManualClock:
                 woken.set_result(None)
 
     async def sleeping(self, count: int = 1) -> None:
-        """Return when at least `count` tasks sleep on this clock."""
+        """Wait until at least `count` tasks sleep on this clock."""
         async with self._more:
             await self._more.wait_for(lambda: sum(not woken.done() for _, _, woken in self._sleepers) >= count)

@@ -1,4 +1,4 @@
-"""The `context` of a node's parts, with only what a test needs."""
+"""Build a minimal `NodeContext` or `FullContext` for testing one component of a node."""
 
 import os
 from typing import Any
@@ -10,7 +10,7 @@ from dfs_core.replication.log.context import FullContext, NodeContext
 
 
 class Heard(EventBus):
-    """Keeps what was said, also without a watcher."""
+    """An event bus that records all events and log lines, even without a subscriber."""
 
     def __init__(self) -> None:
         super().__init__(SystemClock())
@@ -25,7 +25,10 @@ class Heard(EventBus):
 
 
 def context(**parts: Any) -> Any:
-    """Of a full node if there is a log or a catalog. What is left out is None, or that of a real node."""
+    """Return a FullContext if `parts` has `consensus` or `catalog`, and a NodeContext otherwise.
+
+    Omitted fields get a simple default or None.
+    """
     clock = parts.get("clock") or SystemClock()
     known = {
         "node": NodeId(bytes(32)),

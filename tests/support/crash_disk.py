@@ -1,9 +1,9 @@
-"""Every state in which a crash may leave a folder: record the steps, then drop what was not synced.
+"""Enumerate the states in which a crash can leave a directory: record all file operations, then drop unflushed ones.
 
-The method is that of ALICE (Pillai and others, "All File Systems Are Not Created Equal", OSDI 2014), for a file system
-with the guarantees of POSIX only: the bytes of a file are safe after a sync of the file, its name after a sync of the
-folder. Before that a file may be empty, truncated, full of zeros or complete, and each change of a name may have
-happened or not, in any combination. A rename is atomic, and changes of one name keep their order.
+The method comes from ALICE (Pillai and others, "All File Systems Are Not Created Equal", OSDI 2014) and assumes only
+the guarantees of POSIX: a file's content is durable after an fsync of the file, and its name after an fsync of the
+directory. Until then, a file may be empty, truncated, full of zeros or complete, and each change to a directory entry
+may or may not have happened, in any combination. A rename is atomic, and changes to one name keep their order.
 """
 
 import ctypes
@@ -25,10 +25,10 @@ from dfs_core.store.durable_io import Disk
 
 
 class Step(NamedTuple):
-    """One call of a `Disk` method, by its name, or what SQLite did to a file (`recorded_sqlite`).
+    """One recorded file operation, from a `Disk` method or from SQLite (see `recorded_sqlite`).
 
-    `path` is the file or folder, or the target of a rename or link. `at` is the offset of a write (-1: at the end),
-    or the new size for "truncate".
+    `path` is the file or directory, or the target of a rename or link. `at` is the offset of a write (-1 appends), or
+    the new size for "truncate".
     """
 
     kind: str
@@ -39,7 +39,7 @@ class Step(NamedTuple):
 
 
 class RecordingDisk(Disk):
-    """Does what a disk does and records each completed step in `steps`."""
+    """A real `Disk` that also records each completed operation in `steps`."""
 
     def __init__(self) -> None:
         self.steps: list[Step] = []
@@ -97,39 +97,43 @@ class RecordingDisk(Disk):
         self.steps.append(Step("sync_below", folder))
 
 
-Tree = dict[str, bytes | None]  # path → a file's bytes, or None for a folder
+Tree = dict[str, bytes | None]  # path → a file's bytes, or None for a directory
 
 
 @dataclass(eq=False)
 class _File:
     data: bytes = b""
-    safe: bytes = b""  # content after the last sync
-    unsafe: list[Step] = field(default_factory=list)  # steps since the last sync
+    durable: bytes = b""  # content at the last fsync
+    unflushed: list[Step] = field(default_factory=list)  # steps since the last fsync
 
     def do(self, step: Step) -> None:
         if step.kind == "sync":
-            self.safe, self.unsafe = self.data, []
+            self.durable, self.unflushed = self.data, []
             return
         step = step._replace(at=len(self.data)) if step.at < 0 else step
-        self.data = _done(self.data, step)
-        self.unsafe.append(step)
+        self.data = _apply_write(self.data, step)
+        self.unflushed.append(step)
 
     def may_hold(self) -> list[bytes]:
-        """Of the unsynced bytes nothing, the first half, that and zeros, zeros, only the last write, or everything."""
-        if not self.unsafe:
+        """Return the contents that the file can have after a crash.
+
+        Of the unflushed bytes, the file has none, the first half, the first half and then zeros, only zeros, only the
+        last write, or all.
+        """
+        if not self.unflushed:
             return [self.data]
-        half, room = self.safe, sum(len(step.data) for step in self.unsafe) // 2
-        zeros = self.safe
-        for step in self.unsafe:
-            if room > 0:
-                half = _done(half, step._replace(data=step.data[:room]))
-            room -= len(step.data)
-            zeros = _done(zeros, step._replace(data=bytes(len(step.data))))
-        last = _done(self.safe, self.unsafe[-1])
-        return list(dict.fromkeys([self.safe, half, half.ljust(len(self.data), b"\0"), zeros, last, self.data]))
+        half, remaining = self.durable, sum(len(step.data) for step in self.unflushed) // 2
+        zeros = self.durable
+        for step in self.unflushed:
+            if remaining > 0:
+                half = _apply_write(half, step._replace(data=step.data[:remaining]))
+            remaining -= len(step.data)
+            zeros = _apply_write(zeros, step._replace(data=bytes(len(step.data))))
+        last = _apply_write(self.durable, self.unflushed[-1])
+        return list(dict.fromkeys([self.durable, half, half.ljust(len(self.data), b"\0"), zeros, last, self.data]))
 
 
-def _done(data: bytes, step: Step) -> bytes:
+def _apply_write(data: bytes, step: Step) -> bytes:
     if step.kind == "truncate":
         return data[: step.at].ljust(step.at, b"\0")
     return data[: step.at].ljust(step.at, b"\0") + step.data + data[step.at + len(step.data) :]
@@ -137,40 +141,42 @@ def _done(data: bytes, step: Step) -> bytes:
 
 @dataclass
 class _Change:
-    """Names added and removed by one step; the file is None for a folder."""
+    """The directory entries that one step adds and removes. None stands for a directory."""
 
-    given: dict[str, _File | None] = field(default_factory=dict)
-    taken: list[str] = field(default_factory=list)
-    safe: bool = False
+    added: dict[str, _File | None] = field(default_factory=dict)
+    removed: list[str] = field(default_factory=list)
+    durable: bool = False
 
     def folders(self) -> set[str]:
-        return {_folder(path) for path in self.given} or {_folder(path) for path in self.taken}
+        return {_parent(path) for path in self.added} or {_parent(path) for path in self.removed}
 
 
-def _folder(path: str) -> str:
+def _parent(path: str) -> str:
     return str(Path(path).parent)
 
 
 def read_tree(folder: Path) -> Tree:
-    """The files and folders below `folder`; the start for `states_after`."""
+    """Return all files and directories below `folder`, for use as `start` in `states_after`."""
     return {str(path): None if path.is_dir() else path.read_bytes() for path in sorted(folder.rglob("*"))}
 
 
 def states_after(root: Path, start: Tree, steps: Sequence[Step]) -> Iterator[Tree]:
-    """Every tree below `root` that a crash directly after the last of `steps` may leave, each once.
+    """Yield each distinct tree that a crash directly after the last of `steps` can leave below `root`.
 
-    `start` is the synced tree before the steps. The number of states doubles with each unsynced change of a name:
-    use a short history.
+    `start` is the durable tree before the steps. The number of states doubles with each unflushed change to a directory
+    entry, so keep `steps` short.
     """
     names: dict[str, _File | None] = {path: None if data is None else _File(data, data) for path, data in start.items()}
     before = dict(names)
     changes: list[_Change] = []
     for step in steps:
-        _take(step, names, changes)
-    unsafe = [number for number, change in enumerate(changes) if not change.safe]
+        _apply_step(step, names, changes)
+    unflushed = [number for number, change in enumerate(changes) if not change.durable]
     seen: set[frozenset[tuple[str, bytes | None]]] = set()
-    for lost in itertools.chain.from_iterable(itertools.combinations(unsafe, size) for size in range(len(unsafe) + 1)):
-        left = _apply(root, before, [change for number, change in enumerate(changes) if number not in lost])
+    for lost in itertools.chain.from_iterable(
+        itertools.combinations(unflushed, size) for size in range(len(unflushed) + 1)
+    ):
+        left = _names_after(root, before, [change for number, change in enumerate(changes) if number not in lost])
         files = {path: file.may_hold() for path, file in left.items() if file is not None}
         for contents in itertools.product(*files.values()):
             tree: Tree = {path: None for path, file in left.items() if file is None}
@@ -180,50 +186,50 @@ def states_after(root: Path, start: Tree, steps: Sequence[Step]) -> Iterator[Tre
                 yield tree
 
 
-def _take(step: Step, names: dict[str, _File | None], changes: list[_Change]) -> None:
-    """Apply one step: `names` is what a running process sees, `changes` what a crash may undo."""
+def _apply_step(step: Step, names: dict[str, _File | None], changes: list[_Change]) -> None:
+    """Apply one step to `names`, the view of a running process, and to `changes`, which a crash may undo."""
     change = _Change()
     match step.kind:
         case "make_folder":
-            change.given[step.path] = None
+            change.added[step.path] = None
         case "create":
-            change.given[step.path] = _File()
+            change.added[step.path] = _File()
         case "rename":
-            change.given[step.path] = names[step.source]
-            change.taken.append(step.source)
+            change.added[step.path] = names[step.source]
+            change.removed.append(step.source)
         case "link":
-            change.given[step.path] = names[step.source]
+            change.added[step.path] = names[step.source]
         case "unlink":
-            change.taken.append(step.path)
+            change.removed.append(step.path)
         case "write" | "truncate" | "sync":
             file = names[step.path]
-            assert file is not None, "folders are neither written nor synced as files"
+            assert file is not None, "a directory cannot be written or flushed as a file"
             file.do(step)
             return
         case "sync_folder":
             for earlier in changes:
-                earlier.safe = earlier.safe or step.path in earlier.folders()
+                earlier.durable = earlier.durable or step.path in earlier.folders()
             return
         case "sync_below":
             for earlier in changes:
                 below = any(Path(folder).is_relative_to(step.path) for folder in earlier.folders())
-                earlier.safe = earlier.safe or below
+                earlier.durable = earlier.durable or below
             return
         case other:
             raise AssertionError(f"no such step: {other}")
     changes.append(change)
-    for path in change.taken:
+    for path in change.removed:
         del names[path]
-    names.update(change.given)
+    names.update(change.added)
 
 
-def _apply(root: Path, names: dict[str, _File | None], changes: Sequence[_Change]) -> dict[str, _File | None]:
-    """The names after `changes`; files in a folder whose name was lost are lost with it."""
+def _names_after(root: Path, names: dict[str, _File | None], changes: Sequence[_Change]) -> dict[str, _File | None]:
+    """Return the names that exist after `changes`. If a directory's entry is lost, so are the files in it."""
     names = dict(names)
     for change in changes:
-        for path in change.taken:
+        for path in change.removed:
             names.pop(path, None)
-        names.update(change.given)
+        names.update(change.added)
     lost = {parent for path in names for parent in Path(path).relative_to(root).parents if parent != Path()}
     lost = {parent for parent in lost if names.get(str(root / parent), _File()) is not None}
     return {path: file for path, file in names.items() if lost.isdisjoint(Path(path).relative_to(root).parents)}
@@ -276,15 +282,15 @@ class _Methods(ctypes.Structure):
 
 
 class _Recorder:
-    """The replaced functions. Files opened through them keep calling them, so they are never freed."""
+    """Hooks in SQLite's VFS that record file operations. Open files keep calling them, so they are never freed."""
 
     def __init__(self) -> None:
         assert not page_checksums.MISSING
         (checking,) = (vfs for vfs in apsw.vfs_details() if vfs["zName"] == "cksmvfs")
-        self._vfs = _Vfs.from_address(int(checking["pAppData"]))  # the usual one, on which the other is based
+        self._vfs = _Vfs.from_address(int(checking["pAppData"]))  # the default VFS, which cksmvfs wraps
         self._real_open, self._real_delete = self._function(_OPEN, "open"), self._function(_DELETE, "delete")
         self._our_open, self._our_delete = _OPEN(self._open), _DELETE(self._delete)
-        self._methods: dict[int, _Methods] = {}  # our methods by the address of SQLite's methods for such a file
+        self._methods: dict[int, _Methods] = {}  # our method tables, by the address of SQLite's original
         self._paths: dict[int, str] = {}
         self._unnamed: set[int] = set()  # files whose names are not durable yet
         self.steps: list[Step] | None = None
@@ -303,7 +309,7 @@ class _Recorder:
             self._vfs.open, self._vfs.delete = self._real_open, self._real_delete
             self.steps = None
 
-    def _note(self, step: Step) -> None:
+    def _record(self, step: Step) -> None:
         if self.steps is not None and not step.path.endswith("-shm"):
             self.steps.append(step)
 
@@ -315,7 +321,7 @@ class _Recorder:
             return code
         self._paths[file] = path
         if not there:
-            self._note(Step("create", path))
+            self._record(Step("create", path))
         self._unnamed.discard(file)
         if flags & (_OPEN_LOG | _OPEN_ROLLBACK):
             self._unnamed.add(file)
@@ -347,26 +353,26 @@ class _Recorder:
         return call
 
     def _written(self, file: int, data: int, size: int, at: int) -> None:
-        self._note(Step("write", self._paths[file], data=ctypes.string_at(data, size), at=at))
+        self._record(Step("write", self._paths[file], data=ctypes.string_at(data, size), at=at))
 
     def _cut(self, file: int, size: int) -> None:
-        self._note(Step("truncate", self._paths[file], at=size))
+        self._record(Step("truncate", self._paths[file], at=size))
 
     def _synced(self, file: int, _: int) -> None:
         path = self._paths[file]
-        self._note(Step("sync", path))
+        self._record(Step("sync", path))
         if file in self._unnamed:
             self._unnamed.discard(file)
-            self._note(Step("sync_folder", str(Path(path).parent)))
+            self._record(Step("sync_folder", str(Path(path).parent)))
 
     def _delete(self, vfs: int, name: bytes, sync_folder: int) -> int:
         there = os.path.lexists(name)
         code: int = self._real_delete(vfs, name, sync_folder)
         if there and not code:
             path = os.fsdecode(name)
-            self._note(Step("unlink", path))
+            self._record(Step("unlink", path))
             if sync_folder:
-                self._note(Step("sync_folder", str(Path(path).parent)))
+                self._record(Step("sync_folder", str(Path(path).parent)))
         return code
 
 
@@ -375,7 +381,7 @@ _recorders: list[_Recorder] = []
 
 @contextmanager
 def recorded_sqlite(steps: list[Step]) -> Iterator[None]:
-    """Inside the block, SQLite's steps on the files it opens, and our own syncs, are added to `steps`."""
+    """Within the block, append to `steps` SQLite's operations on the files that it opens, and dfs's own fsyncs."""
     if not _recorders:
         _recorders.append(_Recorder())
     sync_path = fsync.fsync_path
@@ -389,7 +395,7 @@ def recorded_sqlite(steps: list[Step]) -> Iterator[None]:
 
 
 def on_disk(folder: Path) -> Tree:
-    """The kernel's view of the files below `folder`, synced or not: what the next process finds after a kill."""
+    """Return the files below `folder`, flushed or not, as the next process would find them after a kill."""
     return {path: data for path, data in read_tree(folder).items() if not path.endswith("-shm")}
 
 
@@ -398,7 +404,7 @@ def moved(steps: Sequence[Step], source: Path, target: Path) -> list[Step]:
 
 
 def power_cuts(root: Path, start: Tree, steps: Sequence[Step], to: Path) -> Iterator[Path]:
-    """One folder below `to` for each state in which a power cut directly after the last step may leave `root`."""
+    """Yield a directory below `to` for each state in which a power cut after the last step can leave `root`."""
     for number, tree in enumerate(states_after(root, start, steps)):
         make_tree(tree, root, to / str(number))
         yield to / str(number)

@@ -1,4 +1,4 @@
-"""Finds the promises of a chunk store that a crash breaks: every state that a crash may leave is opened and checked."""
+"""Check the crash consistency of a chunk store: open every state that a crash can leave, and list the violations."""
 
 import sys
 from collections.abc import Awaitable, Callable
@@ -16,8 +16,8 @@ Story = Callable[["Witness"], Awaitable[None]]
 
 
 @dataclass
-class Promise:
-    """From step `since` to step `until`, `address` is there, or is not."""
+class Guarantee:
+    """A guarantee that the chunk `address` is present (or absent) after a crash between steps `since` and `until`."""
 
     address: Address
     there: bool
@@ -26,15 +26,18 @@ class Promise:
 
 
 class Witness:
-    """Drives a store and notes what is promised: from an answer on, until the next change of that chunk begins."""
+    """Drives a chunk store and records its guarantees. Unrelated to the witness of a cluster.
+
+    A guarantee holds from the moment an operation returns until the next change to that chunk begins.
+    """
 
     def __init__(self, store: FileChunkStore, disk: RecordingDisk) -> None:
         self.store, self._disk = store, disk
-        self.promises = [Promise(HONEY, True, since=0)]
+        self.guarantees = [Guarantee(HONEY, True, since=0)]
 
-    def promised_after(self, steps: int) -> dict[Address, bool]:
-        held = [promise for promise in self.promises if promise.since <= steps <= promise.until]
-        return {promise.address: promise.there for promise in held}
+    def guaranteed_after(self, steps: int) -> dict[Address, bool]:
+        held = [guarantee for guarantee in self.guarantees if guarantee.since <= steps <= guarantee.until]
+        return {guarantee.address: guarantee.there for guarantee in held}
 
     async def put(self, *addresses: Address) -> None:
         for address in addresses:
@@ -44,25 +47,25 @@ class Witness:
             self.promise(address)
 
     def promise(self, address: Address) -> None:
-        self.promises.append(Promise(address, True, since=len(self._disk.steps)))
+        self.guarantees.append(Guarantee(address, True, since=len(self._disk.steps)))
 
     async def delete(self, *addresses: Address) -> None:
         for address in addresses:
             self._withdraw(address)
         await self.store.delete_many(addresses)
-        self.promises += [Promise(address, False, since=len(self._disk.steps)) for address in addresses]
+        self.guarantees += [Guarantee(address, False, since=len(self._disk.steps)) for address in addresses]
 
     def _withdraw(self, address: Address) -> None:
-        for promise in self.promises:
-            if promise.address == address:
-                promise.until = min(promise.until, len(self._disk.steps))
+        for guarantee in self.guarantees:
+            if guarantee.address == address:
+                guarantee.until = min(guarantee.until, len(self._disk.steps))
 
 
 async def breaches(tmp_path, story, disk, packed_bytes, before_bytes=None, durability="durable", enough=""):
-    """The promises that some crash during `story` breaks.
+    """Run `story` and return a description of each guarantee that a crash at any step would violate.
 
-    `packed_bytes`: as for `FileChunkStore.open`; `before_bytes`: the same for the process that left the folder.
-    `enough`: words of a breach after which no other is looked for.
+    `packed_bytes` is passed to `FileChunkStore.open`. `before_bytes` replaces it for the earlier run that prepares the
+    directory. The search stops at the first violation whose description contains `enough`.
     """
     root = tmp_path / "disk"
     root.mkdir()
@@ -75,23 +78,23 @@ async def breaches(tmp_path, story, disk, packed_bytes, before_bytes=None, durab
     await story(witness)
     found: list[str] = []
     tried: set[frozenset[tuple[str, bytes | None]]] = set()
-    for length in reversed(range(len(disk.steps) + 1)):  # most breaches come late
-        promised = witness.promised_after(length)
+    for length in reversed(range(len(disk.steps) + 1)):  # most violations occur in late steps
+        guaranteed = witness.guaranteed_after(length)
         for tree in states_after(root, start, disk.steps[:length]):
-            key = frozenset([*tree.items(), *((str(address), bytes([there])) for address, there in promised.items())])
+            key = frozenset([*tree.items(), *((str(address), bytes([there])) for address, there in guaranteed.items())])
             if key not in tried:
                 tried.add(key)
                 copy = tmp_path / f"copy{len(tried)}"
                 make_tree(tree, root, copy)
-                found += [f"after {length} steps: {what}" for what in await broken(copy, promised, packed_bytes)]
+                found += [f"after {length} steps: {what}" for what in await _violations(copy, guaranteed, packed_bytes)]
                 if enough and any(enough in each for each in found):
                     return found
-    assert len(tried) > 1, "nothing happened"
+    assert len(tried) > 1, "the story changed nothing on disk"
     return found
 
 
-async def broken(folder: Path, promised: dict[Address, bool], packed_bytes: int) -> list[str]:
-    """What is wrong in the folder that a crash left."""
+async def _violations(folder: Path, guaranteed: dict[Address, bool], packed_bytes: int) -> list[str]:
+    """Open the chunk store that a crash left in `folder`, and describe each violation."""
     found: list[str] = []
     store = await FileChunkStore.open(folder, packed_bytes=packed_bytes, durability="relaxed")  # quicker
     held = 0
@@ -103,17 +106,17 @@ async def broken(folder: Path, promised: dict[Address, bool], packed_bytes: int)
         held += data is not None
         if data not in (None, chunk, b"mud"):
             found.append(f"{address!r} is a part: {data!r}")
-        if promised.get(address) is True and data != chunk:
+        if guaranteed.get(address) is True and data != chunk:
             found.append(f"{address!r} was answered and is {data!r}")
-        if promised.get(address) is False and data is not None:
+        if guaranteed.get(address) is False and data is not None:
             found.append(f"{address!r} was deleted and is back")
         if await store.has(address) != (data is not None):
             found.append(f"{address!r}: has and get differ")
     if (await store.usage()).chunks != held:
         found.append(f"{held} chunks are here, {(await store.usage()).chunks} are counted")
     if list((folder / "tmp").iterdir()):
-        found.append("a temporary file stayed")
-    for address, chunk in CHUNKS.items():  # and it goes on working
+        found.append("a temporary file was left behind")
+    for address, chunk in CHUNKS.items():  # the chunk store must still work
         await store.put(address, chunk)
         assert await store.get(address) == chunk
     await store.close()

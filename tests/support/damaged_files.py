@@ -1,4 +1,4 @@
-"""Files that a power cut has damaged, so that every call that names one fails, bad sectors, and disks that are away."""
+"""Simulate disk faults: files on which every system call fails, bad sectors, and disks that disappear."""
 
 import builtins
 import errno
@@ -17,7 +17,7 @@ UNREADABLE = errno.EUCLEAN if hasattr(errno, "EUCLEAN") else errno.EIO  # "Struc
 
 
 class _Entries:
-    """A listing of a folder. The names can be read, the damaged files behind them cannot."""
+    """A replacement for the result of `os.scandir` that lists damaged files but fails to stat them."""
 
     def __init__(self, entries: Any, damaged: set[str], number: int) -> None:
         self._entries, self._damaged, self._number = entries, damaged, number
@@ -48,7 +48,7 @@ _CALLS = ("lstat", "stat", "open", "rename", "unlink", "truncate")
 
 
 def _check(monkeypatch: pytest.MonkeyPatch, calls: tuple[str, ...], check: Callable[..., None]) -> None:
-    """From now on, these calls of `os` and `open` first ask `check`, which raises an error or not."""
+    """Patch `open` and the named functions of `os` to call `check` first, which may raise an error."""
 
     def checked(call: Callable[..., Any]) -> Callable[..., Any]:
         def called(*args: Any, **options: Any) -> Any:
@@ -64,9 +64,9 @@ def _check(monkeypatch: pytest.MonkeyPatch, calls: tuple[str, ...], check: Calla
 
 
 def damage(monkeypatch: pytest.MonkeyPatch, *paths: Path, number: int = UNREADABLE) -> None:
-    """From now on, these files can be neither opened nor looked at, renamed, replaced or deleted."""
+    """Make every attempt to open, stat, rename, replace or delete these files fail with errno `number`."""
     damaged = {str(path) for path in paths}
-    monkeypatch.setattr(errors, "skipped_files", set())  # folders of earlier tests may have had the same names
+    monkeypatch.setattr(errors, "skipped_files", set())  # earlier tests may have used the same paths
 
     def check(*named: Any) -> None:
         for path in named:
@@ -79,7 +79,7 @@ def damage(monkeypatch: pytest.MonkeyPatch, *paths: Path, number: int = UNREADAB
 
 
 def away(monkeypatch: pytest.MonkeyPatch, folder: Path, *cached: Path, calls: float = math.inf) -> None:
-    """The disk with `folder` fails these next calls. The folder itself and `cached` can still be read."""
+    """Make the next `calls` file operations below `folder` fail with EIO, except on `folder` itself and `cached`."""
     known, left = {str(folder), *map(str, cached)}, calls
 
     def check(path: Any = "", *_: Any) -> None:
@@ -97,7 +97,7 @@ class _BadSector(io.BufferedReader):
 
 
 def unreadable(monkeypatch: pytest.MonkeyPatch, *paths: Path) -> None:
-    """From now on, these files can be opened and renamed, but not read."""
+    """Make reads of these files fail with EIO. They can still be opened and renamed."""
     files, opened = {path.stat().st_ino for path in paths}, io.open
 
     def open_one(path: Any, *args: Any, **options: Any) -> Any:

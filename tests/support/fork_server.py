@@ -1,16 +1,16 @@
-"""`dfs-core` in processes that are forked from one which has imported it: they start in a fifth of the processor time.
+"""A fork server for `dfs-core`: forking from a process that has imported it takes a fifth of a normal start's CPU time.
 
-A forked process is a real one, with memory, files and signals of its own. It differs from `python -m dfs_core` only in
-when modules are imported and in the command line that the system shows. The program started as usual is tested in
-tests/unit/cli and, as it was installed, in tests/process/test_readme.py; nodes that a dashboard starts, in
+A forked process is a real process with separate memory, files and signals. It differs from `python -m dfs_core` only in
+when modules are imported and in the command line that the system shows. A normal start is tested in tests/unit/cli, the
+installed program in tests/process/test_readme.py, and nodes that a dashboard starts in
 tests/process/test_terminal_dashboard.py.
 
     with forked():
         subprocess.run([sys.executable, "-m", "dfs_core", "ls"], env=…)
 
-Nodes that a forked `dfs-core local` starts are forked, too. With another source first in PYTHONPATH, such as that of a
-released version, the program is forked from a process that has imported that one. Everything else that is started in
-the block, and everything on other systems than Linux, is started as usual.
+Nodes that a forked `dfs-core local` starts are forked, too. If PYTHONPATH begins with another source tree, such as a
+released version, that tree gets a separate fork server. All other programs start normally, and so does everything on
+systems other than Linux.
 """
 
 import atexit
@@ -44,27 +44,27 @@ _READ_AT_START = ("PYTHONHASHSEED", "PYTHONUTF8", "PYTHONIOENCODING", "LANG", "L
 _REQUEST_BYTES_MAX = 1 << 17
 _SUBREAPER = 36  # PR_SET_CHILD_SUBREAPER
 
-_wanted: ContextVar[bool] = ContextVar("forked", default=False)
+_enabled: ContextVar[bool] = ContextVar("forked", default=False)
 _lock = threading.Lock()
-_servers: dict[str, socket.socket] = {}  # by the folder of the source
+_servers: dict[str, socket.socket] = {}  # by source directory
 _execute = subprocess.Popen._execute_child
 _parameters = inspect.signature(_execute)
 
 
 @contextlib.contextmanager
 def forked() -> Iterator[None]:
-    """Inside, `subprocess` and asyncio fork the program instead of starting it."""
+    """Within the block, make `subprocess` and asyncio start `dfs-core` through the fork server."""
     subprocess.Popen._execute_child = _execute_child
-    before = _wanted.set(sys.platform == "linux")
+    before = _enabled.set(sys.platform == "linux")
     try:
         yield
     finally:
-        _wanted.reset(before)
+        _enabled.reset(before)
 
 
 @contextlib.contextmanager
 def forked_clusters() -> Iterator[None]:
-    """Inside, every `LocalCluster` of this process forks its nodes."""
+    """Within the block, make every `LocalCluster` of this process start its nodes through the fork server."""
     spawn, run = process.spawn, process.run
 
     def forked_spawn(*arguments: Any) -> subprocess.Popen[bytes]:
@@ -80,20 +80,20 @@ def forked_clusters() -> Iterator[None]:
 
 
 def _execute_child(popen: subprocess.Popen[bytes], *arguments: Any) -> None:
-    """As the method of `Popen` that it replaces."""
-    asked = _parameters.bind(popen, *arguments).arguments
-    command, environment = list(asked["args"]), asked["env"]
-    if not _wanted.get() or not _is_ours(command) or not _starts_alike(environment):
+    """Replace `Popen._execute_child`: use the fork server if possible, and the original method otherwise."""
+    named = _parameters.bind(popen, *arguments).arguments
+    command, environment = list(named["args"]), named["env"]
+    if not _enabled.get() or not _is_ours(command) or not _starts_alike(environment):
         _execute(popen, *arguments)
         return
-    pipes = [asked[name] for name in ("p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite")]
+    pipes = [named[name] for name in ("p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite")]
     streams = [own if given == -1 else given for own, given in enumerate((pipes[0], pipes[3], pipes[5]))]
     request = {
         "module": command[2],
         "arguments": [os.fspath(word) for word in command[3:]],
         "environment": environment,
-        "folder": os.fspath(asked["cwd"] or Path.cwd()),
-        "session": asked["start_new_session"],
+        "folder": os.fspath(named["cwd"] or Path.cwd()),
+        "session": named["start_new_session"],
     }
     popen.pid = _fork(_source(environment), json.dumps(request).encode(), streams)
     popen._child_created = True
@@ -105,25 +105,25 @@ def _is_ours(command: list[str]) -> bool:
 
 
 def _source(environment: dict[str, str] | None) -> str:
-    """The folder in which Python would find the program; empty if PYTHONPATH does not tell."""
+    """Return the first entry of PYTHONPATH if it contains `dfs_core`, or else an empty string."""
     first = (environment or {}).get("PYTHONPATH", "").split(os.pathsep)[0]
     return first if Path(first, "dfs_core").is_dir() else ""
 
 
 def _starts_alike(environment: dict[str, str] | None) -> bool:
-    """Whether Python would find the same modules and encodings with this environment."""
+    """Return whether a fork has the same modules and encodings as a normal start in this environment."""
     if environment is None or not _source(environment):
         return False
     return all(environment.get(name) == os.environ.get(name) for name in _READ_AT_START)
 
 
 def _fork(source: str, request: bytes, streams: list[int]) -> int:
-    """The id of a new process, a child of this one."""
+    """Fork a new process, adopt it as a child of this process, and return its PID."""
     with _lock:
         if source not in _servers:
             _servers[source] = _start_server(source)
         server = _servers[source]
-        # The process that forks it ends at once, and this one adopts the orphan.
+        # The intermediate process exits immediately, and this one adopts the orphan as a subreaper.
         ctypes.CDLL(None).prctl(_SUBREAPER, 1, 0, 0, 0)
         try:
             socket.send_fds(server, [request], streams)
@@ -138,25 +138,28 @@ def _start_server(source: str) -> socket.socket:
     with theirs:
         server = subprocess.Popen(
             [sys.executable, "-m", __name__, str(theirs.fileno())],
-            cwd=source,  # which Python looks in first
+            cwd=source,  # Python searches the working directory first
             env={**kept, "PYTHONPATH": os.pathsep.join((source, str(ROOT)))},
             pass_fds=[theirs.fileno()],
             stdin=subprocess.DEVNULL,
         )
 
     def end() -> None:
-        ours.close()  # it ends then
+        ours.close()  # the server exits when its socket closes
         server.wait()
 
     atexit.register(end)
     return ours
 
 
-# -- in the other process
+# -- in the fork server
 
 
 def _serve(control: socket.socket) -> tuple[dict[str, Any], list[int]] | None:
-    """Fork processes until the other side closes the socket. Returns the request in each new process, else None."""
+    """Fork a process for each request.
+
+    Returns the request and its streams in each new process. Returns None in the server when the socket is closed.
+    """
     while True:
         request, streams, _, _ = socket.recv_fds(control, _REQUEST_BYTES_MAX, 3)
         if not request:
@@ -176,7 +179,7 @@ def _serve(control: socket.socket) -> tuple[dict[str, Any], list[int]] | None:
 
 
 def _prepare() -> None:
-    """Do once what every process of the program would do at its start: import modules, and build message classes."""
+    """Import modules and build message classes once, so that the forked processes need not."""
     from dfs_core.cli.main import VERBS
 
     # Released versions run this too, so it uses the path that `init` has had in all of them.
@@ -197,11 +200,14 @@ def _prepare() -> None:
 
 
 def _fork_next() -> socket.socket | None:
-    """Have a copy of this process fork the nodes that this one will start. The copy gets what it has to serve."""
+    """Fork a second server for the nodes that this process will start.
+
+    Returns the control socket in the new server, and None in this process.
+    """
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     if not os.fork():
         ours.close()
-        with Path(os.devnull).open("r+b") as nowhere:  # whoever reads this one's output does not wait for the copy
+        with Path(os.devnull).open("r+b") as nowhere:  # so that readers of our output do not wait for the server
             for number in range(3):
                 os.dup2(nowhere.fileno(), number)
         return theirs
@@ -211,7 +217,7 @@ def _fork_next() -> socket.socket | None:
 
 
 def main() -> None:
-    """Prepare the program, then serve; in each forked process, be the program."""
+    """Preload the program and serve requests. In each forked process, run the requested module."""
     _prepare()
     gc.collect()
     gc.freeze()
@@ -220,7 +226,7 @@ def main() -> None:
         job = _serve(control)
         control.close()
         if job is None:
-            os._exit(0)  # there is nothing to tidy up, and Python would take a while
+            os._exit(0)  # skip Python's slow shutdown; nothing needs cleaning up
         request, streams = job
         for number, stream in enumerate(streams):
             os.dup2(stream, number)

@@ -1,4 +1,4 @@
-"""Reads whole frames from bytes. Links receive the payloads in place (`dfs_core/transport/streams.py`)."""
+"""Decode whole frames from bytes, for tests. Real links receive payloads in place (`dfs_core/transport/streams.py`)."""
 
 from typing import NamedTuple
 

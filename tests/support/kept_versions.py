@@ -1,4 +1,4 @@
-"""What a gateway needs of a client, in memory: versions with their locks, and access keys."""
+"""An in-memory fake of the `Client` methods that the S3 gateway uses: versions, object locks and access keys."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -12,13 +12,17 @@ from dfs_core.encoding.admin_messages import AccessEntry, LockFound
 
 
 class KeptVersions:
-    """Numbers count up over all keys, as in the log. `now_ms` is the log's time. Others may write meanwhile."""
+    """A fake `Client` that keeps versions in memory.
+
+    Version numbers increase across all keys, as in the log. `now_ms` is the log time. `store` yields to the event loop
+    first, so that concurrent writes can interleave.
+    """
 
     def __init__(self) -> None:
         self.versions: list[KeyEntry] = []
         self.locks: dict[int, LockFound] = {}
         self.access: dict[str, AccessEntry] = {}
-        self.limits: dict[str, dict[str, Any]] = {  # of access keys, by their ids
+        self.limits: dict[str, dict[str, Any]] = {  # restrictions, by access key ID
             "adds": {"can": "add"},
             "guest": {"bucket": "guests"},
         }
@@ -104,7 +108,7 @@ class KeptVersions:
         return LevelPage([], [f"{prefix}{folder}{delimiter}" for folder in sorted(folders)], "", stale=False)
 
     async def find_access(self, id_: str) -> Any:
-        """Any id is one of a key. Without `limits`, it may do everything."""
+        """Return an access key for any ID. It has all permissions unless `limits` restricts it."""
         known = {"read_only": False, "bucket": "", "can": "", "prefix": "", **self.limits.get(id_, {})}
         return SimpleNamespace(name=id_, secret_access_key="secret", **known)
 

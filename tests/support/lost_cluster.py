@@ -1,4 +1,4 @@
-"""A full node and a vault in this process, with all chunks on both; the full node can be lost."""
+"""An in-process cluster for recovery tests: a full node that can be destroyed, and a vault. Both hold all chunks."""
 
 import asyncio
 import shutil
@@ -14,17 +14,17 @@ from dfs_core.server.recovery import service
 from dfs_core.server.recovery.restore import restore
 from tests.world import World, until
 
-OFTEN_S = 0.05  # instead of once a second, so that nodes exchange their states at once
+OFTEN_S = 0.05  # instead of once a second, so that nodes exchange their states quickly
 
 
 class LostCluster:
-    """`async with LostCluster(folder) as cluster:` founds a cluster, stores one file and takes a snapshot."""
+    """`async with LostCluster(folder) as cluster:` creates a cluster, stores one file and takes a snapshot."""
 
     full: Node
     vault: Node
 
     def __init__(self, folder: Path) -> None:
-        self.folder, self.place = folder, folder / "n1"  # of all nodes, of the full one
+        self.folder, self.place = folder, folder / "n1"  # the parent of all data directories; the full node's one
         self.data = b"what must come back " * 5_000
         self._stack, self._restored = AsyncExitStack(), 0
 
@@ -51,7 +51,7 @@ class LostCluster:
         return str(self.full.ready_line["listen"])
 
     async def take_snapshot(self) -> None:
-        """Return when the vault could restore everything."""
+        """Take a snapshot and wait until the vault has everything needed for a restore."""
         parts, chunks = self.full.full.recovery, self._world.chunks[self.full.node_id].chunks
         await parts.snapshot_worker.take()
         newest = self.full.full.catalog.snapshots()[-1].number
@@ -59,8 +59,9 @@ class LostCluster:
         await until(lambda: chunks.keys() <= self.vault_chunks.keys())
 
     async def come_back(self, *, at_ms: int | None = None) -> None:
-        """Lose the full node and restore another one from the last snapshot, or the last one until a moment. It runs as
-        the full node, which can be lost, too.
+        """Destroy the full node and restore a new one from the newest snapshot, or the newest one up to `at_ms`.
+
+        The restored node becomes `full`, and can be destroyed in turn.
         """
         await self.lose_full_node()
         self._restored += 1
@@ -84,5 +85,5 @@ class LostCluster:
         await asyncio.to_thread(shutil.rmtree, self.place)
 
     async def start(self, name: str) -> Node:
-        """Run another node until the end of the block."""
+        """Start the node whose data directory is called `name`. It runs until the cluster's block ends."""
         return await self._world.start(name)

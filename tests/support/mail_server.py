@@ -4,7 +4,7 @@ import asyncio
 
 
 class MailServer:
-    """Speaks SMTP (RFC 5321) as far as a client needs it to deliver one message."""
+    """Implements just enough SMTP (RFC 5321) for a client to deliver one message."""
 
     def __init__(self) -> None:
         self.got, self.refuses = "", ""

@@ -1,4 +1,4 @@
-"""Folders in memory, for tests that sync files often and do not need them on a disk."""
+"""Temporary directories on tmpfs, for tests that call fsync often and do not need a real disk."""
 
 import tempfile
 from collections.abc import Iterator
@@ -12,7 +12,7 @@ MEMORY = Path("/dev/shm")
 
 @contextmanager
 def memory_folder() -> Iterator[Path]:
-    """A new folder, in memory if possible, deleted at the end."""
+    """Yield a temporary directory, on tmpfs if available."""
     with tempfile.TemporaryDirectory(prefix="dfs-test-", dir=MEMORY if MEMORY.is_dir() else None) as folder:
         yield Path(folder)
 

@@ -28,8 +28,8 @@ from dfs_core.transport.sockets import Wire
 _HIGH_BYTES, _LOW_BYTES = 1024 * 1024, 256 * 1024
 
 
-def _hand_over(data: bytes, wire: Wire) -> bytes:
-    """Give a wire as much as it has room for; what is left."""
+def _feed(data: bytes, wire: Wire) -> bytes:
+    """Pass as much of `data` to `wire` as fits in its buffer, and return the rest."""
     buffer = wire.get_buffer(-1)
     size = min(len(buffer), len(data))
     buffer[:size] = data[:size]
@@ -41,7 +41,7 @@ class Pipe(asyncio.Transport):
     """One end of an in-memory connection: passes written bytes to the protocol at the other end."""
 
     def __init__(self, network, source, target, context=None):
-        """Call `join` on the two ends before use. Received bytes are handled in `context`; None: that of the caller."""
+        """Call `join` on both ends before use. Received bytes are handled in `context`, by default the caller's."""
         super().__init__()
         self._network, self.source, self.target = network, source, target
         self._loop = asyncio.get_running_loop()
@@ -52,7 +52,7 @@ class Pipe(asyncio.Transport):
         self._flying_bytes = 0
         self._latest = 0.0
         self._timer: asyncio.TimerHandle | None = None
-        self._full = self._deaf = self._ending = self._lost = False
+        self._writing_paused = self._reading_paused = self._ending = self._lost = False
 
     @staticmethod
     def join(one, one_wire: Wire, other, other_wire: Wire) -> None:
@@ -74,40 +74,40 @@ class Pipe(asyncio.Transport):
         if self._ending or not len(data):
             return
         self._send(bytes(data))
-        if self._flying_bytes > _HIGH_BYTES and not self._full and self._protocol is not None:
-            self._full = True
+        if self._flying_bytes > _HIGH_BYTES and not self._writing_paused and self._protocol is not None:
+            self._writing_paused = True
             self._protocol.pause_writing()
 
     def pause_reading(self) -> None:
-        self._deaf = True
+        self._reading_paused = True
 
     def resume_reading(self) -> None:
-        self._deaf = False
+        self._reading_paused = False
         if self._other is not None:
             self._other.look()
 
     def close(self) -> None:
-        """Written bytes still arrive, then the end."""
+        """Close the connection. Bytes already written still arrive, followed by EOF."""
         if not self._ending:
             self._ending = True
             self._send(b"")
             self._loop.call_soon(self._lose, None)
 
     def abort(self) -> None:
-        """Bytes in flight are lost; the other end sees only the end."""
+        """Drop the bytes in flight and close the connection. The other end sees only EOF."""
         if not self._ending:
             self._flying.clear()
             self._flying_bytes = 0
             self.close()
 
     def fall_silent(self) -> None:
-        """This end is gone without notice: its bytes in flight are lost, and received ones are dropped."""
+        """Close this end without notifying the other, and drop bytes in flight in both directions."""
         self._flying.clear()
         self._flying_bytes = 0
         self._ending = self._lost = True
         self._network.pipes.pop(self, None)
 
-    # -- the way
+    # -- delivery
 
     def _send(self, data: bytes) -> None:
         self._latest = max(self._latest, self._loop.time() + self._network.line_s(self.source, self.target))
@@ -116,39 +116,39 @@ class Pipe(asyncio.Transport):
         self.look()
 
     def look(self) -> None:
-        """Deliver what is due, unless this direction is partitioned or the other end has paused reading."""
-        wanted = self._flying[0][0] if self._flying and not self._network.is_cut(self.source, self.target) else None
+        """Schedule the next delivery, unless nothing is in flight or this direction is partitioned."""
+        due = self._flying[0][0] if self._flying and not self._network.is_cut(self.source, self.target) else None
         if self._timer is not None:
-            if self._timer.when() == wanted:
+            if self._timer.when() == due:
                 return
             self._timer.cancel()
             self._timer = None
-        if wanted is not None:
-            self._timer = self._loop.call_at(wanted, self._arrive)
+        if due is not None:
+            self._timer = self._loop.call_at(due, self._arrive)
 
     def _arrive(self) -> None:
         self._timer = None
         other, now = self._other, self._loop.time()
         while self._flying and self._flying[0][0] <= now and other is not None:
-            if self._network.is_cut(self.source, self.target) or (other._deaf and self._flying[0][1]):
+            if self._network.is_cut(self.source, self.target) or (other._reading_paused and self._flying[0][1]):
                 return
             _, data = self._flying.popleft()
             self._flying_bytes -= len(data)
-            other._context.copy().run(other._take, data)  # the work belongs to the receiving node
-        if self._full and self._flying_bytes <= _LOW_BYTES:
-            self._full = False
+            other._context.copy().run(other._deliver, data)  # the work belongs to the receiving node
+        if self._writing_paused and self._flying_bytes <= _LOW_BYTES:
+            self._writing_paused = False
             if self._protocol is not None and not self._lost:
                 self._protocol.resume_writing()
         self.look()
 
-    def _take(self, data: bytes) -> None:
+    def _deliver(self, data: bytes) -> None:
         if self._protocol is None or self._lost:
             return
         if not data:
             self._ending = True
             self._lose(None)
         while data and not self._lost:
-            data = _hand_over(data, self._protocol)
+            data = _feed(data, self._protocol)
 
     def _lose(self, error: Exception | None) -> None:
         if not self._lost and self._protocol is not None:
@@ -158,12 +158,12 @@ class Pipe(asyncio.Transport):
 
 
 class Stream(asyncio.Transport):
-    """A connection over the two streams of an exchange with a relay, without the encryption that TLS adds."""
+    """A connection through a relay, carried by the two streams of an exchange. Unlike the real one, it has no TLS."""
 
-    def __init__(self, way: Exchange, wire: Wire, *, asked: bool) -> None:
-        """`carry` must run. `asked`: this side has answered the request."""
+    def __init__(self, tunnel: Exchange, wire: Wire, *, accepted: bool) -> None:
+        """The caller must run `carry`. `accepted` is true on the side that accepted the connection."""
         super().__init__()
-        self._way, self._wire, self._asked = way, wire, asked
+        self._tunnel, self._wire, self._is_acceptor = tunnel, wire, accepted
         self._waiting: deque[bytes] = deque()
         self._ending, self._wake = False, asyncio.Event()
 
@@ -181,7 +181,7 @@ class Stream(asyncio.Transport):
         self._wake.set()
 
     def pause_reading(self) -> None:
-        """Ignored: tests send little at once."""
+        """Ignored: tests send only small amounts."""
 
     def resume_reading(self) -> None:
         """Ignored, too."""
@@ -198,7 +198,7 @@ class Stream(asyncio.Transport):
         try:
             await (
                 run_both_directions(self._receive(), self._send())
-                if self._asked
+                if self._is_acceptor
                 else run_both_directions(self._send(), self._receive())
             )
         except DfsError:
@@ -210,16 +210,16 @@ class Stream(asyncio.Transport):
     async def _send(self) -> None:
         while self._waiting or not self._ending:
             if self._waiting:
-                await self._way.send(self._waiting.popleft())
+                await self._tunnel.send(self._waiting.popleft())
             else:
                 self._wake.clear()
                 await self._wake.wait()
-        await self._way.finish()
+        await self._tunnel.finish()
 
     async def _receive(self) -> None:
-        while data := await self._way.read(64 * 1024):
+        while data := await self._tunnel.read(64 * 1024):
             while data:
-                data = _hand_over(data, self._wire)
+                data = _feed(data, self._wire)
         self.close()
 
 
@@ -235,13 +235,13 @@ class MemoryNetwork:
         self._cut: set[tuple[NodeId, NodeId]] = set()
         self._slow_s: dict[tuple[NodeId, NodeId], float] = {}
         self.relayed = 0  # links that were opened through a relay
-        self.doors: dict[str, MemoryDoor] = {}  # those that listen, by address
+        self.doors: dict[str, MemoryDoor] = {}  # listeners, by address
         self.pipes: dict[Pipe, None] = {}  # in the order of creation, so that a seed replays
 
-    # -- weather
+    # -- network conditions
 
     def set_weather(self, *, delay_s: tuple[float, float] = (0.0002, 0.002), loss: float = 0.0) -> None:
-        """From now on: bytes take a random time from `delay_s`, and with probability `loss` a retransmission longer."""
+        """Delay bytes by a random time in the range `delay_s`, plus a retransmission with probability `loss`."""
         self._delay_s, self._loss = delay_s, loss
 
     def cut(self, source: NodeId, target: NodeId) -> None:
@@ -249,7 +249,7 @@ class MemoryNetwork:
         self._cut.add((source, target))
 
     def slow_down(self, source: NodeId, target: NodeId, more_s: float) -> None:
-        """Let everything from `source` to `target` take so much longer; 0 ends that."""
+        """Add `more_s` to the delay from `source` to `target`; 0 removes the extra delay."""
         self._slow_s[source, target] = more_s
 
     def part(self, *groups: Iterable[NodeId]) -> None:
@@ -264,7 +264,7 @@ class MemoryNetwork:
         return self.delay_s() + self._slow_s.get((source, target), 0.0)
 
     def heal(self) -> None:
-        """End all partitions and delays of single lines. Held bytes are delivered."""
+        """End all partitions and extra delays, and deliver the bytes that were held back."""
         self._slow_s.clear()
         self._cut.clear()
         for pipe in list(self.pipes):
@@ -275,7 +275,7 @@ class MemoryNetwork:
             pipe.abort()
 
     def kill(self, node: NodeId, *, silently: bool) -> None:
-        """End a node's process. The others notice at once, or not at all if the power failed (`silently`)."""
+        """Simulate the death of a node. Its peers see EOF, or nothing if `silently` is set, as after a power cut."""
         self.doors = {address: door for address, door in self.doors.items() if door.node != node}
         for pipe in [pipe for pipe in self.pipes if node in (pipe.source, pipe.target)]:
             if not silently:
@@ -292,31 +292,31 @@ class MemoryNetwork:
 
 
 class MemoryDoor:
-    """The connection of one node to a MemoryNetwork (`network.Network`)."""
+    """One node's interface to a MemoryNetwork; implements `network.Network`."""
 
     def __init__(self, network: MemoryNetwork, node: NodeId) -> None:
         self._network, self.node = network, node
-        self._welcome: LinkCallbacks | None = None
-        self.context = contextvars.copy_context()  # context of the opener, in which received messages are handled
+        self._callbacks: LinkCallbacks | None = None
+        self.context = contextvars.copy_context()  # the creator's context, in which received messages are handled
         self._accepted: Callable[[Link], None] = lambda link: None
         self._tasks: set[asyncio.Task[None]] = set()
         self._links: set[Link] = set()
 
     def trust(self, certificates: Sequence[bytes]) -> None:
-        """Identities cannot be forged here; only the role look-up decides."""
+        """Do nothing: identities cannot be forged here, so the role lookup alone admits peers."""
 
-    async def listen(self, host: str, port: int, welcome: LinkCallbacks, accepted: Callable[[Link], None]) -> int:
-        """Accept connections for `host:port`, with any values."""
-        self._welcome, self._accepted = welcome, accepted
+    async def listen(self, host: str, port: int, callbacks: LinkCallbacks, accepted: Callable[[Link], None]) -> int:
+        """Accept connections to `host:port`, which need not be a real address."""
+        self._callbacks, self._accepted = callbacks, accepted
         self._network.doors[f"{host}:{port}"] = self
         return port
 
-    async def dial(self, address, welcome, *, expected, role):
+    async def dial(self, address, callbacks, *, expected, role):
         network = self._network
         await asyncio.sleep(network.delay_s() + network.delay_s())
         door = network.doors.get(address)
         if door is None:
-            raise PeerUnreachable(address, "nobody listens there")
+            raise PeerUnreachable(address, "nothing is listening there")
         if network.is_cut(self.node, door.node) or network.is_cut(door.node, self.node):
             await asyncio.sleep(HELLO_TIMEOUT_S)
             raise PeerUnreachable(address, f"no connection within {HELLO_TIMEOUT_S:g} s")
@@ -328,30 +328,30 @@ class MemoryDoor:
         wire, their_wire = Wire(), Wire()
         Pipe.join(here, wire, there, their_wire)
         network.pipes.update({here: None, there: None})
-        door.knock(self.node, there, their_wire)
-        link = _link(wire, welcome, peer=door.node, role=found, address=address, dialled=True)
-        await link.greet(here, timeout_s=HELLO_TIMEOUT_S, judge=lambda theirs: welcome.judge(door.node, theirs))
+        door.accept(self.node, there, their_wire)
+        link = _link(wire, callbacks, peer=door.node, role=found, address=address, dialled=True)
+        await link.greet(here, timeout_s=HELLO_TIMEOUT_S, judge=lambda theirs: callbacks.judge(door.node, theirs))
         return link
 
-    async def dial_through(self, way, welcome, *, expected, role):
-        """`Network.dial_through`. The first bytes say who dials, as a certificate would."""
+    async def dial_through(self, tunnel, callbacks, *, expected, role):
+        """Implement `Network.dial_through`. The first bytes identify the dialling node, in place of a certificate."""
         wire = Wire()
-        stream = Stream(way, wire, asked=False)
+        stream = Stream(tunnel, wire, accepted=False)
         stream.write(self.node.digest)
         self._spawn(stream.carry())
-        via, found = way.link.peer, role(expected)
-        link = _link(wire, welcome, peer=expected, role=found, address=f"relay {via.short}", dialled=True, via=via)
-        await link.greet(stream, timeout_s=HELLO_TIMEOUT_S, judge=lambda theirs: welcome.judge(expected, theirs))
+        via, found = tunnel.link.peer, role(expected)
+        link = _link(wire, callbacks, peer=expected, role=found, address=f"relay {via.short}", dialled=True, via=via)
+        await link.greet(stream, timeout_s=HELLO_TIMEOUT_S, judge=lambda theirs: callbacks.judge(expected, theirs))
         self._network.relayed += 1
         return link
 
-    async def take_relayed(self, way: Exchange) -> None:
-        await way.respond(Done())
+    async def take_relayed(self, tunnel: Exchange) -> None:
+        await tunnel.respond(Done())
         digest = bytearray(NodeId.size)
-        await way.read_into(digest)
+        await tunnel.read_into(digest)
         wire = Wire()
-        stream = Stream(way, wire, asked=True)
-        self._spawn(self._serve(NodeId(bytes(digest)), stream, wire, way.link.peer))
+        stream = Stream(tunnel, wire, accepted=True)
+        self._spawn(self._serve(NodeId(bytes(digest)), stream, wire, tunnel.link.peer))
         await stream.carry()
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
@@ -359,20 +359,20 @@ class MemoryDoor:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    def knock(self, node: NodeId, pipe: Pipe, wire: Wire) -> None:
-        """`node` has dialled this address."""
+    def accept(self, node: NodeId, pipe: Pipe, wire: Wire) -> None:
+        """Accept a connection from `node` in the background."""
         self._spawn(self._serve(node, pipe, wire))
 
     async def _serve(self, node: NodeId, pipe: asyncio.Transport, wire: Wire, via: NodeId | None = None) -> None:
-        welcome = self._welcome
-        role = welcome.role(node) if welcome is not None else None
-        if welcome is None or role is None:
+        callbacks = self._callbacks
+        role = callbacks.role(node) if callbacks is not None else None
+        if callbacks is None or role is None:
             pipe.abort()
             return
         address = f"{node.digest.hex()[:16]}.memory:1" if via is None else f"relay {via.short}"
-        link = _link(wire, welcome, peer=node, role=role, address=address, dialled=False, via=via)
+        link = _link(wire, callbacks, peer=node, role=role, address=address, dialled=False, via=via)
         try:
-            await link.greet(pipe, timeout_s=HELLO_TIMEOUT_S, judge=lambda theirs: welcome.judge(node, theirs))
+            await link.greet(pipe, timeout_s=HELLO_TIMEOUT_S, judge=lambda theirs: callbacks.judge(node, theirs))
         except PeerUnreachable:
             return
         self._links.add(link)
@@ -389,5 +389,5 @@ class MemoryDoor:
         await asyncio.gather(*(link.close("the node is stopping") for link in list(self._links)))
 
 
-def _link(wire: Wire, welcome: LinkCallbacks, **other_end: Any) -> Link:
-    return Link(wire, welcome.hello(), handler=welcome.handler, notified=welcome.notified, **other_end)
+def _link(wire: Wire, callbacks: LinkCallbacks, **other_end: Any) -> Link:
+    return Link(wire, callbacks.hello(), handler=callbacks.handler, notified=callbacks.notified, **other_end)

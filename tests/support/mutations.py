@@ -1,4 +1,4 @@
-"""Small changes of the source, for `tests/mutants.py`: where they can be made, and how they are found again."""
+"""Mutation operators for `tests/mutants.py`: find the places that can be mutated, and relocate recorded mutants."""
 
 import ast
 import random
@@ -14,7 +14,7 @@ ROOT = Path(__file__).parents[2]
 PACKAGES = ("dfs_core", "dfs_tui")
 SEED = 36
 
-# Changed programs must neither choose whom they call or where they listen, nor install services.
+# A mutant must not be able to connect to or listen on another address, or to install a service.
 _NOT_CHANGED = re.compile(
     r"dfs_core/(testing|transport/(discovery|listener|sockets|mesh|data_lanes|fd_passing|control_socket|relay|hello)"
     r"|model/member"
@@ -43,9 +43,9 @@ class Mutant:
     module: str
     function: str
     operator: str
-    place: int  # among those in the function that the operator can change
+    place: int  # index among the function's nodes that this operator can change
     code: str
-    test: str | None = None  # that noticed it; empty if none did, None if that is not known yet
+    test: str | None = None  # the test that detects it; empty if none does, None if not known yet
 
     @property
     def name(self) -> str:
@@ -62,12 +62,12 @@ class Place(NamedTuple):
     around: ast.AST
 
     def mutant(self) -> Mutant:
-        shown = self.around if isinstance(self.node, ast.Constant) else self.node  # a number alone says little
+        shown = self.around if isinstance(self.node, ast.Constant) else self.node  # show a constant in its context
         return Mutant(*self[:4], code=ast.unparse(shown).split("\n")[0][:100])
 
 
 def changes(node: ast.AST) -> Iterator[tuple[str, ast.AST]]:
-    """The operators that can change this node, with what they put in its place."""
+    """Yield the name of each operator that applies to `node`, with the replacement node."""
     match node:
         case ast.Compare():
             yield "opposite", ast.UnaryOp(ast.Not(), node)
@@ -96,7 +96,7 @@ def changes(node: ast.AST) -> Iterator[tuple[str, ast.AST]]:
 
 @cache
 def places(module: str) -> list[Place]:
-    """All places in the functions of a module, except in texts and in what is logged."""
+    """Return every possible mutation in the functions of `module`, except in f-strings and logging calls."""
     found: list[Place] = []
     counted: Counter[tuple[str, str]] = Counter()
 
@@ -123,7 +123,7 @@ def places(module: str) -> list[Place]:
 
 
 class _Switching(ast.NodeTransformer):
-    """Puts mutants beside what they change."""
+    """Replaces each mutated node with a run-time switch between the mutant and the original."""
 
     def __init__(self, found: list[tuple[Place, int]]) -> None:
         self._found: dict[ast.AST, list[tuple[ast.AST, int]]] = defaultdict(list)
@@ -131,7 +131,7 @@ class _Switching(ast.NodeTransformer):
             self._found[place.node].append((place.changed, number))
 
     def visit(self, node: ast.AST) -> Any:
-        if isinstance(node, ast.pattern):  # has no room for a switch
+        if isinstance(node, ast.pattern):  # a match pattern cannot contain a conditional
             return node
         result = self.generic_visit(node)
         for changed, number in self._found.get(node, ()):
@@ -144,7 +144,10 @@ class _Switching(ast.NodeTransformer):
 
 
 def switchable(module: str, numbers: dict[str, int]) -> str:
-    """The source of a module in which each of these mutants can be switched on. Call it once: it changes the tree."""
+    """Return the source of `module` with a switch for each mutant in `numbers`.
+
+    Call it only once per module, because it modifies the cached syntax tree.
+    """
     found = [(place, numbers[name]) for place in places(module) if (name := _name(*place[:4])) in numbers]
     changed = _Switching(found).visit(parse(module))
     is_head = [isinstance(each, ast.Expr) or getattr(each, "module", "") == "__future__" for each in changed.body]
@@ -152,7 +155,7 @@ def switchable(module: str, numbers: dict[str, int]) -> str:
     return ast.unparse(ast.fix_missing_locations(changed))
 
 
-# -- choosing and finding them
+# -- sampling and relocating mutants
 
 
 @cache
@@ -166,7 +169,10 @@ def parse(module: str) -> ast.Module:
 
 
 def draw(count: int, known: int) -> list[Mutant]:
-    """One of each group of neighbours, so each package has as many as its size demands; others if some are known."""
+    """Draw `count` mutants, evenly spread over the source, so that each package gets a share that matches its size.
+
+    `known`, the number of mutants recorded so far, varies the seed, so that a later call draws different ones.
+    """
     found: list[Place] = []
     for module in (each for each in modules() if not _NOT_CHANGED.match(each)):
         address = re.compile(_ADDRESS if _HAS_CHUNK_ADDRESSES.match(module) else f"{_ADDRESS}|address")
@@ -178,7 +184,10 @@ def draw(count: int, known: int) -> list[Mutant]:
 
 
 def find(mutant: Mutant) -> Mutant | None:
-    """The mutant in the source of today: in its function, which may have moved, at the same code if that is left."""
+    """Locate a recorded mutant in the current source. Returns None if it no longer exists.
+
+    Its function may have moved to another module. A place with the same code is preferred.
+    """
     name = re.compile(rf"def {re.escape(mutant.function.split('.')[-1])}\b")
     for module in sorted(modules(), key=lambda module: module != mutant.module):
         if not name.search((ROOT / module).read_text(encoding="utf-8")):

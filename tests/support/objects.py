@@ -1,4 +1,4 @@
-"""A chunk store in object storage, for a node that tests made up."""
+"""Open a chunk store in object storage for a fictitious node."""
 
 from dfs_core.limits import GIB
 from dfs_core.store.object_backend import ObjectChunkStore, claim
@@ -8,8 +8,8 @@ NODE = "ab" * 32
 
 
 async def opened(address, folder, *, node=NODE, capacity_bytes=GIB, cluster=""):
-    """The store at `address`, which becomes that of `node`; its index is in `folder`."""
-    place = ObjectUrl.parse(address)
-    claim(place, node)
+    """Claim the object storage at `address` for `node`, and open it as a chunk store with its index in `folder`."""
+    url = ObjectUrl.parse(address)
+    claim(url, node)
     index = folder / "objects.sqlite"
-    return await ObjectChunkStore.open(place, index=index, node=node, capacity_bytes=capacity_bytes, cluster=cluster)
+    return await ObjectChunkStore.open(url, index=index, node=node, capacity_bytes=capacity_bytes, cluster=cluster)

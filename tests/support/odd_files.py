@@ -1,4 +1,4 @@
-"""What damage can make of a file: something else, or one of a wrong size."""
+"""Simulate file system damage: a file that has the wrong type, size or permissions."""
 
 import contextlib
 import errno
@@ -20,7 +20,7 @@ def _a_socket(path: Path) -> None:
         os.close(folder)
 
 
-# each makes something else of the name
+# Each function creates something other than a regular file at the path.
 KINDS: dict[str, Callable[[Path], object]] = {
     "a socket": _a_socket,
     "a pipe": os.mkfifo,
@@ -37,12 +37,12 @@ def make_odd(path: Path, kind: str) -> None:
 
 
 def lengthen(path: Path, size: int = 2**40) -> None:
-    """Let a file end with a hole, as after one flipped bit of its size."""
+    """Extend a file with a hole, as if one bit of its size had flipped."""
     os.truncate(path, path.stat().st_size | size)
 
 
 def without_root(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Files can only be opened as their mode allows, also by root."""
+    """Make `os.open` fail for files that their owner cannot both read and write, even when running as root."""
     opened = os.open
 
     def open_allowed(path: Any, *arguments: Any, **options: Any) -> int:

@@ -1,4 +1,4 @@
-"""A MinIO and a Garage of a test's own on 127.0.0.1 (`seaweed` has SeaweedFS)."""
+"""Run a private MinIO or Garage server on 127.0.0.1 for a test. For SeaweedFS, see `seaweed`."""
 
 import os
 import subprocess
@@ -14,7 +14,7 @@ GARAGE_KEY, GARAGE_SECRET = "GK" + "ab" * 12, "cd" * 32
 
 
 class Store(NamedTuple):
-    """Where S3 clients reach it. `manage`: runs a command of the program for administrators."""
+    """The URL and credentials of an S3 service. `manage` is the command line of its administration tool."""
 
     url: str
     key: str
@@ -25,11 +25,15 @@ class Store(NamedTuple):
 
 @contextmanager
 def _running(command: list[str], folder: Path, url: str, **environment: str) -> Iterator[None]:
-    """The program as long as the block lasts, once it answers."""
+    """Start a server, wait until it responds at `url`, and kill it when the block ends."""
     log = folder / "log.txt"
-    with log.open("wb") as said:
+    with log.open("wb") as output:
         process = subprocess.Popen(
-            command, stdout=said, stderr=said, cwd=folder, env={"HOME": str(folder), "PATH": os.defpath, **environment}
+            command,
+            stdout=output,
+            stderr=output,
+            cwd=folder,
+            env={"HOME": str(folder), "PATH": os.defpath, **environment},
         )
     try:
         deadline = time.monotonic() + START_S
@@ -45,7 +49,7 @@ def _running(command: list[str], folder: Path, url: str, **environment: str) -> 
 
 @contextmanager
 def minio(program: str, folder: Path) -> Iterator[Store]:
-    """A server with one drive."""
+    """Run a MinIO server with one drive."""
     folder.mkdir()
     with ExitStack() as open_sockets:
         port, console = (free_port(open_sockets) for _ in range(2))
@@ -57,7 +61,7 @@ def minio(program: str, folder: Path) -> Iterator[Store]:
 
 @contextmanager
 def garage(program: str, folder: Path) -> Iterator[Store]:
-    """A cluster of one node, with an access key that may create buckets."""
+    """Run a one-node Garage cluster with an access key that may create buckets."""
     folder.mkdir()
     with ExitStack() as open_sockets:
         rpc, s3, admin = (free_port(open_sockets) for _ in range(3))

@@ -1,6 +1,7 @@
-"""A model of who may do what with an S3 endpoint, and random requests for it, in all spellings.
+"""A reference model of the S3 gateway's authorization, and a generator of random requests in all URL styles.
 
-It knows keys and the rights of access keys, and nothing of how the endpoint finds out what a request is about.
+The model knows only object keys and the permissions of access keys. It is independent of how the gateway determines
+which objects a request touches.
 """
 
 import hmac
@@ -26,15 +27,15 @@ Object = tuple[str, str]  # bucket and key
 
 
 def signed(method, target, body, headers, by, secret="secret"):
-    """The headers of a request, one of which is `host`, with the signature of an access key. `by`: its id, or empty."""
-    wanted = AWSRequest(method, f"http://localhost{target}", data=body, headers=headers)
+    """Return `headers`, which must include `host`, signed with the access key ID `by`, or unsigned if `by` is empty."""
+    request = AWSRequest(method, f"http://localhost{target}", data=body, headers=headers)
     if by:
-        S3SigV4Auth(Credentials(by, secret), "s3", "us-east-1").add_auth(wanted)
-    return {"content-length": str(len(body)), **dict(wanted.headers.items())}
+        S3SigV4Auth(Credentials(by, secret), "s3", "us-east-1").add_auth(request)
+    return {"content-length": str(len(body)), **dict(request.headers.items())}
 
 
 class Who(NamedTuple):
-    """An access key and its limits. Without a name: nobody."""
+    """An access key and its restrictions. An empty name stands for an anonymous user."""
 
     name: str = ""
     bucket: str = ""
@@ -46,7 +47,7 @@ class Who(NamedTuple):
 
 
 class Need(NamedTuple):
-    """An action on a bucket, or on the object `key`. `lists`: the prefix of a listing."""
+    """A required permission: an action on a bucket, or on the object `key`. `lists` is the prefix of a listing."""
 
     action: str
     bucket: str
@@ -56,9 +57,11 @@ class Need(NamedTuple):
 
 @dataclass
 class Ask:
-    """A request. If all is allowed that it `needs`, it shows what `shows` says, and changes `changes`.
+    """A request and its expected effects.
 
-    `each` is judged one by one, and what is forbidden is left out. `opens`: it would change the rights of others.
+    If everything in `needs` is allowed, the request may reveal the objects for which `shows` is true and modify those
+    in `changes`. The items of `each` are authorized separately, and forbidden ones are skipped. `opens` is true if the
+    request changes the permissions of other users.
     """
 
     method: str
@@ -74,12 +77,15 @@ class Ask:
 
 
 class Rights:
-    """The model. `statements`: effect, name of the access key, action and resource. `public`: may everyone read?"""
+    """The authorization model.
+
+    Each of `statements` is (effect, access key name, action, resource). `public` is whether everyone may read `box`.
+    """
 
     def __init__(self, statements: list[tuple[str, str, str, str]], *, public: bool) -> None:
         self.statements, self.public = statements, public
 
-    def says(self, who: Who, need: Need) -> set[str]:
+    def effects(self, who: Who, need: Need) -> set[str]:
         resource = need.bucket if need.key is None else f"{need.bucket}/{need.key}"
         return {
             effect
@@ -88,15 +94,15 @@ class Rights:
         }
 
     def allow(self, who: Who, need: Need) -> bool:
-        said = self.says(who, need)
+        matched = self.effects(who, need)
         if need.action.endswith("BucketPolicy") and may_itself(who, Need("PutBucketPolicy", need.bucket)):
             return True
         everyone = self.public and need.bucket == "box" and need.action in ("GetObject", "ListBucket")
-        return "Deny" not in said and (may_itself(who, need) or "Allow" in said or everyone)
+        return "Deny" not in matched and (may_itself(who, need) or "Allow" in matched or everyone)
 
 
 def may_itself(who: Who, need: Need) -> bool:
-    """By the limits of the access key alone."""
+    """Return whether the access key's own permissions allow `need`, ignoring policies and ACLs."""
     reads = need.action.startswith(("Get", "List"))
     if not who.name or who.bucket not in ("", need.bucket) or (who.read_only and not reads):
         return False
@@ -106,11 +112,11 @@ def may_itself(who: Who, need: Need) -> bool:
 
 
 class Requests:
-    """Random requests about the objects in `names`, as somebody sends them who does not know what is allowed."""
+    """Generates random requests for the objects in `names`, whether they are allowed or not."""
 
     def __init__(self, random: Random, names: list[Object]) -> None:
         self.random, self.names = random, names
-        self.versions: dict[Object, int] = {}  # one of each object that has some
+        self.versions: dict[Object, int] = {}  # one version number for each object that has versions
 
     def one(self) -> Ask:
         kinds = (self.read, self.read, self.write, self.copy, self.delete, self.delete_many, self.list, self.list)
@@ -172,7 +178,7 @@ class Requests:
         return Ask("GET", (bucket, ""), [need], query, shows=lambda it: it[0] == bucket and it[1].startswith(prefix))
 
     def buckets(self) -> Ask:
-        """The list of all buckets, which shows nothing that is in them."""
+        """Return a ListBuckets request, which must not reveal any object."""
         prefix = self.random.choice(("", "box/", "box/hidden/"))
         return Ask("GET", ("", ""), [], {"prefix": prefix, "max-buckets": "1"})
 
@@ -192,7 +198,7 @@ class Requests:
         )
 
     def form(self) -> Ask:
-        """Without a file name, it is about nothing."""
+        """Return a POST Object request. Some have no file name, and must then have no effect."""
         bucket, key = self.random.choice(self.names)
         if self.random.random() < 0.3:
             return Ask("FORM", (bucket, ""), [Need("PutNothing", "")], body="<CreateBucketConfiguration/>")
@@ -201,7 +207,7 @@ class Requests:
         return Ask("FORM", target, needs, body=self.random.randbytes(8).hex(), changes=[target])
 
     def spelled(self, target: Object) -> tuple[str, str, bool]:
-        """Host and path for an object or a bucket, and whether they must be understood."""
+        """Return a random host and path that address `target`, and whether the gateway must accept that form."""
         bucket, key = target
         path = quote(key)
         ways = [("localhost", f"/{bucket}/{path}" if key else f"/{bucket}", True)] * 3
@@ -216,7 +222,7 @@ class Requests:
 
 
 def form_of(who: Who, ask: Ask) -> tuple[bytes, str]:
-    """The body of an HTML form whose signer leaves everything to its visitor, and its content type."""
+    """Return the body and content type of a POST Object form whose policy allows any key and ACL."""
     bucket, key = ask.target
     folder, _, name = key.rpartition("/")
     fields = {"key": f"{folder}/${{filename}}" if folder else "${filename}", "acl": "private" if key else "public-read"}
@@ -232,7 +238,7 @@ def form_of(who: Who, ask: Ask) -> tuple[bytes, str]:
 
 
 def request_of(who: Who, ask: Ask, host: str, path: str) -> bytes:
-    """The bytes of an HTTP request."""
+    """Return the bytes of the HTTP request for `ask`, signed by `who`."""
     method, body, headers = ask.method, ask.body.encode(), {"host": host, **ask.headers}
     target = f"{path}?{urlencode(sorted(ask.query.items()), quote_via=quote)}" if ask.query else path
     if method == "FORM":
@@ -245,7 +251,7 @@ def request_of(who: Who, ask: Ask, host: str, path: str) -> bytes:
 
 
 def policy_of(random: Random, users: list[Who]) -> tuple[list[tuple[str, str, str, str]], str]:
-    """Some statements about the bucket `box`, and the policy that says them."""
+    """Return random statements about the bucket `box`, and the same statements as a JSON bucket policy."""
     statements = []
     for number in range(random.randrange(1, 4)):
         effect, name = random.choice(("Allow", "Deny")), random.choice(["*", *(who.name for who in users[1:])])
@@ -256,7 +262,7 @@ def policy_of(random: Random, users: list[Who]) -> tuple[list[tuple[str, str, st
         if random.random() < 0.3 and name != "*":
             pattern, action = "box", random.choice(("ListBucket*", "GetBucketPolicy"))
         statements.append((effect, name, action, pattern))
-    said = [
+    documents = [
         {
             "Effect": effect,
             "Principal": "*" if name == "*" else {"AWS": f"arn:aws:iam:::user/{name}"},
@@ -265,4 +271,4 @@ def policy_of(random: Random, users: list[Who]) -> tuple[list[tuple[str, str, st
         }
         for effect, name, action, pattern in statements
     ]
-    return statements, json.dumps({"Version": "2012-10-17", "Statement": said})
+    return statements, json.dumps({"Version": "2012-10-17", "Statement": documents})

@@ -1,7 +1,8 @@
-"""Run ceph/s3-tests, the public test suite for S3 servers, against the endpoint of three local nodes.
+"""Run ceph/s3-tests, the public test suite for S3 servers, against the S3 gateway of a local three-node cluster.
 
-`python -m tests.support.s3_suite CHECKOUT [OPTIONS OF PYTEST]`, with the packages of its requirements.txt in this
-environment, or `--python PROGRAM` of another one. DEVELOPERS.md says which tests must pass.
+Usage: `python -m tests.support.s3_suite CHECKOUT [PYTEST OPTIONS]`. Install the suite's requirements.txt in this
+environment, or name another environment's interpreter with `--python PROGRAM`. DEVELOPERS.md lists the tests that must
+pass.
 """
 
 import argparse
@@ -19,15 +20,15 @@ from urllib.parse import urlsplit
 from dfs_core.local import LocalCluster
 
 BASE_PORT = 23_600
-# The suite marks its tests. These need what only Ceph has, or what docs/gateways.md says is refused.
+# Markers of tests that need features that only Ceph has, or that docs/gateways.md lists as refused.
 LEFT_OUT = ("fails_on_aws", "fails_on_rgw")  # only Ceph passes the first ones, and not even Ceph the others
-LEFT_OUT += ("encryption",)  # with keys of the client or of AWS KMS
-LEFT_OUT += ("lifecycle_expiration",)  # they expect days of ten seconds
+LEFT_OUT += ("encryption",)  # with keys from the client or from AWS KMS
+LEFT_OUT += ("lifecycle_expiration",)  # these expect a day to last ten seconds
 LEFT_OUT += ("appendobject", "bucket_encryption", "bucket_logging", "bucket_logging_cleanup", "cloud_restore")
 LEFT_OUT += ("cloud_transition", "iam_account", "iam_user", "lifecycle_transition", "object_ownership")
 LEFT_OUT += ("sse_s3", "storage_class", "target_by_bucket")
-# The sections of the configuration, with the name and the rights of an access key. Everything belongs to `dfs`. The
-# second user sees no bucket of the first one.
+# For each section of the suite's configuration, the name and permissions of an access key. Everything belongs to `dfs`.
+# The second user cannot see the first user's buckets.
 USERS = {
     "s3 main": ("dfs",),
     "s3 alt": ("alt", "--bucket", "of-another-user"),
@@ -40,7 +41,7 @@ PROGRAM = (sys.executable, "-m", "dfs_core")
 
 
 def configuration(url: str, keys: Mapping[str, Mapping[str, str]]) -> RawConfigParser:
-    """What the suite reads from the file that S3TEST_CONF names."""
+    """Return the suite's configuration, which it reads from the file named by S3TEST_CONF."""
     place = urlsplit(url)
     written = RawConfigParser()
     written["DEFAULT"] = {"host": str(place.hostname), "port": str(place.port), "is_secure": "False"}
@@ -59,17 +60,17 @@ def configuration(url: str, keys: Mapping[str, Mapping[str, str]]) -> RawConfigP
 
 
 def run(folder: Path, control: str, checkout: Path, python: str, options: list[str]) -> int:
-    """Start the endpoint, run the suite, and return its exit code."""
-    said = ("--control", control)
+    """Start the S3 gateway, run the suite, and return its exit code."""
+    control_option = ("--control", control)
     with subprocess.Popen(
-        (*PROGRAM, "serve", "s3", "--listen", "127.0.0.1:0", *said), stdout=subprocess.PIPE
+        (*PROGRAM, "serve", "s3", "--listen", "127.0.0.1:0", *control_option), stdout=subprocess.PIPE
     ) as serving:
         try:
             assert serving.stdout is not None
             url = json.loads(serving.stdout.readline())["url"]
             keys = {}
             for section, key in USERS.items():
-                created = subprocess.check_output((*PROGRAM, "access", "create", *key, "--json", *said))
+                created = subprocess.check_output((*PROGRAM, "access", "create", *key, "--json", *control_option))
                 keys[section] = {"name": key[0], **json.loads(created)}
             settings = folder / "s3tests.conf"
             with settings.open("w") as file:
@@ -86,12 +87,14 @@ async def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("checkout", type=Path)
     parser.add_argument("--python", default=sys.executable)
-    said, options = parser.parse_known_args()
+    arguments, options = parser.parse_known_args()
     with tempfile.TemporaryDirectory(prefix="dfs-s3-suite-") as name:
         cluster = LocalCluster(Path(name) / "local")
         nodes = await cluster.up(3, base_port=BASE_PORT)
         try:
-            return await asyncio.to_thread(run, Path(name), nodes[0].control, said.checkout, said.python, options)
+            return await asyncio.to_thread(
+                run, Path(name), nodes[0].control, arguments.checkout, arguments.python, options
+            )
         finally:
             await cluster.down()
 

@@ -1,4 +1,4 @@
-"""A SeaweedFS of a test's own on 127.0.0.1: object storage that can be stopped and started again."""
+"""Run a private SeaweedFS on 127.0.0.1 for a test, as object storage that can be stopped and restarted."""
 
 import json
 import os
@@ -22,13 +22,13 @@ def find_weed() -> str | None:
 
 
 class Seaweed:
-    """A server with its S3 endpoint. Its data stays in `folder` while it is stopped."""
+    """A SeaweedFS server with its S3 API. Its data stays in `folder` while it is stopped."""
 
     def __init__(self, program: str, folder: Path, *, copies: int = 1) -> None:
-        """`copies` of each object, each on a volume server of its own. The first one is part of the server."""
+        """Keep `copies` copies of each object, on separate volume servers. The first runs in the main process."""
         self._program, self._folder, self._copies = program, folder, copies
         folder.mkdir()
-        with ExitStack() as open_sockets:  # all at once, so that they differ
+        with ExitStack() as open_sockets:  # keep all sockets open, so that the ports differ
             ports = [free_port(open_sockets) for _ in range(2 * (len(SERVICES) + copies - 1))]
         pairs = list(zip(ports[::2], ports[1::2], strict=True))
         self._ports = {name: port for name, (port, _) in zip(SERVICES, pairs, strict=False)}
@@ -36,8 +36,8 @@ class Seaweed:
         self._further_ports = pairs[len(SERVICES) :]
         self.url = f"http://{HOST}:{self._ports['s3']}"
         self._access = folder / "s3.json"
-        rights = ["Admin", "Read", "Write", "List", "Tagging"]
-        user = {"name": "test", "credentials": [{"accessKey": KEY, "secretKey": SECRET}], "actions": rights}
+        permissions = ["Admin", "Read", "Write", "List", "Tagging"]
+        user = {"name": "test", "credentials": [{"accessKey": KEY, "secretKey": SECRET}], "actions": permissions}
         self._access.write_text(json.dumps({"identities": [user]}))
         self._processes: list[subprocess.Popen[bytes]] = []
 
@@ -57,7 +57,7 @@ class Seaweed:
             ports = (f"-port={port}", f"-port.grpc={grpc_port}")
             self._run("volume", f"data{number}", master, *ports, "-max=40", "-preStopSeconds=0")
         deadline = time.monotonic() + START_S
-        while not self._answers():
+        while not self._is_ready():
             if any(process.poll() is not None for process in self._processes) or time.monotonic() > deadline:
                 raise AssertionError((self._folder / "log.txt").read_text()[-3000:])
             time.sleep(0.1)
@@ -77,24 +77,24 @@ class Seaweed:
             )
 
     def _without_other_ports(self) -> list[str]:
-        """Some releases also listen for tables, each on a fixed port."""
-        said = subprocess.run([self._program, "server", "-h"], capture_output=True, text=True, check=False)
-        known = said.stdout + said.stderr
+        """Return options that disable the table services, which some releases run on fixed ports."""
+        usage = subprocess.run([self._program, "server", "-h"], capture_output=True, text=True, check=False)
+        known = usage.stdout + usage.stderr
         return [f"-s3.port.{name}=0" for name in ("iceberg", "lance") if f"-s3.port.{name} " in known]
 
     def stop(self) -> None:
-        """As a crash: its clients get no answer any more."""
+        """Kill all processes, as in a crash."""
         for process in self._processes:
             process.kill()
         for process in self._processes:
             process.wait()
         self._processes = []
         for port in (*self._ports.values(), *self._grpc_ports.values(), *sum(self._further_ports, ())):
-            for left in Path("/tmp").glob(f"seaweedfs-*-{port}.sock"):  # it keeps sockets there, whatever TMPDIR says
+            for left in Path("/tmp").glob(f"seaweedfs-*-{port}.sock"):  # created there regardless of TMPDIR
                 left.unlink(missing_ok=True)
 
-    def _answers(self) -> bool:
-        """Whether files can be written: the last part to start is the one that keeps them."""
+    def _is_ready(self) -> bool:
+        """Return whether the server accepts writes. The volume server is the last part to start."""
         assign = f"http://{HOST}:{self._ports['master']}/dir/assign"
         with suppress(OSError, ValueError), urllib.request.urlopen(assign, timeout=2) as answer:
             return "fid" in json.load(answer) and answers(f"{self.url}/status")
@@ -102,7 +102,7 @@ class Seaweed:
 
 
 def answers(url: str) -> bool:
-    """Whether a server does, if only to ask who this is."""
+    """Return whether a server responds at `url`, even if only with status 400 or 403."""
     try:
         with urllib.request.urlopen(url, timeout=2):
             return True
@@ -113,7 +113,7 @@ def answers(url: str) -> bool:
 
 
 def free_port(open_sockets: ExitStack) -> int:
-    """One that is free once `open_sockets` are closed."""
+    """Return a port that stays reserved until `open_sockets` is closed."""
     listening = open_sockets.enter_context(socket.socket())
     listening.bind((HOST, 0))
     port: int = listening.getsockname()[1]

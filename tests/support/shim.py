@@ -1,7 +1,7 @@
-"""`dfs-core` for shell scripts of tests: the script starts a small program, which has this process fork the real one.
+"""A fast `dfs-core` executable for shell scripts in tests: a small stub asks this process to fork the real program.
 
-A script with fifty commands then takes a third of the processor time (`tests.support.fork_server`). The small program
-ends as the real one does, and hands its signals on.
+A script with fifty commands then takes a third of the CPU time (see `tests.support.fork_server`). The stub forwards
+signals to the real program and exits with the same status.
 """
 
 import contextlib
@@ -18,7 +18,7 @@ from pathlib import Path
 from tests.support.fork_server import forked
 
 _REQUEST_BYTES_MAX = 1 << 17
-_ASKS = f"""
+_STUB = f"""
 import json, os, signal, socket, sys
 server = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
 server.connect(sys.argv[1])
@@ -36,51 +36,54 @@ os._exit(code)
 
 @contextlib.contextmanager
 def shim(command: Path) -> Iterator[None]:
-    """Inside, `command` is an executable file that does what `dfs-core` of this source does."""
+    """Write an executable to `command` that behaves like this source tree's `dfs-core` within the block."""
     with (
         tempfile.TemporaryDirectory(prefix="dfs-") as name,
-        socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as door,
+        socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener,
     ):
-        door.bind(f"{name}/door")
-        door.listen(100)
-        Path(name, "asks.py").write_text(_ASKS)
-        command.write_text(f'#!/bin/sh\nexec "{sys.executable}" -IS {name}/asks.py {name}/door "$@"\n')
+        listener.bind(f"{name}/sock")
+        listener.listen(100)
+        Path(name, "stub.py").write_text(_STUB)
+        command.write_text(f'#!/bin/sh\nexec "{sys.executable}" -IS {name}/stub.py {name}/sock "$@"\n')
         command.chmod(0o755)
-        threading.Thread(target=_accept, args=(door,), daemon=True).start()
+        threading.Thread(target=_accept, args=(listener,), daemon=True).start()
         try:
             yield
         finally:
-            door.shutdown(socket.SHUT_RDWR)
+            listener.shutdown(socket.SHUT_RDWR)
 
 
-def _accept(door: socket.socket) -> None:
-    with contextlib.suppress(OSError):  # it was closed
+def _accept(listener: socket.socket) -> None:
+    with contextlib.suppress(OSError):  # the listener was closed
         while True:
-            threading.Thread(target=_run, args=(door.accept()[0],), daemon=True).start()
+            threading.Thread(target=_run, args=(listener.accept()[0],), daemon=True).start()
 
 
-def _run(asking: socket.socket) -> None:
-    """Start the program, hand on signals, and answer with its exit code. It ends with the one that asked for it."""
-    request, streams, _, _ = socket.recv_fds(asking, _REQUEST_BYTES_MAX, 3)
-    asked = json.loads(request)
+def _run(stub: socket.socket) -> None:
+    """Run the program for one stub: forward its signals and send it the exit code.
+
+    The program is killed if the stub exits first.
+    """
+    request, streams, _, _ = socket.recv_fds(stub, _REQUEST_BYTES_MAX, 3)
+    job = json.loads(request)
     with forked():
         process = subprocess.Popen(
-            [sys.executable, "-m", "dfs_core", *asked["arguments"]],
+            [sys.executable, "-m", "dfs_core", *job["arguments"]],
             **dict(zip(("stdin", "stdout", "stderr"), streams, strict=True)),
-            cwd=asked["folder"],
-            env=asked["environment"],
+            cwd=job["folder"],
+            env=job["environment"],
         )
     for stream in streams:
         os.close(stream)
 
-    def hand_on() -> None:
-        with asking:
-            while number := asking.recv(1):
+    def forward_signals() -> None:
+        with stub:
+            while number := stub.recv(1):
                 process.send_signal(number[0])
         process.kill()
 
-    threading.Thread(target=hand_on, daemon=True).start()
+    threading.Thread(target=forward_signals, daemon=True).start()
     code = process.wait()
-    with contextlib.suppress(OSError):  # it has gone, and so has its socket
-        asking.send(b"%d" % code)
-        asking.shutdown(socket.SHUT_RDWR)
+    with contextlib.suppress(OSError):  # the stub has already exited
+        stub.send(b"%d" % code)
+        stub.shutdown(socket.SHUT_RDWR)

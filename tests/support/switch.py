@@ -1,6 +1,6 @@
-"""In the copy of the source that `tests/mutants.py` makes: which mutant is on, and which places were reached.
+"""Run-time state of the mutated source that `tests/mutants.py` creates: the active mutant and the mutants reached.
 
-The programs that a test starts do as it does: they inherit its environment.
+Programs that a test starts share this state through environment variables.
 """
 
 import mmap

@@ -1,4 +1,4 @@
-"""Machines with synchronised folders: each has a list, and a runner in the process of the test."""
+"""Simulated machines with synced folders. Each has a list of folders and a sync daemon in the test's process."""
 
 import asyncio
 import contextlib
@@ -16,34 +16,34 @@ from tests.world import World
 
 @contextlib.contextmanager
 def soon() -> Iterator[None]:
-    """What is written or tried again after a while happens at once."""
+    """Shorten the sync service's retry delays and the interval at which it writes its state."""
     pauses = dict.fromkeys(("UNAVAILABLE_RETRY_S", "ERROR_RETRY_S", "FILE_RETRY_S"), (0.05,))
     with patch.multiple(worker, QUESTION_RECHECK_S=0.1, **pauses), patch.object(daemon, "STATE_WRITE_INTERVAL_S", 0.01):
         yield
 
 
 class Machine:
-    """A list of folders, and a process that keeps them the same."""
+    """A list of synced folders, and the daemon that syncs them."""
 
     def __init__(self, world: World, place: Path) -> None:
         self.world, self.place, self.log = world, place, list[str]()
-        self._runner: SyncDaemon | None = None
+        self._daemon: SyncDaemon | None = None
 
     def add(self, folder: Path, key: str = "k", **options: Any) -> SyncedFolder:
         folder.mkdir(parents=True, exist_ok=True)
-        reach = NodeTarget(control=str(self.world.control))
-        made = SyncedFolder(folder.name, str(folder), self.world.key(key), reach=reach, **options)
+        target = NodeTarget(control=str(self.world.control))
+        made = SyncedFolder(folder.name, str(folder), self.world.key(key), reach=target, **options)
         self.change(lambda folders: folders.append(made))
         return made
 
     def change(self, act: Callable[[list[SyncedFolder]], object]) -> None:
         with edit_folders(self.place) as folders:
             act(folders)
-        if self._runner is not None:
-            self._runner.reload()
+        if self._daemon is not None:
+            self._daemon.reload()
 
     def wish(self, act: str) -> None:
-        """Answer what the first folder asks."""
+        """Respond to the pending questions of the first folder with the action `act`."""
 
         def ask(folders: list[SyncedFolder]) -> None:
             folders[0] = with_request(folders[0], act, question_digests(read_state(folders[0], self.place).questions))
@@ -52,15 +52,15 @@ class Machine:
 
     @contextlib.asynccontextmanager
     async def running(self, reached: Callable[[FolderState], object] | None = None) -> AsyncIterator[Any]:
-        """`reached`: what is waited for first."""
-        self._runner = SyncDaemon(self.place, self.log.append)
-        task = asyncio.create_task(self._runner.run())
+        """Run the daemon within the block. If `reached` is given, first wait until the first folder satisfies it."""
+        self._daemon = SyncDaemon(self.place, self.log.append)
+        task = asyncio.create_task(self._daemon.run())
         try:
             yield await self.until(reached) if reached else None
         finally:
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)
-            self._runner = None
+            self._daemon = None
 
     async def until(self, reached: Callable[[FolderState], object], folder: int = 0) -> FolderState:
         async with asyncio.timeout(30):

@@ -1,7 +1,9 @@
-"""A month of three people who share a folder, in a few seconds: edits, editors that save by renaming, deletions,
-renames, pauses, restarts, and a disk that is not mounted. Nothing may be lost that nobody deleted.
+"""Simulate, in a few seconds, a month in which three people share a synced folder.
 
-`python -m tests.support.synced_month 1-100` lives many of them.
+It includes edits, editors that save by renaming, deletions, renames, pauses, restarts and an unmounted disk. Content
+may disappear only if a person deleted or overwrote it.
+
+`python -m tests.support.synced_month 1-100` runs a range of seeds.
 """
 
 import asyncio
@@ -34,7 +36,7 @@ QUIET_S = 90.0
 
 
 class Person:
-    """Somebody at a machine. What is thrown away by hand may be gone afterwards, and nothing else."""
+    """A user at one machine. Content that the user discards is added to `unwanted`; no other content may be lost."""
 
     def __init__(self, machine: Machine, folder: Path, unwanted: set[str]) -> None:
         self.machine, self.folder, self.unwanted = machine, folder, unwanted
@@ -42,18 +44,18 @@ class Person:
         self.trash.mkdir(parents=True)
         self.is_mounted, self.is_paused = True, False
         self._numbers = itertools.count()
-        self._runner: AsyncExitStack | None = None
+        self._daemon: AsyncExitStack | None = None
 
     # -- the machine
 
     async def start(self) -> None:
-        self._runner = AsyncExitStack()
-        await self._runner.enter_async_context(self.machine.running())
+        self._daemon = AsyncExitStack()
+        await self._daemon.enter_async_context(self.machine.running())
 
     async def stop(self) -> None:
-        if self._runner is not None:
-            await self._runner.aclose()
-            self._runner = None
+        if self._daemon is not None:
+            await self._daemon.aclose()
+            self._daemon = None
 
     def state(self) -> FolderState:
         return read_state(load_folders(self.machine.place)[0], self.machine.place)
@@ -63,7 +65,7 @@ class Person:
         self.machine.change(lambda all_: all_.__setitem__(0, msgspec.structs.replace(all_[0], paused=paused)))
 
     def mount(self) -> None:
-        """Mount the disk of the folder, or unmount it."""
+        """Mount the folder's disk if it is unmounted, and unmount it otherwise."""
         away = self.folder.with_name("disk")
         self.is_mounted = not self.is_mounted
         if self.is_mounted:
@@ -73,10 +75,10 @@ class Person:
             self.folder.rename(away)
             self.folder.mkdir()
 
-    # -- what it does with files; the runner may change them at any moment
+    # -- file operations; the daemon may change the same files at any time
 
     def discard(self, path: Path) -> None:
-        """Take a file away, and know exactly what was in it."""
+        """Delete a file and record its content as unwanted. Renaming it first avoids a race with the daemon."""
         taken = self.trash / str(next(self._numbers))
         try:
             path.rename(taken)
@@ -122,10 +124,10 @@ class Month:
         homes = [place / str(number) for number in range(3)]
         self.people = [Person(Machine(world, home / "list"), home / "tree", self.unwanted) for home in homes]
         self.seed, self.diary = seed, list[str]()
-        self.is_quiet = False  # nothing changes the folders but these people
+        self.is_quiet = False  # true while the daemons have nothing to sync
 
     def mounts_of(self, folder: Path) -> list[Mount]:
-        """Each folder is on a disk of its own."""
+        """Return a fake mount table in which each synced folder is on a separate disk."""
         there = [one.folder for one in self.people if one.is_mounted and one.folder.samefile(folder)]
         return [Mount(path, "") for path in (Path("/"), *there)]
 
@@ -133,7 +135,7 @@ class Month:
         files = {}
         for folder, _, names in os.walk(person.folder):
             for path in (Path(folder, name) for name in names):
-                with suppress(FileNotFoundError):  # the runner has just taken it away
+                with suppress(FileNotFoundError):  # the daemon has just removed it
                     files[str(path.relative_to(person.folder))] = path.read_text()
         return files
 
@@ -142,7 +144,7 @@ class Month:
         return {name[2:]: (await self.world.client.retrieve(self.world.key(name))).decode() for name in names}
 
     def act(self, person: Person) -> None:
-        """One edit. Files are written in place only while nothing else changes them."""
+        """Make one random edit. Files are written in place only while the daemons have nothing to sync."""
         name, draw = self.random.choice(NAMES), self.random.random()
         self.diary.append(f"{time.time():.3f} {person.folder.parent.name} {name} {draw:.2f} {len(self.written)}")
         if draw < 0.6:
@@ -158,12 +160,14 @@ class Month:
         self.is_quiet = False
 
     async def settle(self) -> None:
-        """Wait until all folders are the same, and answer what is asked meanwhile: these files were deleted."""
+        """Wait until all folders are in sync, and confirm any mass deletion that a daemon asks about."""
         try:
             await self._settle()
         except TimeoutError:
             seen = [f"{person.state()}\n{self.files(person)}" for person in self.people]
-            raise AssertionError("\n".join(["never the same:", *seen, str(await self.stored())])) from None
+            raise AssertionError(
+                "\n".join(["the folders never got in sync:", *seen, str(await self.stored())])
+            ) from None
 
     async def _settle(self) -> None:
         last: object = None
@@ -185,10 +189,10 @@ class Month:
                     last = None
 
     async def day(self) -> None:
-        """Something happens to a machine, and all three people work."""
+        """Simulate one day: a machine may be paused, off or unmounted while the people edit files."""
         away, event = self.random.choice(self.people), self.random.choice(("", "pause", "off", "unmounted"))
         if event == "unmounted" and not self.is_quiet:
-            event = ""  # it is busy
+            event = ""  # a busy disk cannot be unmounted
         self.diary.append(f"{time.time():.3f} {away.folder.parent.name} {event or 'nothing'}")
         if event == "pause":
             away.pause(paused=True)
@@ -210,7 +214,7 @@ class Month:
             away.mount()
 
     async def live(self, days: int) -> None:
-        """All of it, and what must be so at the end."""
+        """Run the simulation, then check that no content was lost and that each conflict was reported once."""
         for person in self.people:
             person.machine.add(person.folder)
             await person.start()
@@ -222,22 +226,22 @@ class Month:
             await self.settle()
             files = self.files(self.people[0])
             lost = self.written - self.unwanted - set(files.values())
-            assert not lost, f"nobody deleted {lost}:\n" + "\n".join(self.diary)
+            assert not lost, f"lost although no user deleted it: {lost}\n" + "\n".join(self.diary)
             copies = {name for name in files if original_name(Path(name).name)}
             for person in self.people:
                 shown = [str(Path(path).relative_to(person.folder)) for path in person.state().conflicts]
                 assert sorted(shown) == sorted(copies), "each conflict is shown once"
-            said = [line.split()[-1] for person in self.people for line in person.machine.log if "is now" in line]
-            assert len(said) == len(set(said)), "each conflict is told once"
+            logged = [line.split()[-1] for person in self.people for line in person.machine.log if "is now" in line]
+            assert len(logged) == len(set(logged)), "each conflict is logged once"
         finally:
             for person in self.people:
                 await person.stop()
 
 
 async def month(world: World, place: Path, seed: int, days: int = DAYS) -> None:
-    """Live through the month of this seed, or only its first working days."""
+    """Simulate the month for `seed`, or only its first `days` working days."""
     made, seconds = Month(world, place, seed), itertools.count()
-    # In a month, no two conflicts are in one second, and have one name.
+    # Conflict copies are named after the current second. In a real month, no two would get the same name.
     clock = SimpleNamespace(strftime=lambda text: time.strftime(text, time.gmtime(next(seconds))))
     with (
         soon(),
@@ -260,7 +264,7 @@ async def _main(first: int, last: int) -> None:
         for seed in range(first, last + 1):
             world.folder = f"month {seed}"
             await month(world, place / str(seed), seed)
-            print(f"{seed} is well", flush=True)
+            print(f"{seed} passed", flush=True)
 
 
 if __name__ == "__main__":

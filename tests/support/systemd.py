@@ -1,9 +1,9 @@
-"""A systemd for tests: its programs run the node of a unit of the user, without the system's own systemd."""
+"""Fake `systemctl` and `loginctl` programs that run a node from a user unit, without the real systemd."""
 
 from pathlib import Path
 
 _SYSTEMCTL = """#!/bin/sh
-# In XDG_CONFIG_HOME are the arguments (`calls`), and for each unit the process (`pid`) and its output (`ready`, `log`).
+# XDG_CONFIG_HOME records the arguments (`calls`), and each unit's process ID (`pid`) and output (`ready`, `log`).
 cd "$XDG_CONFIG_HOME"
 echo "$*" >> calls
 [ "$1" = --user ] && shift
@@ -26,7 +26,7 @@ esac
 
 
 def install_systemd(folder: Path) -> None:
-    """Write `systemctl` and `loginctl` to a folder for PATH."""
+    """Write `systemctl` and `loginctl` to `folder`, which the caller puts on PATH."""
     for name, script in (("systemctl", _SYSTEMCTL), ("loginctl", "#!/bin/sh\necho yes\n")):
         (folder / name).write_text(script)
         (folder / name).chmod(0o755)

@@ -1,4 +1,4 @@
-"""A program in a pseudo-terminal, and what its screen shows."""
+"""Run a program in a pseudo-terminal and read its screen."""
 
 import os
 import sys
@@ -9,11 +9,11 @@ import pexpect
 import pyte
 
 COLUMNS, ROWS = 120, 36
-PATIENCE_S = 90.0
-DEAF_S = 0.6  # twice the time for which a dialog ignores keys
-LOOK_AGAIN_S = 0.3  # while nothing new is on screen: a condition may be about something else
+TIMEOUT_S = 90.0
+KEYS_IGNORED_S = 0.6  # twice the time for which a dialog ignores keys
+RECHECK_S = 0.3  # recheck a condition even without new output: it may not depend on the screen
 # These variables may describe another terminal; only the size of this one counts.
-SURROUNDINGS = {"TERM": "xterm-256color", "LANG": "C.UTF-8", "LC_ALL": "C.UTF-8", "COLUMNS": "80", "LINES": "24"}
+TERMINAL_VARIABLES = {"TERM": "xterm-256color", "LANG": "C.UTF-8", "LC_ALL": "C.UTF-8", "COLUMNS": "80", "LINES": "24"}
 PASTE_BEGIN, PASTE_END = "\x1b[200~", "\x1b[201~"
 
 
@@ -21,15 +21,15 @@ class Terminal:
     """A terminal of 120 x 36 with one program in it."""
 
     def __init__(self, arguments, environment, *, program="", module="dfs_tui"):
-        """`program` is started instead of a module of Python."""
+        """Run `python -m module` with `arguments`, or `program` if it is given."""
         self.screen = pyte.Screen(COLUMNS, ROWS)
         self._stream = pyte.ByteStream(self.screen)
         self.child = pexpect.spawn(
             program or sys.executable,
             arguments if program else ["-m", module, *arguments],
-            env={**os.environ, **SURROUNDINGS, **environment},
+            env={**os.environ, **TERMINAL_VARIABLES, **environment},
             dimensions=(ROWS, COLUMNS),
-            timeout=PATIENCE_S,
+            timeout=TIMEOUT_S,
         )
         self.child.delaybeforesend = None  # pexpect would wait before each key
         self.raw = bytearray()
@@ -40,7 +40,7 @@ class Terminal:
         return "\n".join("".join(cells[y][x].data for x in columns).rstrip() for y in range(self.screen.lines))
 
     def read(self, seconds: float = 0.05) -> bool:
-        """Read the program's output; False when it has ended."""
+        """Read the program's output for up to `seconds`. Return False if the program has exited."""
         try:
             data = self.child.read_nonblocking(65536, timeout=seconds)
         except pexpect.TIMEOUT:
@@ -55,43 +55,43 @@ class Terminal:
         self._stream.feed(data)
 
     def until(self, condition: Callable[[], bool], what: str) -> None:
-        """Read until the condition holds on screen; a failure shows the screen."""
-        end = time.monotonic() + PATIENCE_S
+        """Read output until `condition` is true. On timeout or exit, fail and show the screen."""
+        end = time.monotonic() + TIMEOUT_S
         while not condition():
-            before, pause_end = len(self.raw), time.monotonic() + LOOK_AGAIN_S
-            while len(self.raw) == before and time.monotonic() < pause_end:  # to look takes longer than to read
-                assert self.read() and time.monotonic() < end, f"{what} never came; the screen:\n{self.text}"
+            before, pause_end = len(self.raw), time.monotonic() + RECHECK_S
+            while len(self.raw) == before and time.monotonic() < pause_end:  # checking is slower than reading
+                assert self.read() and time.monotonic() < end, f"{what} never appeared; screen:\n{self.text}"
 
     def sees(self, text: str) -> None:
         self.until(lambda: text in self.text, repr(text))
 
     def press(self, keys: str) -> None:
-        """Press one key after the other, each processed before the next, as slowly as a person."""
+        """Press the keys one by one, and give the program time to process each."""
         for key in keys:
             self.child.send(key)
             self.read(0.1)
 
     def answer(self, key: str, question: str) -> None:
-        """Press `key` until `question` has left the screen.
+        """Press `key` until `question` disappears from the screen.
 
-        A dialog that opened by itself ignores what comes at once, and how long that is a busy machine decides.
+        A dialog that opens by itself ignores keys at first, and on a busy machine that period can end late.
         """
-        time.sleep(DEAF_S)
+        time.sleep(KEYS_IGNORED_S)
         for _ in range(9):
             self.press(key)
-            end = time.monotonic() + PATIENCE_S / 9
+            end = time.monotonic() + TIMEOUT_S / 9
             while question in self.text and time.monotonic() < end:
                 self.read()
             if question not in self.text:
                 return
-        raise AssertionError(f"{question!r} stays; the screen:\n{self.text}")
+        raise AssertionError(f"{question!r} did not disappear; screen:\n{self.text}")
 
     def paste(self, text: str) -> None:
         self.child.send(f"{PASTE_BEGIN}{text}{PASTE_END}")
 
     def leaves(self) -> int:
-        end = time.monotonic() + PATIENCE_S
+        end = time.monotonic() + TIMEOUT_S
         while self.read(0.2):
-            assert time.monotonic() < end, f"it did not end; the screen:\n{self.text}"
+            assert time.monotonic() < end, f"the program did not exit; screen:\n{self.text}"
         self.child.close()
         return self.child.exitstatus if self.child.exitstatus is not None else -1

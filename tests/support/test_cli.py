@@ -1,4 +1,4 @@
-"""Tests run the `dfs-core` of this source without the tester's own settings; their clusters get different ports."""
+"""The `Cli` test helper ignores the developer's DFS_ variables, and test clusters get distinct ports."""
 
 import sys
 from itertools import chain
@@ -14,8 +14,8 @@ def test_settings_of_the_tester_do_not_reach_the_command(tmp_path, monkeypatch):
     assert (environment["DFS_HOME"], environment["DFS_DEBUG"]) == (str(tmp_path), "1")
 
 
-def test_ports_that_another_run_has_drawn_are_passed_over(monkeypatch):
-    first = draw_base_port()  # as another run would, for which this socket stands as well
+def test_ports_reserved_by_another_run_are_skipped(monkeypatch):
+    first = draw_base_port()  # reserves it in the same way as another run would
     monkeypatch.setattr(cli, "BASE_PORTS", chain([first], cli.BASE_PORTS))
-    told = sys.platform.startswith("linux")  # elsewhere runs cannot tell each other
-    assert (draw_base_port() != first) == told
+    can_reserve = sys.platform.startswith("linux")  # only Linux has abstract sockets
+    assert (draw_base_port() != first) == can_reserve

@@ -1,4 +1,4 @@
-"""The crash model: what a sync makes durable, and that nothing else does."""
+"""The crash model: data is durable after an fsync, and only then."""
 
 from pathlib import Path
 
@@ -34,17 +34,18 @@ BOTH: Tree = {F: None, A: b"tea"}
         ({A: b"coffee"}, [*LATER, Step("sync", A)], [{A: b"cMIfe"}]),
         (TEA, [Step("unlink", A)], [{}, TEA]),
         (TEA, [Step("unlink", A), Step("sync_folder", ROOT)], [{}]),
-        (BOTH, [RENAME, Step("sync_folder", ROOT)], [{F: None, f"{F}/b": b"tea"}, BOTH]),  # the new name counts
+        # Only the target directory's fsync makes a rename durable.
+        (BOTH, [RENAME, Step("sync_folder", ROOT)], [{F: None, f"{F}/b": b"tea"}, BOTH]),
         (BOTH, [RENAME, Step("sync_folder", F)], [{F: None, f"{F}/b": b"tea"}]),
-        ({}, FOLDER, [{F: None, f"{F}/a": b""}, {}]),  # files of a lost folder are lost
+        ({}, FOLDER, [{F: None, f"{F}/a": b""}, {}]),  # files in a lost directory are lost
         ({}, [*FOLDER[:2], Step("sync_below", ROOT)], [{F: None, f"{F}/a": b""}]),
     ],
 )
-def test_only_what_was_synced_is_surely_left_by_a_crash(start, steps, left):
+def test_only_flushed_data_is_certain_to_survive_a_crash(start, steps, left):
     assert list(states_after(Path(ROOT), start, steps)) == left
 
 
-# SQLite: the recorded steps reproduce the disk, and a sync happens where SQLite promises one.
+# SQLite: the recorded steps reproduce the disk, and include an fsync wherever SQLite guarantees one.
 
 
 def connect(root: Path, synchronous: str) -> apsw.Connection:
@@ -71,7 +72,7 @@ def test_steps_of_a_random_run_reproduce_the_disk(root):
 
 
 @pytest.mark.parametrize(("synchronous", "kept"), [("FULL", {1}), ("NORMAL", {0, 1})])
-def test_a_power_cut_loses_commits_that_were_not_synced(root, tmp_path, synchronous, kept):
+def test_a_power_cut_loses_commits_that_were_not_flushed(root, tmp_path, synchronous, kept):
     connection = connect(root, synchronous)
     connection.execute("CREATE TABLE tea (leaf)")
     connection.close()

@@ -1,4 +1,4 @@
-"""The S3 endpoint of a real cluster, and the programs that use it."""
+"""Fixtures for the S3 gateway of a real cluster, and for the S3 clients that use it."""
 
 import http.client
 import json
@@ -33,7 +33,7 @@ class Endpoint:
     addressing: str = "path"
 
     def client(self, verify: str | None = None, **more: Any) -> Any:
-        """A boto3 client that gives up at the first error. `verify`: the certificate to trust."""
+        """Return a boto3 client that does not retry. `verify` is the path of the certificate to trust."""
         return boto3.client(
             "s3",
             endpoint_url=self.url,
@@ -55,20 +55,20 @@ class Endpoint:
 
 
 def start_endpoint(cli: Cli, *options: str) -> tuple[subprocess.Popen[bytes], str]:
-    """`dfs-core serve s3` on a free port, and its URL."""
+    """Start `dfs-core serve s3` on a free port, and return the process and its URL."""
     process = cli.start("serve", "s3", "--listen", "127.0.0.1:0", *options)
     assert process.stdout is not None
     line = process.stdout.readline()
     if not line:
-        _, said = process.communicate()
-        raise AssertionError(said.decode())
+        _, stderr = process.communicate()
+        raise AssertionError(stderr.decode())
     return process, json.loads(line)["url"]
 
 
 def stop_endpoint(process: subprocess.Popen[bytes]) -> str:
     process.terminate()
-    _, said = process.communicate(timeout=30)
-    return said.decode()
+    _, stderr = process.communicate(timeout=30)
+    return stderr.decode()
 
 
 def create_access(cli: Cli, name: str, *options: str) -> tuple[str, str]:
@@ -78,13 +78,13 @@ def create_access(cli: Cli, name: str, *options: str) -> tuple[str, str]:
 
 @pytest.fixture(scope="module")
 def endpoint(cluster: LocalCluster, cli: Cli) -> Iterator[Endpoint]:
-    """Of the module's cluster. At the end, no request has failed for a reason that only the endpoint knows."""
+    """The S3 gateway of the module's cluster. Teardown fails if the gateway has logged a traceback."""
     process, url = start_endpoint(cli)
     try:
         yield Endpoint(url, *create_access(cli, "tests"))
     finally:
-        said = stop_endpoint(process)
-    assert "Traceback" not in said, said
+        stderr = stop_endpoint(process)
+    assert "Traceback" not in stderr, stderr
 
 
 @pytest.fixture(scope="module")
@@ -102,7 +102,7 @@ def bucket(s3: Any, request: pytest.FixtureRequest) -> str:
 
 @pytest.fixture
 def webhook() -> Iterator[tuple[str, list[bytes]]]:
-    """Its URL, and what it got."""
+    """Run a webhook receiver, and yield its URL and the list of request bodies that it has received."""
     received: list[bytes] = []
 
     class Handler(BaseHTTPRequestHandler):
@@ -112,7 +112,7 @@ def webhook() -> Iterator[tuple[str, list[bytes]]]:
             self.end_headers()
 
         def log_message(self, *_: object) -> None:
-            """Keep quiet."""
+            """Suppress the request log."""
 
     with HTTPServer(("127.0.0.1", 0), Handler) as server:
         thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.05})
@@ -129,23 +129,23 @@ def refusal(call: Any, **arguments: Any) -> str:
 
 
 def got(endpoint: Endpoint, target: str, **headers: str) -> tuple[int, bytes]:
-    """The answer to somebody without an access key."""
+    """Send an anonymous GET request, and return the status and body of the response."""
     try:
-        with urllib.request.urlopen(urllib.request.Request(f"{endpoint.url}/{target}", headers=headers)) as answer:
-            return answer.status, answer.read()
+        with urllib.request.urlopen(urllib.request.Request(f"{endpoint.url}/{target}", headers=headers)) as response:
+            return response.status, response.read()
     except urllib.error.HTTPError as error:
         return error.code, error.read()
 
 
 def signed(endpoint: Endpoint, method: str, target: str, body: bytes, **headers: str) -> tuple[int, bytes]:
-    """Status and body of the answer to a request that is signed well, whatever is in it."""
+    """Send an arbitrary request with a valid signature, and return the status and body of the response."""
     request = AWSRequest(method, endpoint.url + target, data=body, headers=headers)
     S3SigV4Auth(Credentials(endpoint.key, endpoint.secret), "s3", "us-east-1").add_auth(request)
     address = urlsplit(endpoint.url)
-    link = http.client.HTTPConnection(address.hostname or "", address.port, timeout=30)
-    link.request(method, target, body, dict(request.headers))
-    answer = link.getresponse()
-    return answer.status, answer.read()
+    connection = http.client.HTTPConnection(address.hostname or "", address.port, timeout=30)
+    connection.request(method, target, body, dict(request.headers))
+    response = connection.getresponse()
+    return response.status, response.read()
 
 
 rclone = place_of("rclone")

@@ -1,4 +1,4 @@
-"""What an endpoint does by itself: lifecycle rules, and messages about changes."""
+"""Background work of the S3 gateway: lifecycle rules and event notifications."""
 
 import asyncio
 import json
@@ -23,7 +23,7 @@ def lifecycle(client: Client) -> Lifecycle:
     return Lifecycle(client, buckets, Listings(client, buckets))
 
 
-def test_rules_delete_by_age_although_the_nodes_were_away(cluster, endpoint, monkeypatch):
+def test_lifecycle_rules_delete_by_age_even_if_the_nodes_were_offline(cluster, endpoint, monkeypatch):
     s3 = endpoint.client()
     s3.create_bucket(Bucket="aging")
     s3.put_bucket_versioning(Bucket="aging", VersioningConfiguration={"Status": "Enabled"})
@@ -67,13 +67,13 @@ def test_rules_delete_by_age_although_the_nodes_were_away(cluster, endpoint, mon
     assert [each["Key"] for each in s3.list_objects_v2(Bucket="aging")["Contents"]] == ["own"]
 
 
-def test_a_webhook_is_told_what_has_happened_to_which_object(webhook, endpoint, cli):
+def test_a_webhook_receives_an_event_for_each_change_to_an_object(webhook, endpoint, cli):
     url, received = webhook
     s3 = endpoint.client()
     s3.create_bucket(Bucket="hooked")
     process, _ = start_endpoint(cli, "--events", url, "--events-for", "hooked/*.jpg")
     try:
-        while not received:  # it tells what happens from its first start on
+        while not received:  # only changes after its first start are reported
             s3.put_object(Bucket="hooked", Key="first.jpg", Body=b"")
             sleep(0.1)
         tag = s3.put_object(Bucket="hooked", Key="in/ä.jpg", Body=b"x", ContentType="image/jpeg")["ETag"]
@@ -92,8 +92,8 @@ def test_a_webhook_is_told_what_has_happened_to_which_object(webhook, endpoint, 
             sleep(0.05)
     finally:
         stop_endpoint(process)
-    told = [each["Records"][0] for each in map(json.loads, received) if each["Key"] != "hooked/first.jpg"]
-    assert [(each["eventName"], each["s3"]["object"]["key"]) for each in told] == [
+    records = [each["Records"][0] for each in map(json.loads, received) if each["Key"] != "hooked/first.jpg"]
+    assert [(each["eventName"], each["s3"]["object"]["key"]) for each in records] == [
         ("ObjectCreated:Put", "in/%C3%A4.jpg"),
         ("ObjectTagging:Put", "in/%C3%A4.jpg"),
         ("ObjectAcl:Put", "in/%C3%A4.jpg"),
@@ -102,8 +102,8 @@ def test_a_webhook_is_told_what_has_happened_to_which_object(webhook, endpoint, 
         ("ObjectRemoved:Delete", "copy.jpg"),
         ("ObjectRemoved:DeleteMarkerCreated", "parts.jpg"),
     ]
-    assert told[0]["s3"]["bucket"] == {"name": "hooked", "arn": "arn:aws:s3:::hooked"}
-    created = told[0]["s3"]["object"]
+    assert records[0]["s3"]["bucket"] == {"name": "hooked", "arn": "arn:aws:s3:::hooked"}
+    created = records[0]["s3"]["object"]
     assert (created["eTag"], created["contentType"], created["size"]) == (tag.strip('"'), "image/jpeg", 1)
     assert "versionId" not in created
-    assert told[-1]["s3"]["object"]["versionId"] == id_
+    assert records[-1]["s3"]["object"]["versionId"] == id_

@@ -1,4 +1,4 @@
-"""What programs that were written for S3 and MinIO do besides storing and reading objects."""
+"""Features that clients written for S3 or MinIO use in addition to storing and reading objects."""
 
 import hashlib
 import time
@@ -11,11 +11,11 @@ from .conftest import got, refusal, signed
 
 NODES = 1  # clients see no difference
 
-# -- uploads without a library for S3
+# -- uploads without an S3 library
 
 
-def test_the_tag_of_a_large_upload_to_a_signed_address_is_its_md5(endpoint, s3, bucket):
-    """GitLab compares them, and takes an upload with another tag for a broken one."""
+def test_the_etag_of_a_large_upload_to_a_presigned_url_is_its_md5(endpoint, s3, bucket):
+    """GitLab compares the two, and treats an upload with any other ETag as corrupt."""
     data = b"0123456789abcdef" * (9 << 16)
     http = urllib3.PoolManager()
     form = s3.generate_presigned_post(bucket, "form")
@@ -44,7 +44,7 @@ def test_the_class_of_an_object_is_changed_by_copying_it_onto_itself(s3, bucket)
     assert s3.head_object(Bucket=bucket, Key="k")["TagCount"] == 1
 
 
-def test_an_archived_object_can_be_read_at_once(s3, bucket):
+def test_an_archived_object_can_be_read_immediately(s3, bucket):
     for class_ in ("GLACIER", "DEEP_ARCHIVE"):
         s3.put_object(Bucket=bucket, Key="k", Body=b"x", StorageClass=class_)
         found = s3.head_object(Bucket=bucket, Key="k")
@@ -59,8 +59,8 @@ def test_an_archived_object_can_be_read_at_once(s3, bucket):
 # -- settings of buckets
 
 
-def test_settings_that_no_bucket_has_are_told_and_may_be_set_to_what_they_are(s3, bucket):
-    """As Terraform and Ansible ask."""
+def test_unsupported_bucket_settings_report_and_accept_their_defaults(s3, bucket):
+    """Terraform and Ansible send these requests."""
     assert "Status" not in s3.get_bucket_accelerate_configuration(Bucket=bucket)
     assert s3.get_bucket_request_payment(Bucket=bucket)["Payer"] == "BucketOwner"
     assert "LoggingEnabled" not in s3.get_bucket_logging(Bucket=bucket)
@@ -79,7 +79,7 @@ def test_settings_that_no_bucket_has_are_told_and_may_be_set_to_what_they_are(s3
     assert refusal(s3.put_bucket_request_payment, Bucket=bucket, RequestPaymentConfiguration=payer) == "NotImplemented"
 
 
-def test_a_bucket_without_acls_makes_nothing_public_by_them(s3, endpoint, bucket):
+def test_acls_make_nothing_public_in_a_bucket_with_acls_disabled(s3, endpoint, bucket):
     s3.put_object(Bucket=bucket, Key="k", Body=b"x", ACL="public-read")
     assert got(endpoint, f"{bucket}/k")[0] == 200
     rules = {"Rules": [{"ObjectOwnership": "BucketOwnerEnforced"}]}
@@ -102,7 +102,7 @@ def test_a_new_bucket_has_the_tags_and_the_ownership_that_it_is_created_with(s3)
     assert rules == [{"ObjectOwnership": "BucketOwnerEnforced"}]
 
 
-def test_grants_to_everyone_are_the_acls_of_the_same_meaning(s3, endpoint, bucket):
+def test_grants_to_everyone_map_to_canned_acls(s3, endpoint, bucket):
     everyone = 'uri="http://acs.amazonaws.com/groups/global/AllUsers"'
     s3.put_object(Bucket=bucket, Key="a", Body=b"x", GrantRead=everyone, GrantFullControl="id=dfs")
     s3.put_object(Bucket=bucket, Key="b", Body=b"x")
@@ -112,18 +112,18 @@ def test_grants_to_everyone_are_the_acls_of_the_same_meaning(s3, endpoint, bucke
     assert refusal(s3.put_object, Bucket=bucket, Key="a", GrantRead=f"{everyone}, id=somebody") == "NotImplemented"
 
 
-def test_a_completed_upload_says_where_the_object_is(endpoint, s3, bucket):
-    """Programs save this URL. Some read parts until the answer is 416."""
+def test_a_completed_multipart_upload_returns_the_object_url(endpoint, s3, bucket):
+    """Clients save this URL. Some read parts until they get status 416."""
     upload = {"Bucket": bucket, "Key": "2024/a b+ü.mp4"}
     upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
     part = {"PartNumber": 1, "ETag": s3.upload_part(**upload, PartNumber=1, Body=b"x")["ETag"]}
     found = s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [part]})
     assert found["Location"] == f"{endpoint.url}/{bucket}/2024/a%20b%2B%C3%BC.mp4"
-    status, said = signed(endpoint, "GET", f"{found['Location'].removeprefix(endpoint.url)}?partNumber=2", b"")
-    assert (status, b"<Code>InvalidPartNumber<" in said) == (416, True)
+    status, response = signed(endpoint, "GET", f"{found['Location'].removeprefix(endpoint.url)}?partNumber=2", b"")
+    assert (status, b"<Code>InvalidPartNumber<" in response) == (416, True)
 
 
-def test_each_field_of_a_form_may_name_the_file(endpoint, s3, bucket):
+def test_each_field_of_a_form_may_use_the_filename_variable(endpoint, s3, bucket):
     fields = {"x-amz-meta-name": "${filename}", "Content-Disposition": 'inline; filename="${filename}"'}
     conditions = [["starts-with", "$x-amz-meta-name", "a."], ["starts-with", "$Content-Disposition", ""]]
     form = s3.generate_presigned_post(bucket, "in/${filename}", fields, conditions)
@@ -136,7 +136,7 @@ def test_each_field_of_a_form_may_name_the_file(endpoint, s3, bucket):
     assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 1
 
 
-# -- moving
+# -- import
 
 
 def test_an_import_takes_metadata_and_tags_along(endpoint, s3, bucket, cli):
@@ -153,7 +153,7 @@ def test_an_import_takes_metadata_and_tags_along(endpoint, s3, bucket, cli):
 # -- what is refused
 
 
-def test_an_operation_that_is_not_known_is_not_taken_for_another_one(endpoint, s3, bucket):
+def test_an_unknown_operation_is_not_mistaken_for_another_one(endpoint, s3, bucket):
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     for method, target in (
         ("DELETE", f"/{bucket}/k?annotation"),
@@ -162,13 +162,13 @@ def test_an_operation_that_is_not_known_is_not_taken_for_another_one(endpoint, s
         ("GET", f"/{bucket}?events=s3%3AObjectCreated%3A%2A&prefix=&suffix="),
         ("GET", "/?events=s3%3AObjectCreated%3A%2A"),
     ):
-        status, said = signed(endpoint, method, target, b"")
-        assert (status, b"NotImplemented" in said) == (501, True), (method, target)
+        status, response = signed(endpoint, method, target, b"")
+        assert (status, b"NotImplemented" in response) == (501, True), (method, target)
     assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == b"x"
     assert refusal(s3.head_bucket, Bucket="new-bucket") == "404"
 
 
-def test_what_only_minio_has_is_refused(endpoint, s3, bucket):
+def test_minio_extensions_are_refused(endpoint, s3, bucket):
     s3.put_object(Bucket=bucket, Key="a/b", Body=b"x")
     for method, target, header in (
         ("PUT", f"/{bucket}/files.tar", "x-amz-meta-snowball-auto-extract"),

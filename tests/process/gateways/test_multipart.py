@@ -1,4 +1,4 @@
-"""Uploads in parts, with the hash that the endpoint tells the node at their end, and slow clients."""
+"""Multipart uploads, the content hash that the S3 gateway sends to the node on completion, and slow clients."""
 
 import asyncio
 import os
@@ -23,10 +23,10 @@ NODES = 1
 PART = 5 << 20
 
 
-class Spying(Client):
-    """Notes the hash in each request to compose a file."""
+class SpyingClient(Client):
+    """A client that records the content hash of each compose request, and counts streamed files."""
 
-    said: list[str]
+    hashes: list[str]
     streamed = 0  # files that were read or written
 
     def store_stream(self, stream: Any, key: str, **more: Any) -> Any:
@@ -38,12 +38,12 @@ class Spying(Client):
         return super().retrieve_stream(name, **more)
 
     async def compose(self, *given: Any, content_hash: str = "", **more: Any) -> Any:
-        self.said.append(content_hash)
+        self.hashes.append(content_hash)
         return await super().compose(*given, content_hash=content_hash, **more)
 
 
 def upload(s3: Any, key: str, parts: list[tuple[int, bytes]]) -> None:
-    """Send the parts in this order, and complete the upload with the last one of each number."""
+    """Upload `parts` in the given order, and complete the upload with the last part sent for each number."""
     upload_id = s3.create_multipart_upload(Bucket="parts", Key=key)["UploadId"]
     where = {"Bucket": "parts", "Key": key, "UploadId": upload_id}
     tags = {number: s3.upload_part(**where, PartNumber=number, Body=body)["ETag"] for number, body in parts}
@@ -51,22 +51,22 @@ def upload(s3: Any, key: str, parts: list[tuple[int, bytes]]) -> None:
     s3.complete_multipart_upload(**where, MultipartUpload={"Parts": chosen})
 
 
-async def served(cluster: LocalCluster, endpoint: Endpoint, work: Callable[[Any, Spying], None]) -> list[str]:
-    """Run `work` with an endpoint in this process. Returns the hashes that the endpoint told the node."""
-    async with Spying.connect(cluster.nodes()[0].control) as client:
-        client.said, ready = [], asyncio.get_running_loop().create_future()
+async def served(cluster: LocalCluster, endpoint: Endpoint, work: Callable[[Any, SpyingClient], None]) -> list[str]:
+    """Run `work` against an S3 gateway in this process. Return the content hashes that it sent to the node."""
+    async with SpyingClient.connect(cluster.nodes()[0].control) as client:
+        client.hashes, ready = [], asyncio.get_running_loop().create_future()
         serving = asyncio.create_task(serve(client, "127.0.0.1", 0, ready=ready.set_result))
         s3 = Endpoint(await ready, endpoint.key, endpoint.secret).client()
         await asyncio.to_thread(work, s3, client)
         serving.cancel()
         await asyncio.wait({serving})
-        return client.said
+        return client.hashes
 
 
-def test_the_node_reads_parts_again_only_if_the_endpoint_has_not_hashed_them(cluster, endpoint):
+def test_the_node_reads_parts_again_only_if_the_gateway_has_not_hashed_them(cluster, endpoint):
     one, two, three = os.urandom(PART), os.urandom(PART), b"the end"
 
-    def work(s3: Any, _: Spying) -> None:
+    def work(s3: Any, _: SpyingClient) -> None:
         s3.create_bucket(Bucket="parts")
         upload(s3, "ordered", [(1, one), (2, two), (3, three)])
         upload(s3, "backwards", [(3, three), (2, two), (1, one)])
@@ -80,7 +80,7 @@ def test_the_node_reads_parts_again_only_if_the_endpoint_has_not_hashed_them(clu
     async def check() -> None:
         async with Client.connect(cluster.nodes()[0].control) as client:
             for key in ("ordered", "backwards", "replaced", "numbered"):
-                assert await client.retrieve(f"parts/{key}") == whole  # which compares the hash
+                assert await client.retrieve(f"parts/{key}") == whole  # retrieve verifies the hash
 
     asyncio.run(check())
 
@@ -102,7 +102,7 @@ def test_an_object_that_is_copied_in_ranges_is_neither_read_nor_written(cluster,
         s3.complete_multipart_upload(**where, MultipartUpload={"Parts": parts})
         return dict(s3.get_object(**{name: where[name] for name in ("Bucket", "Key")}))
 
-    def work(s3: Any, client: Spying) -> None:
+    def work(s3: Any, client: SpyingClient) -> None:
         s3.create_bucket(Bucket="copied")
         s3.put_object(Bucket="copied", Key="source", Body=body)
         before = client.streamed
@@ -132,7 +132,7 @@ def test_a_wrong_hash_harms_only_the_file_that_was_made_with_it(cluster, tmp_pat
     asyncio.run(work())
 
 
-def test_an_aborted_upload_takes_no_part(endpoint):
+def test_an_aborted_upload_rejects_further_parts(endpoint):
     s3 = endpoint.client()
     s3.create_bucket(Bucket="aborted")
     where = {"Bucket": "aborted", "Key": "k"}
@@ -150,7 +150,7 @@ def test_slow_and_simultaneous_clients_with_tls_get_the_right_bytes(endpoint, cl
     s3 = Endpoint(url, endpoint.key, endpoint.secret).client(verify=str(certificate))
 
     def read_slowly(key: str, first: int = 0, last: int = 2 * size) -> bool:
-        """Let the endpoint wait for this client again and again."""
+        """Read a range so slowly that the gateway has to wait repeatedly, and return whether it is correct."""
         found = bytearray()
         for block in s3.get_object(Bucket="slow", Key=key, Range=f"bytes={first}-{last}")["Body"].iter_chunks(300_000):
             found += block

@@ -1,4 +1,4 @@
-"""The programs that people have, as they use them: rclone, restic and s3fs."""
+"""Real programs work with the S3 gateway: rclone, restic, the AWS CLI, boto3, s3fs and reverse proxies."""
 
 import getpass
 import json
@@ -27,7 +27,7 @@ DOCUMENT = (Path(__file__).parents[3] / "docs" / "gateways.md").read_text(encodi
 
 @pytest.fixture
 def files(tmp_path: Path) -> Path:
-    """Some files, one of them large enough for an upload in parts."""
+    """A directory of files, one of them large enough for a multipart upload."""
     root = tmp_path / "files"
     (root / "sub" / "deep").mkdir(parents=True)
     for number in range(12):
@@ -66,7 +66,7 @@ def test_rclone_copies_syncs_and_checks(endpoint, rclone, files, cli, tmp_path):
     assert "0 differences" in call("check", "--download", files, "dfs:rclone/files")
     assert "Copied" not in call("sync", "-v", files, "dfs:rclone/files")
     cli.ok("store", "-r", str(files), "--key", "rclone/stored")
-    assert "Copied" not in call("sync", "-v", files, "dfs:rclone/stored")  # although the shell has stored them
+    assert "Copied" not in call("sync", "-v", files, "dfs:rclone/stored")  # although dfs-core stored them
     call("settier", "GLACIER", "dfs:rclone/files/sub")
     assert '"Tier":"GLACIER' in call("lsjson", "dfs:rclone/files/sub/deep")
     call("moveto", "dfs:rclone/files/big.bin", "dfs:rclone/other.bin")
@@ -82,7 +82,7 @@ def test_restic_backs_up_with_a_key_that_deletes_nothing_and_sees_one_prefix(end
     settings = {"HOME": str(tmp_path), "RESTIC_REPOSITORY": repository, "RESTIC_PASSWORD": "secret"}
     run(limited, restic, "init", **settings)
     run(limited, restic, "backup", files, **settings)
-    s3 = limited.client()  # restic itself would try for a minute
+    s3 = limited.client()  # restic itself would retry for a minute
     for snapshot in s3.list_objects_v2(Bucket="backups", Prefix="laptop/snapshots/")["Contents"]:
         with pytest.raises(ClientError, match="AccessDenied"):
             s3.delete_object(Bucket="backups", Key=snapshot["Key"])
@@ -100,14 +100,14 @@ def test_the_aws_command_reads_what_it_has_archived(endpoint, aws, files, tmp_pa
 
 
 def documented(program: str, endpoint: Endpoint) -> str:
-    """The commands (or the Python) that docs/gateways.md has for a program, with this endpoint."""
+    """Return the code block for `program` in docs/gateways.md, with the URL of `endpoint` filled in."""
     (block,) = re.findall(rf"<!-- run with {program} -->\n```\w+\n(.*?)```", DOCUMENT, re.DOTALL)
     return block.replace("http://127.0.0.1:7480", endpoint.url).replace("\n$ ", "\n").removeprefix("$ ")
 
 
 @pytest.fixture
 def here(tmp_path: Path, endpoint: Endpoint) -> Path:
-    """Where the document's commands run: a folder `photos`, and a bucket of that name."""
+    """The working directory for the documented commands. It has a directory `photos`, and the bucket exists too."""
     (tmp_path / "photos").mkdir()
     (tmp_path / "photos" / "a.jpg").write_bytes(os.urandom(100_000))
     endpoint.client().create_bucket(Bucket="photos")
@@ -126,8 +126,8 @@ def test_the_documented_commands_for_rclone_work(endpoint, rclone, here):
 def test_the_documented_commands_for_a_mount_work(endpoint, rclone, fusermount3, here):
     setting_up = documented("rclone", endpoint).splitlines()[0]
     script = documented("rclone mount", endpoint).replace("--daemon", "--daemon --vfs-write-back 0s")
-    said = shell(endpoint, here, f"{setting_up}\nrclone copy photos dfs:photos\n{script}", rclone)
-    assert {"a.jpg", "copy.jpg"} <= set(said.split())
+    output = shell(endpoint, here, f"{setting_up}\nrclone copy photos dfs:photos\n{script}", rclone)
+    assert {"a.jpg", "copy.jpg"} <= set(output.split())
     client = endpoint.client()
     client.get_waiter("object_exists").wait(  # rclone uploads after the file was closed
         Bucket="photos", Key="copy.jpg", WaiterConfig={"Delay": 1, "MaxAttempts": 60}
@@ -146,12 +146,12 @@ restic check --read-data
 
 
 def test_the_documented_commands_for_restic_work_also_when_there_is_something_to_prune(endpoint, restic, here):
-    (here / "photos" / "large").write_bytes(os.urandom(11 << 20))  # an upload in parts
-    said = shell(endpoint, here, documented("restic", endpoint) + PRUNING, restic)
-    assert said.count("no errors were found") == 2
+    (here / "photos" / "large").write_bytes(os.urandom(11 << 20))  # needs a multipart upload
+    output = shell(endpoint, here, documented("restic", endpoint) + PRUNING, restic)
+    assert output.count("no errors were found") == 2
 
 
-def test_the_documented_load_balancer_uses_the_endpoints_that_are_ready(endpoint, haproxy, cli, tmp_path):
+def test_the_documented_load_balancer_uses_the_gateways_that_are_ready(endpoint, haproxy, cli, tmp_path):
     certificate = self_signed(tmp_path)
     running = [start_endpoint(cli, "--certificate", str(certificate)) for _ in range(2)]
     port = draw_base_port()
@@ -182,8 +182,8 @@ def test_the_documented_load_balancer_uses_the_endpoints_that_are_ready(endpoint
 
 
 @pytest.fixture
-def passed_on(endpoint: Endpoint, tmp_path: Path) -> Iterator[Callable[..., None]]:
-    """`passed_on(port, command)` checks that a web server changes no request on its way to the endpoint."""
+def check_proxy(endpoint: Endpoint, tmp_path: Path) -> Iterator[Callable[..., None]]:
+    """`check_proxy(port, *command)` starts a reverse proxy and checks that it forwards requests unchanged."""
     direct, keys = endpoint.client(), ["a b+ü", "100%25", "a;b?c#d&e=f", "a//b", "./a/../b", "a/", "a\\b", "'!()*~@:,$"]
     running: list[subprocess.Popen[bytes]] = []
 
@@ -210,7 +210,7 @@ def passed_on(endpoint: Endpoint, tmp_path: Path) -> Iterator[Callable[..., None
     direct.delete_bucket(Bucket="passed")
 
 
-def test_nginx_passes_requests_on_with_the_documented_settings(endpoint, nginx, passed_on, tmp_path):
+def test_nginx_forwards_requests_with_the_documented_settings(endpoint, nginx, check_proxy, tmp_path):
     port = draw_base_port()
     folders = " ".join(f"{name}_temp_path {tmp_path}/{name};" for name in ("proxy", "fastcgi", "uwsgi", "scgi"))
     (tmp_path / "nginx.conf").write_text(
@@ -218,24 +218,24 @@ def test_nginx_passes_requests_on_with_the_documented_settings(endpoint, nginx, 
         http {{ access_log off; client_body_temp_path {tmp_path}/body; {folders}
         server {{ listen 127.0.0.1:{port}; {documented("nginx", endpoint)} }} }}"""
     )
-    passed_on(port, nginx, "-c", tmp_path / "nginx.conf")
+    check_proxy(port, nginx, "-c", tmp_path / "nginx.conf")
 
 
-def test_caddy_passes_requests_on(endpoint, caddy, passed_on, tmp_path):
+def test_caddy_forwards_requests(endpoint, caddy, check_proxy, tmp_path):
     port = draw_base_port()
     site = f"http://127.0.0.1:{port} {{\nbind 127.0.0.1\nreverse_proxy {endpoint.url}\n}}\n"
     (tmp_path / "Caddyfile").write_text("{\nadmin off\nauto_https off\n}\n" + site)
-    passed_on(port, caddy, "run", "--config", tmp_path / "Caddyfile")
+    check_proxy(port, caddy, "run", "--config", tmp_path / "Caddyfile")
 
 
-def test_traefik_passes_requests_on_if_it_does_not_sanitize_paths(endpoint, traefik, passed_on, tmp_path):
+def test_traefik_forwards_requests_if_it_does_not_sanitize_paths(endpoint, traefik, check_proxy, tmp_path):
     port = draw_base_port()
     service = {"loadBalancer": {"servers": [{"url": endpoint.url}]}}
     routes = {"routers": {"s3": {"rule": "PathPrefix(`/`)", "service": "s3"}}, "services": {"s3": service}}
     (tmp_path / "routes.yml").write_text(json.dumps({"http": routes}))
     quiet = ("--global.checkNewVersion=false", "--global.sendAnonymousUsage=false")
     entry = (f"--entryPoints.s3.address=127.0.0.1:{port}", "--entryPoints.s3.http.sanitizePath=false")
-    passed_on(port, traefik, *quiet, *entry, f"--providers.file.filename={tmp_path}/routes.yml")
+    check_proxy(port, traefik, *quiet, *entry, f"--providers.file.filename={tmp_path}/routes.yml")
 
 
 def test_the_documented_python_for_boto3_works(endpoint, here):

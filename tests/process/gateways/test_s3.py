@@ -1,4 +1,4 @@
-"""`dfs-core serve s3` with boto3, the shell beside it, and clients that misbehave."""
+"""`dfs-core serve s3` with boto3, together with the command line, and with clients that misbehave."""
 
 import hashlib
 import http.client
@@ -24,7 +24,7 @@ from .conftest import Endpoint, got, refusal, signed, start_endpoint, stop_endpo
 NODES = 1  # clients see no difference
 
 
-def test_a_large_file_is_the_same_for_boto3_and_the_shell(s3, bucket, cli, tmp_path):
+def test_a_large_file_is_the_same_for_boto3_and_the_cli(s3, bucket, cli, tmp_path):
     source = tmp_path / "big.bin"
     source.write_bytes(os.urandom(21 << 20))
     s3.upload_file(str(source), bucket, "a/big.bin", ExtraArgs={"Metadata": {"who": "me"}, "ContentType": "x/y"})
@@ -40,7 +40,7 @@ def test_a_large_file_is_the_same_for_boto3_and_the_shell(s3, bucket, cli, tmp_p
     assert not s3.list_multipart_uploads(Bucket=bucket).get("Uploads")
 
 
-def test_a_file_stored_by_the_shell_is_an_object(s3, cli, tmp_path):
+def test_a_file_stored_by_the_cli_is_an_object(s3, cli, tmp_path):
     folder = tmp_path / "holiday"
     (folder / "empty").mkdir(parents=True)
     (folder / "a.txt").write_text("from the shell")
@@ -103,7 +103,7 @@ def test_versions_and_delete_markers_are_listed_read_and_deleted(s3, bucket):
     listed = s3.list_object_versions(Bucket=bucket)
     assert [each["VersionId"] for each in listed["Versions"]] == [second, first, "null"]
     markers = [again["VersionId"], marker["VersionId"], other["DeleteMarkerVersionId"]]
-    assert [each["VersionId"] for each in listed["DeleteMarkers"]] == markers, "each delete leaves one"
+    assert [each["VersionId"] for each in listed["DeleteMarkers"]] == markers, "each delete adds a delete marker"
     assert s3.get_object(Bucket=bucket, Key="k", VersionId=first)["Body"].read() == b"first"
     for deleted in (marker, again):
         s3.delete_object(Bucket=bucket, Key="k", VersionId=deleted["VersionId"])
@@ -113,7 +113,7 @@ def test_versions_and_delete_markers_are_listed_read_and_deleted(s3, bucket):
     assert refusal(s3.delete_bucket, Bucket=bucket) == "BucketNotEmpty"
 
 
-def test_a_locked_version_is_deleted_by_nobody(s3, bucket, cli):
+def test_a_locked_version_cannot_be_deleted(s3, bucket, cli):
     locked = f"{bucket}-2"
     assert refusal(s3.get_object_retention, Bucket=bucket, Key="k") == "InvalidRequest"
     s3.create_bucket(Bucket=locked, ObjectLockEnabledForBucket=True)
@@ -163,7 +163,7 @@ def test_pages_of_versions_have_all_of_them_and_can_be_deleted_one_by_one(s3, bu
 
 
 def test_a_delete_that_is_repeated_leaves_the_same_name_in_another_unicode_form(s3, bucket):
-    """A Mac may replace one by the other, and get no answer to its delete."""
+    """A Mac may replace one form with the other, and then retry a delete whose response was lost."""
     composed, decomposed = "\u00e9.jpg", "e\u0301.jpg"
     for key in (composed, decomposed):
         s3.put_object(Bucket=bucket, Key=key, Body=b"")
@@ -184,7 +184,7 @@ def test_a_copy_has_the_requested_metadata(s3, bucket):
     assert same["ETag"] == other["ETag"] == s3.head_object(Bucket=bucket, Key="a b+c")["ETag"]
 
 
-def test_a_copy_keeps_date_and_permissions_for_the_shell(s3, bucket, cli, tmp_path):
+def test_a_copy_keeps_mtime_and_permissions_for_the_cli(s3, bucket, cli, tmp_path):
     source, back = tmp_path / "script", tmp_path / "back"
     source.write_text("x")
     source.chmod(0o750)
@@ -193,19 +193,19 @@ def test_a_copy_keeps_date_and_permissions_for_the_shell(s3, bucket, cli, tmp_pa
     s3.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/script")
     cli.ok("retrieve", f"{bucket}/copy", "-o", str(back))
     assert (back.stat().st_mtime, back.stat().st_mode & 0o777) == (1_600_000_000, 0o750)
-    times = {"mtime": "1500000000.5"}  # how rclone changes a date
+    times = {"mtime": "1500000000.5"}  # how rclone changes an mtime
     s3.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/copy", Metadata=times, MetadataDirective="REPLACE")
     cli.ok("retrieve", f"{bucket}/copy", "-o", str(back), "--if-exists", "replace")
     assert back.stat().st_mtime == 1_500_000_000.5
 
 
-def test_a_presigned_url_may_say_what_the_object_is(s3, endpoint, bucket):
-    """As the SDK for JavaScript makes it, with metadata in the query."""
+def test_a_presigned_url_may_carry_metadata(s3, endpoint, bucket):
+    """The JavaScript SDK puts the metadata in the query string."""
     request = AWSRequest("PUT", f"{endpoint.url}/{bucket}/k?x-amz-meta-who=me&x-amz-checksum-crc32=AAAAAA%3D%3D")
     S3SigV4QueryAuth(Credentials(endpoint.key, endpoint.secret), "s3", "us-east-1").add_auth(request)
     with urllib.request.urlopen(urllib.request.Request(request.url, b"body", method="PUT")):
         assert s3.head_object(Bucket=bucket, Key="k")["Metadata"] == {"who": "me"}
-    for header in ("x-amz-acl", "x-amz-copy-source"):  # whoever got the URL may not use more of the signer's rights
+    for header in ("x-amz-acl", "x-amz-copy-source"):  # the URL must not grant more than was signed
         added = urllib.request.Request(request.url, b"body", {header: "public-read"}, method="PUT")
         with pytest.raises(urllib.error.HTTPError, match="403"):
             urllib.request.urlopen(added)
@@ -257,7 +257,7 @@ def test_tags_classes_and_encryption_are_kept(s3, bucket):
     assert refusal(s3.put_object, Bucket=bucket, Key="k", Body=b"", ServerSideEncryption="aws:kms") == "NotImplemented"
 
 
-def test_what_is_set_for_a_bucket_stays_whatever_else_changes(s3, bucket, cli, tmp_path):
+def test_bucket_settings_survive_other_changes(s3, bucket, cli, tmp_path):
     tags = [{"Key": "team", "Value": "a"}]
     s3.put_object(Bucket=bucket, Key="k", Body=b"1")
     for status in ("Enabled", "Suspended", "Enabled"):
@@ -298,7 +298,7 @@ def test_web_pages_of_allowed_hosts_may_upload(s3, endpoint, bucket):
 
 
 def test_the_host_name_may_name_the_bucket(endpoint, s3, bucket, cli, monkeypatch):
-    """As Amazon's libraries do by themselves."""
+    """The AWS SDKs use virtual-hosted-style URLs by default."""
     look_up = socket.getaddrinfo
     monkeypatch.setattr(socket, "getaddrinfo", lambda _, *more, **named: look_up("127.0.0.1", *more, **named))
     process, url = start_endpoint(cli, "--domain", "s3.example.org")
@@ -315,7 +315,7 @@ def test_the_host_name_may_name_the_bucket(endpoint, s3, bucket, cli, monkeypatc
         stop_endpoint(process)
 
 
-def test_what_the_document_says_is_refused(s3, bucket):
+def test_features_documented_as_unsupported_are_refused(s3, bucket):
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     old, _ = (s3.put_object(Bucket=bucket, Key="k", Body=body)["VersionId"] for body in (b"1", b"2"))
     moves = {"Transitions": [{"Days": 1, "StorageClass": "GLACIER"}]}
@@ -403,7 +403,7 @@ def test_an_interrupted_upload_stores_nothing(endpoint, s3, bucket):
 
 
 def test_a_refused_body_need_not_be_sent(endpoint, bucket):
-    """Who waits for leave to send gets the error instead, and the connection ends."""
+    """A client that waits for "100 Continue" gets the error instead, and the connection is closed."""
     address = urlsplit(endpoint.url)
     link = http.client.HTTPConnection(address.hostname or "", address.port, timeout=30)
     link.putrequest("PUT", f"/{bucket}/k")
@@ -418,8 +418,8 @@ def test_a_refused_body_need_not_be_sent(endpoint, bucket):
 def test_invalid_and_too_large_xml_is_refused(endpoint, s3, bucket):
     bomb = b'<!DOCTYPE a [<!ENTITY a "aaaa">]><VersioningConfiguration>&a;</VersioningConfiguration>'
     for body, code in ((bomb, b"MalformedXML"), (b"<", b"MalformedXML"), (b" " * 4_200_000, b"EntityTooLarge")):
-        status, said = signed(endpoint, "PUT", f"/{bucket}?versioning", body)
-        assert (status, code in said) == (400, True)
-    status, said = signed(endpoint, "POST", f"/{bucket}?delete", b"<Delete><Object><Key/></Object></Delete>")
-    assert (status, b"MalformedXML" in said) == (400, True)
-    assert bucket in [each["Name"] for each in s3.list_buckets()["Buckets"]], "without a key, it names the bucket"
+        status, response = signed(endpoint, "PUT", f"/{bucket}?versioning", body)
+        assert (status, code in response) == (400, True)
+    status, response = signed(endpoint, "POST", f"/{bucket}?delete", b"<Delete><Object><Key/></Object></Delete>")
+    assert (status, b"MalformedXML" in response) == (400, True)
+    assert bucket in [each["Name"] for each in s3.list_buckets()["Buckets"]], "an empty key must not delete the bucket"

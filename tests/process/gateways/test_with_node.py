@@ -1,4 +1,4 @@
-"""An endpoint and its nodes: it uses any of them, and ends with the one that has started it."""
+"""An S3 gateway fails over between nodes, and one that a node has started exits with that node."""
 
 import asyncio
 import os
@@ -24,10 +24,10 @@ async def answers(port: int) -> bool:
         return False
 
 
-async def test_the_s3_endpoint_of_a_node_ends_with_the_node(make_cluster, webhook):
-    """The same node serves its metrics."""
+async def test_the_s3_gateway_of_a_node_exits_with_the_node(make_cluster, webhook):
+    """Also checks that the node serves metrics and that its gateway sends event notifications."""
     port = draw_base_port()
-    url, told = webhook
+    url, events = webhook
     environment = {"DFS_S3": f"127.0.0.1:{port}", "DFS_S3_EVENTS": url, "DFS_METRICS": str(port + 1)}
     cluster = await asyncio.to_thread(partial(make_cluster, 1, **environment))
     (node,) = cluster.nodes()
@@ -39,11 +39,11 @@ async def test_the_s3_endpoint_of_a_node_ends_with_the_node(make_cluster, webhoo
 
         await eventually(listed)
 
-        async def is_told() -> bool:
+        async def is_notified() -> bool:
             await client.store("box/k", b"")
-            return bool(told)
+            return bool(events)
 
-        await eventually(is_told)
+        await eventually(is_notified)
     with await asyncio.to_thread(urllib.request.urlopen, f"http://127.0.0.1:{port + 1}/metrics") as metrics:
         assert b"dfs_leads 1.0" in metrics.read()
     assert node.pid is not None
@@ -51,7 +51,7 @@ async def test_the_s3_endpoint_of_a_node_ends_with_the_node(make_cluster, webhoo
     await eventually(lambda: answers(port), lambda there: not there)
 
 
-def test_an_endpoint_uses_any_node_and_says_whether_the_cluster_can_store(make_cluster, tmp_path):
+def test_a_gateway_fails_over_and_reports_whether_the_cluster_is_writable(make_cluster, tmp_path):
     cluster, cli = make_cluster(), Cli(tmp_path)
     process, url = start_endpoint(cli)
     endpoint = Endpoint(url, *create_access(cli, "tests"))
@@ -60,7 +60,7 @@ def test_an_endpoint_uses_any_node_and_says_whether_the_cluster_can_store(make_c
     try:
         s3.create_bucket(Bucket="bucket")
         s3.put_object(**k, Body=b"x")
-        with paused(cluster, "n1"):  # it keeps its sockets and says nothing
+        with paused(cluster, "n1"):  # its sockets stay open, but it does not respond
             assert s3.get_object(**k)["Body"].read() == b"x"
             s3.put_object(**k, Body=b"yy")
         asyncio.run(cluster.stop("n1"))
@@ -73,5 +73,5 @@ def test_an_endpoint_uses_any_node_and_says_whether_the_cluster_can_store(make_c
         while got(endpoint, health)[0] != 200:
             time.sleep(0.1)
     finally:
-        said = stop_endpoint(process)
-    assert "Traceback" not in said
+        stderr = stop_endpoint(process)
+    assert "Traceback" not in stderr
