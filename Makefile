@@ -1,4 +1,4 @@
-# `make run` opens the dashboard, `make test` runs every test; both set up .venv first and are quick the second time.
+# `make run` opens the dashboard and `make test` runs all tests. Both set up .venv on first use.
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
@@ -7,38 +7,39 @@ INSTALLED_TEST := $(VENV)/.installed-test
 SETTING_UP := $(VENV)/.setting-up
 PIP_LOG := $(VENV)/pip.log
 CORES := $(shell getconf _NPROCESSORS_ONLN 2>/dev/null || echo 2)
-# Tests of real nodes wait a third of the time, so there are two workers for a core; each takes half a gigabyte.
+# Two workers per core (at most 8), since tests with real nodes wait a third of the time. Each worker needs 0.5 GB.
 PYTEST_WORKERS ?= $(shell echo $$(($(CORES) < 4 ? 2 * $(CORES) : 8)))
 PYTEST = $(BIN)/python -m pytest -n $(PYTEST_WORKERS) --dist loadgroup --max-worker-restart 0
-# Without .pyc files every node and every command compiles the whole program again: a node then starts in twice the time.
+# Without .pyc files, every node and command recompiles the whole program, which doubles a node's startup time.
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help build run test quick check lint docs process moving simulate months ablation mutants thrash bench screenshots wheel clean
 
 help:
-	@echo "make run          three local nodes and the dashboard"
-	@echo "make test         every test (five minutes on two cores)"
-	@echo "make quick        the tests nearest to what was changed since the last commit, or since BASE=main (30 s)"
-	@echo "make check        format, lint, types, layers and the quick tests (three minutes)"
-	@echo "make docs         write the parts of docs/ that are made from the code, and the test vectors of new messages"
-	@echo "make moving       buckets of real MinIO, Garage and SeaweedFS, moved and compared"
-	@echo "make simulate     whole clusters in virtual time, SEEDS=1000 of them: crashes, cuts, losses, bad disks;"
-	@echo "                  with LOG=seeds.txt it goes on where it was stopped"
-	@echo "make months       three machines that share a folder for a month, SEEDS=1000 times"
-	@echo "make thrash       five real nodes, killed, paused, cut off and filled for SECONDS=300"
-	@echo "make ablation     each safeguard taken away, and the seed that shows what it is for"
-	@echo "make mutants      small changes of the source that a test must notice; ONLY=dfs_core/store tries some"
-	@echo "make build        .venv with dfs-core and dfs-tui in it, and a wheel in dist/"
-	@echo "make bench        measurements, printed and written to bench/results/"
-	@echo "make screenshots  pictures of every screen, from a real cluster"
-	@echo "make clean        remove what the other targets made (never your data)"
+	@echo "make run          start three local nodes and open the dashboard"
+	@echo "make test         run all tests (five minutes on two cores)"
+	@echo "make quick        run the tests closest to the changes since the last commit, or since BASE=main (30 s)"
+	@echo "make check        check format, lint, types and import layers, and run the fast test suites (three minutes)"
+	@echo "make docs         regenerate the generated parts of docs/, and add test vectors for new messages"
+	@echo "make moving       test importing and verifying buckets from real MinIO, Garage and SeaweedFS servers"
+	@echo "make simulate     simulate SEEDS=1000 clusters in virtual time: crashes, network cuts, data loss, bad disks;"
+	@echo "                  with LOG=seeds.txt, an interrupted run resumes where it stopped"
+	@echo "make months       simulate three machines that sync a folder for a month, SEEDS=1000 times"
+	@echo "make thrash       kill, pause, disconnect and fill up five real nodes for SECONDS=300"
+	@echo "make ablation     disable each safeguard in turn, and find a simulation seed that fails without it"
+	@echo "make mutants      check that the tests catch small changes to the source; ONLY=dfs_core/store runs a subset"
+	@echo "make build        install dfs-core and dfs-tui into .venv, and build a wheel in dist/"
+	@echo "make bench        run the benchmarks; results are printed and saved in bench/results/"
+	@echo "make screenshots  take screenshots of the dashboard on a real cluster"
+	@echo "make clean        remove what the other targets created (never your data)"
 
-# While $(VENV) is set up, $(SETTING_UP) has the process that does it. What a Ctrl-C or a power cut has left is made anew.
+# While $(VENV) is being set up, $(SETTING_UP) holds the id of the process that does it. If that process is gone
+# (Ctrl-C, power failure), the incomplete $(VENV) is deleted and set up again.
 ifneq ($(wildcard $(SETTING_UP)),)
 ifneq ($(shell kill -0 `cat $(SETTING_UP)` 2>/dev/null && echo yes),)
-$(error Another make is setting up $(VENV); wait for it to end)
+$(error Another make is setting up $(VENV); wait for it to finish)
 endif
-$(info The last set-up was cut off and begins anew)
+$(info The last setup was interrupted; starting over)
 $(shell rm -rf $(VENV))
 endif
 
@@ -46,18 +47,18 @@ $(VENV)/bin/python:
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || \
 		{ echo "dfs needs Python 3.11 or newer; try: make PYTHON=python3.12 $(MAKECMDGOALS)"; exit 1; }
 	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || \
-		{ echo "Python cannot make virtual environments here; on Debian and Ubuntu: sudo apt install python3-venv"; exit 1; }
+		{ echo "Python cannot create virtual environments here; on Debian and Ubuntu: sudo apt install python3-venv"; exit 1; }
 	@echo "Making a virtual environment in $(VENV)"
 	@trap 'exit 130' INT; mkdir -p $(VENV); echo $$$$ >$(SETTING_UP); \
 	$(PYTHON) -m venv $(VENV) 2>$(PIP_LOG) || { tail -1 $(PIP_LOG); exit 1; }; rm $(SETTING_UP)
 
-# $(call install,PACKAGES,WHAT IS SAID): what pip says is kept, and of an error the lines that matter are shown.
+# $(call install,PACKAGES,DESCRIPTION): pip's output goes to $(PIP_LOG); on failure, its first error lines are shown.
 define install
 	@echo "Installing $(2)"
 	@trap 'exit 130' INT; echo $$$$ >$(SETTING_UP); \
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check $(1) >$(PIP_LOG) 2>&1; code=$$?; rm $(SETTING_UP); \
 	if [ $$code -ne 0 ]; then grep '^ERROR' $(PIP_LOG) | head -3; \
-		echo "Installing failed; is this machine online? All that pip said is in $(PIP_LOG)"; exit $$code; fi
+		echo "Installing failed; is this machine online? The full output of pip is in $(PIP_LOG)"; exit $$code; fi
 endef
 
 $(INSTALLED): pyproject.toml | $(VENV)/bin/python
@@ -68,7 +69,7 @@ $(INSTALLED): pyproject.toml | $(VENV)/bin/python
 $(INSTALLED_TEST): pyproject.toml | $(VENV)/bin/python
 	$(call install,--editable '.[test]',dfs and what its tests need; this is done once and takes a minute)
 	@$(BIN)/python -m compileall -q -j 0 dfs_core dfs_tui
-	@# pytest compiles tests in its own way. Done here on two cores, or each worker of the first run would do it all.
+	@# pytest has its own .pyc files for tests. Create them now, or each worker of the first run would compile all.
 	@for tests in tests/unit --ignore=tests/unit; do $(BIN)/python -m pytest --collect-only $$tests >/dev/null 2>&1 & done; wait
 	@touch $@ $(INSTALLED)
 
@@ -101,7 +102,7 @@ quick: $(INSTALLED_TEST)
 	$(BIN)/ruff check --quiet .
 	$(BIN)/python -m tests.quick $(BASE)
 
-# Types are checked beside the tests: mypy uses one core for a minute when it has no cache.
+# mypy runs concurrently with the tests, since without a cache it needs one core for a minute.
 TYPES_LOG := $(VENV)/types.log
 check: $(INSTALLED_TEST)
 	$(BIN)/ruff format --check .

@@ -1,4 +1,7 @@
-"""`python -m bench`: every measurement in turn, each in a process of its own; printed, and kept in bench/results/."""
+"""`python -m bench [NAME ...]`: run benchmarks one after another, each in its own process.
+
+The results are printed and saved in bench/results/.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,7 @@ import sys
 import time
 from pathlib import Path
 
-MEASUREMENTS = (
+BENCHMARKS = (
     "startup",
     "transfers",
     "endpoint",
@@ -22,11 +25,13 @@ RESULTS = Path(__file__).parent / "results"
 
 
 def main() -> int:
-    """Run the named measurements, or all. The exit code is the first that was not 0."""
-    wanted = sys.argv[1:] or MEASUREMENTS
-    unknown = [name for name in wanted if name not in MEASUREMENTS]
+    """Run the benchmarks named on the command line, or all of `BENCHMARKS`. Return the first nonzero exit code, or
+    0.
+    """
+    wanted = sys.argv[1:] or BENCHMARKS
+    unknown = [name for name in wanted if name not in BENCHMARKS]
     if unknown:
-        print(f"no such measurement: {', '.join(unknown)}; there are {', '.join(MEASUREMENTS)}", file=sys.stderr)
+        print(f"no such benchmark: {', '.join(unknown)}; choose from {', '.join(BENCHMARKS)}", file=sys.stderr)
         return 2
     RESULTS.mkdir(exist_ok=True)
     worst = 0

@@ -1,9 +1,12 @@
-"""How quick the dashboard is: to start, to answer a key, to show a hundred thousand keys, and how little it costs.
+"""Benchmark the dashboard: startup time, key press latency (also with 100,000 keys), CPU, output and memory.
 
-`python -m bench.dashboard [ROUNDS]`. The first part runs the real program in a pseudo-terminal: on three real nodes of
-its own for what is started, idle and killed, on a recording for what moves, so that no node's work counts. The second
-drives the app with 100,000 keys, in a process of its own (`bench.key_latency`). Medians; targets are those of the
-design for an idle machine, and each line says whether its target is met.
+    python -m bench.dashboard [ROUNDS]
+
+The first part runs the real program in a pseudo-terminal. Startup, idle cost and killing a node are measured on three
+temporary local nodes. A busy cluster is replayed from a recording, so that the work of nodes does not affect the
+result. The second part, `bench.key_latency`, drives the app with 100,000 keys in a separate process.
+
+Times are medians. The targets are the design's targets for an idle machine; each line shows whether its target is met.
 """
 
 from __future__ import annotations
@@ -36,7 +39,7 @@ TICK = os.sysconf("SC_CLK_TCK")
 
 
 def terminal(*arguments: str, home: str) -> pexpect.spawn[bytes]:
-    """The real program in a terminal of 120 x 36, with its nodes and what it remembers under `home`."""
+    """Start the dashboard in a pseudo-terminal of 120 x 36, with `home` as DFS_HOME."""
     environment = {
         **os.environ,
         "TERM": "xterm-256color",
@@ -44,14 +47,14 @@ def terminal(*arguments: str, home: str) -> pexpect.spawn[bytes]:
         "LC_ALL": "C.UTF-8",
         "DFS_HOME": home,
     }
-    environment.pop("PYTHONDONTWRITEBYTECODE", "")  # an installed program is compiled
+    environment.pop("PYTHONDONTWRITEBYTECODE", "")  # an installed program has .pyc files
     environment.pop("NO_COLOR", "")
     command = ["-m", "dfs_tui", *arguments]
     return pexpect.spawn(sys.executable, command, dimensions=(36, 120), env=environment, timeout=60)
 
 
 def timed_start(text: str, home: str) -> float:
-    """Milliseconds from spawning the program until `text` came out of it, on the local nodes under `home`."""
+    """Start the dashboard on the local nodes in `home`, and return the milliseconds until it prints `text`."""
     started = time.perf_counter()
     child = terminal(home=home)
     child.expect(re.escape(text).encode())
@@ -66,8 +69,8 @@ def timed_help() -> float:
     return 1000 * (time.perf_counter() - started)
 
 
-def steady(name: str, cpu_most: float, *arguments: str, home: str, after_s: float = 5.0) -> list[Figure]:
-    """The program left alone for `after_s`: percent of a core, KiB/s of output, MiB of memory."""
+def steady(name: str, cpu_target: float, *arguments: str, home: str, after_s: float = 5.0) -> list[Figure]:
+    """Leave the dashboard alone for `after_s`, then measure its CPU use, terminal output and memory for WATCH_S."""
     child = terminal(*arguments, home=home)
     child.expect(b"HEALTHY")
     drain(child, after_s)
@@ -77,14 +80,14 @@ def steady(name: str, cpu_most: float, *arguments: str, home: str, after_s: floa
     memory = resident_mib(child.pid)
     child.close(force=True)
     return [
-        Figure(f"{name}: one core", 100 * used / WATCH_S, "%", cpu_most),
+        Figure(f"{name}: CPU, share of one core", 100 * used / WATCH_S, "%", cpu_target),
         Figure(f"{name}: output", count / WATCH_S / 1024, "KiB/s", 20),
         Figure(f"{name}: memory", memory, "MiB", 60),
     ]
 
 
 def killed(home: str) -> Figure:
-    """From the confirming key until the node's row says that it was killed."""
+    """Kill a node, and measure the time from the confirming key press until the node's row shows it as killed."""
     child = terminal(home=home)
     child.expect(b"HEALTHY")
     drain(child, 2.0)
@@ -93,31 +96,31 @@ def killed(home: str) -> Figure:
     child.send("K")
     child.expect(b"SIGKILL")
     drain(child, 0.5)
-    child.delaybeforesend = None  # by itself it waits 50 ms before it sends a key
+    child.delaybeforesend = None  # by default pexpect waits 50 ms before it sends a key
     started = time.perf_counter()
     child.send("k")
     child.expect("\N{HEAVY MULTIPLICATION X} killed".encode())
     took = time.perf_counter() - started
     child.close(force=True)
-    return Figure("kill to row", 1000 * took, most=100)
+    return Figure("kill key to updated row", 1000 * took, target=100)
 
 
 def on_real_nodes(rounds: int) -> list[Figure]:
-    """What the program does on three local nodes that run."""
+    """Measure startup, idle cost and killing a node, on three running local nodes."""
     with tempfile.TemporaryDirectory() as home:
         cluster = LocalCluster(Path(home) / "local")
         try:
             asyncio.run(cluster.up(3, base_port=draw_base_port()))
-            timed_start("HEALTHY", home)  # compiles what is not compiled yet
+            timed_start("HEALTHY", home)  # warm-up: writes any missing .pyc files
 
             def start(text: str) -> float:
                 return statistics.median(timed_start(text, home) for _ in range(rounds))
 
             return [
-                Figure("dfs-tui --help", statistics.median(timed_help() for _ in range(rounds)), most=120),
-                Figure("spawn to first paint", start("Cluster"), most=350),
-                Figure("spawn to first whole picture", start("Events")),
-                Figure("spawn to first cluster data, 3 local nodes", start("HEALTHY"), most=800),
+                Figure("dfs-tui --help", statistics.median(timed_help() for _ in range(rounds)), target=120),
+                Figure("spawn to first paint", start("Cluster"), target=350),
+                Figure("spawn to first complete screen", start("Events")),
+                Figure("spawn to first cluster data, 3 local nodes", start("HEALTHY"), target=800),
                 *steady("idle, 3 local nodes", 0.5, home=home, after_s=QUIET_S + 5),
                 killed(home),
             ]
@@ -126,7 +129,7 @@ def on_real_nodes(rounds: int) -> list[Figure]:
 
 
 def drain(child: pexpect.spawn[bytes], seconds: float) -> int:
-    """Read for a while; how many bytes came."""
+    """Read and discard the child's output for `seconds`. Return the number of bytes read."""
     end, count = time.perf_counter() + seconds, 0
     while (left := end - time.perf_counter()) > 0:
         try:
@@ -142,19 +145,19 @@ def cpu_s(pid: int) -> float:
 
 
 async def record(path: Path) -> None:
-    """Two minutes of a busy cluster of five nodes. Time goes by as fast as it can."""
+    """Write a recording of two minutes of a busy five-node cluster to `path`, in virtual time."""
     clock = HandClock()
     recorder = Recorder(path, clock)
     watching = asyncio.create_task(GeneratedSource(GeneratedCluster(), clock).watch(recorder.record))
     for _ in range(RECORDED_S):
-        await asyncio.sleep(0)  # else it would not even begin
+        await asyncio.sleep(0)  # otherwise the task would never start
         await clock.advance(1.0)
     watching.cancel()
     recorder.close()
 
 
 def on_a_recording(rounds: int) -> list[Figure]:
-    """What the program costs while much moves, and how long a key takes through a terminal and back."""
+    """Replay a busy cluster, and measure the dashboard's resource use and its key press latency through a terminal."""
     with tempfile.TemporaryDirectory() as home:
         path = Path(home, "recording")
         asyncio.run(record(path))
@@ -163,11 +166,11 @@ def on_a_recording(rounds: int) -> list[Figure]:
 
 
 def in_a_terminal(rounds: int, recording: str, home: str) -> list[Figure]:
-    """What `bench.key_latency` measures inside the program, with all around it, also what reads the terminal here."""
+    """Measure key press latency like `bench.key_latency`, but end to end, including the pseudo-terminal and pexpect."""
     child = terminal("--replay", recording, home=home)
     child.expect(b"HEALTHY")
     drain(child, 3.0)
-    child.delaybeforesend = None  # by itself it waits 50 ms before it sends a key
+    child.delaybeforesend = None  # by default pexpect waits 50 ms before it sends a key
     times: dict[str, list[float]] = {"4": [], "1": [], ":": []}
     for _ in range(rounds):
         for key, wanted in (("4", b"[4 Keys]"), ("1", b"[1 Cluster]"), (":", b"enter runs it")):
@@ -187,9 +190,9 @@ def in_a_terminal(rounds: int, recording: str, home: str) -> list[Figure]:
     child.close(force=True)
     views, bar = statistics.median(times["4"] + times["1"]), statistics.median(times[":"])
     return [
-        Figure("view switch, through a terminal and back", views),
-        Figure("command bar, through a terminal and back", bar),
-        Figure("output for each letter of a filter of keys", statistics.median(letters), "KiB", 12),
+        Figure("view switch, terminal round trip", views),
+        Figure("command bar, terminal round trip", bar),
+        Figure("output per letter typed into the key filter", statistics.median(letters), "KiB", 12),
     ]
 
 
@@ -199,7 +202,7 @@ def with_many_keys(rounds: int) -> list[str]:
 
 
 def main(rounds: int = ROUNDS) -> list[str]:
-    """Run it all; each line is printed as soon as it is known. Returns the report."""
+    """Run all parts, printing the results of each as it finishes. Return the lines of the report."""
     lines: list[str] = []
     for part in (
         lambda: map(str, on_real_nodes(rounds)),

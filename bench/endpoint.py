@@ -1,8 +1,10 @@
-"""Store and retrieve one large file through `dfs-core serve s3`, beside `dfs-core store` and `retrieve`.
+"""Benchmark the upload and download of one large file through the S3 gateway, compared with the command line.
 
-Three local nodes and the endpoint on this machine; each step is a new client process. `python -m bench.endpoint
-[MIB [ROUNDS]]`, by default 1024 and 3. Linux only: it reads /proc. Steps whose program is missing are left out.
-`python -m bench.endpoint small` measures small objects (`bench/small_objects.py`).
+    python -m bench.endpoint [MIB [ROUNDS]]                       defaults: 1024 MiB, 3 rounds
+    python -m bench.endpoint small [SECONDS [ROUNDS [BYTES]]]     small objects; see `bench.small_objects`
+
+Three local nodes and the gateway (`dfs-core serve s3`) run on this machine. Each step is a new client process:
+`dfs-core`, rclone or curl. Steps whose program is not installed are skipped. Linux only, since it reads /proc.
 """
 
 from __future__ import annotations
@@ -29,37 +31,38 @@ from dfs_core.local import LocalCluster, LocalNode
 DEFAULTS = (1024, 3)
 PROGRAM = (sys.executable, "-m", "dfs_core")
 ONE_REQUEST = ("--multi-thread-streams", "0", "--s3-upload-cutoff", "4G")
-LATER_S = 2.0  # for what nodes do after the answer
+SETTLE_S = 2.0  # wait this long after each step, to count the work that nodes do after they have responded
 
 
 def commands(file: Path, back: Path, url: str, control: str, key: Mapping[str, str]) -> dict[str, Sequence[str | Path]]:
-    """The steps of a round, by what they are called in the table."""
+    """Return the command of each step of a round, by the step's name in the result table."""
     rclone = ("rclone", "-q", "copyto", "--ignore-times", "--s3-no-head", "--s3-no-check-bucket")
     curl = ("curl", "-sSf", "--aws-sigv4", "aws:amz:us-east-1:s3", "-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD")
     curl += ("--user", f"{key['access_key_id']}:{key['secret_access_key']}")
     return {
         "`dfs-core store`": (*PROGRAM, "store", file, "--key", "bench/large", "--control", control),
-        "store with rclone": (*rclone, file, "s3:bench/large"),
-        "the same in one request": (*rclone, *ONE_REQUEST, file, "s3:bench/large"),
-        "store with curl": (*curl, "-T", file, f"{url}/bench/large"),
+        "upload with rclone": (*rclone, file, "s3:bench/large"),
+        "upload with rclone, one request": (*rclone, *ONE_REQUEST, file, "s3:bench/large"),
+        "upload with curl": (*curl, "-T", file, f"{url}/bench/large"),
         "`dfs-core retrieve`": (*PROGRAM, "retrieve", "bench/large", "-o", back, "--control", control),
-        "retrieve with rclone": (*rclone, "s3:bench/large", back),
-        "retrieve with curl": (*curl, "-o", back, f"{url}/bench/large"),
+        "download with rclone": (*rclone, "s3:bench/large", back),
+        "download with curl": (*curl, "-o", back, f"{url}/bench/large"),
     }
 
 
 def change(file: Path) -> None:
-    """Give every chunk another content: what is stored already would not be sent."""
+    """Modify every chunk of the file. Chunks that are already stored would not be sent again."""
     with file.open("r+b") as opened:
         for at in range(0, file.stat().st_size, MIB):
             opened.seek(at)
             opened.write(os.urandom(16))
 
 
-def one_round(folder: Path, nodes: Sequence[LocalNode], endpoint: int, url: str, key: Mapping[str, str]) -> None:
-    """Run all steps, and add the times of each to `TIMES`."""
+def one_round(folder: Path, nodes: Sequence[LocalNode], gateway: int, url: str, key: Mapping[str, str]) -> None:
+    """Run each step once, and append its wall time and CPU times to `TIMES`. `gateway` is the gateway's process id."""
     file, back = folder / "large", folder / "back"
-    kept = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}  # the caller's settings
+    # Ignore the user's AWS setup
+    kept = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
     environment = kept | {
         "AWS_ACCESS_KEY_ID": key["access_key_id"],
         "AWS_SECRET_ACCESS_KEY": key["secret_access_key"],
@@ -73,17 +76,17 @@ def one_round(folder: Path, nodes: Sequence[LocalNode], endpoint: int, url: str,
     for name, command in commands(file, back, url, nodes[0].control, key).items():
         if shutil.which(str(command[0])) is None:
             continue
-        if "retrieve" not in name:
+        if "retrieve" not in name and "download" not in name:
             change(file)
         back.unlink(missing_ok=True)
         os.sync()
-        before = spent_s(), used_s([endpoint]), used_s(node.pid for node in nodes)
+        before = spent_s(), used_s([gateway]), used_s(node.pid for node in nodes)
         started = time.perf_counter()
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL, env=environment)
         wall_s, client_s = time.perf_counter() - started, spent_s() - before[0]
-        time.sleep(LATER_S)
-        endpoint_s, nodes_s = used_s([endpoint]) - before[1], used_s(node.pid for node in nodes) - before[2]
-        TIMES[name].append((wall_s, client_s, endpoint_s, nodes_s))
+        time.sleep(SETTLE_S)
+        gateway_s, nodes_s = used_s([gateway]) - before[1], used_s(node.pid for node in nodes) - before[2]
+        TIMES[name].append((wall_s, client_s, gateway_s, nodes_s))
         if back.exists():
             subprocess.run(["cmp", file, back], check=True)
 
@@ -92,8 +95,8 @@ TIMES: dict[str, list[tuple[float, ...]]] = defaultdict(list)
 
 
 def table(mib: int) -> str:
-    """Markdown: medians over the rounds."""
-    lines = ["| | speed | processor time: client | endpoint | nodes | all |", "|---|---|---|---|---|---|"]
+    """Return a Markdown table of the medians over all rounds."""
+    lines = ["| | speed | CPU time: client | gateway | nodes | total |", "|---|---|---|---|---|---|"]
     for name, times in TIMES.items():
         wall_s, *parts = (statistics.median(column) for column in zip(*times, strict=True))
         seconds = " | ".join(f"{part:.1f} s" for part in (*parts, sum(parts)))
@@ -102,7 +105,7 @@ def table(mib: int) -> str:
 
 
 def all_rounds(folder: Path, nodes: Sequence[LocalNode], mib: int, rounds: int) -> None:
-    """Start the endpoint, and stop it after the last round."""
+    """Start the S3 gateway, run all rounds with a file of `mib` MiB, and stop the gateway."""
     control = ("--control", nodes[0].control)
     command = (*PROGRAM, "serve", "s3", "--listen", "127.0.0.1:0", *control)
     with subprocess.Popen(command, stdout=subprocess.PIPE) as serving:
@@ -118,7 +121,7 @@ def all_rounds(folder: Path, nodes: Sequence[LocalNode], mib: int, rounds: int) 
 
 
 def small(folder: Path, nodes: Sequence[LocalNode], seconds: float, rounds: int, size: int) -> None:
-    """Start the endpoint, and a SeaweedFS beside it, and measure small objects."""
+    """Start the S3 gateway, and SeaweedFS if it is installed, and run the small-object benchmark against both."""
     control = ("--control", nodes[0].control)
     command = (*PROGRAM, "serve", "s3", "--listen", "127.0.0.1:0", *control)
     with subprocess.Popen(command, stdout=subprocess.PIPE) as serving:
@@ -147,10 +150,9 @@ async def measure(work: Callable[[Path, Sequence[LocalNode]], None]) -> None:
 
 
 def main() -> None:
-    """`python -m bench.endpoint [MIB [ROUNDS]]`, or `small [SECONDS [ROUNDS [BYTES]]]`"""
     if sys.argv[1:2] == ["small"]:
-        said = sys.argv[2:5]
-        seconds, turns, size = (*map(float, said), *(5.0, 3, 1024)[len(said) :])
+        arguments = sys.argv[2:5]
+        seconds, turns, size = (*map(float, arguments), *(5.0, 3, 1024)[len(arguments) :])
         asyncio.run(measure(lambda folder, nodes: small(folder, nodes, seconds, int(turns), int(size))))
         return
     given = [int(word) for word in sys.argv[1:3]]

@@ -1,4 +1,4 @@
-"""One line of a report."""
+"""Format a measured value as a line of a benchmark report, and read the memory use of a process."""
 
 from __future__ import annotations
 
@@ -9,24 +9,28 @@ from pathlib import Path
 
 @dataclass(frozen=True)
 class Figure:
-    """One line of the report. `most`: the target; 0: there is none. `cpu_ms`: what it took of the processor's time."""
+    """A measured value, which prints as one line of a report.
+
+    `target` is the highest acceptable value, or 0 if there is none. `cpu_ms` is the CPU time used, or 0 if not
+    measured.
+    """
 
     name: str
     value: float
     unit: str = "ms"
-    most: float = 0.0
+    target: float = 0.0
     cpu_ms: float = 0.0
 
     def __str__(self) -> str:
         line = f"{self.name:<52} {self.value:8.1f} {self.unit:<6}"
-        line += f" (processor {self.cpu_ms:6.1f} ms)" if self.cpu_ms else " " * 22
-        if self.most:
-            line += f" target {self.most:g}, {'met' if self.value <= self.most else 'MISSED'}"
+        line += f" (CPU {self.cpu_ms:6.1f} ms)" if self.cpu_ms else " " * 16
+        if self.target:
+            line += f" target {self.target:g}, {'met' if self.value <= self.target else 'MISSED'}"
         return line.rstrip()
 
 
 def resident_mib(process: int | str = "self") -> float:
-    """The memory that a process has now (Linux)."""
+    """Return the current resident memory of a process in MiB. Linux only."""
     found = re.search(r"VmRSS:\s+(\d+)", Path(f"/proc/{process}/status").read_text())
     assert found is not None
     return int(found[1]) / 1024

@@ -1,8 +1,10 @@
-"""Storing small files into a cluster that has a million keys, beside a new cluster.
+"""Benchmark uploads of small files to a cluster with a million keys, compared with a new cluster.
 
-`python -m bench.growth [KEYS [FILES [ROUNDS]]]`, by default 1000000, 10000 and 5. Three local nodes each, in turn. The
-keys are written into the logs of stopped nodes as small stores, which the nodes apply at their next start: storing them
-would take three times as long. Linux only: it reads /proc.
+    python -m bench.growth [KEYS [FILES [ROUNDS]]]     defaults: 1000000, 10000, 5
+
+Each cluster has three local nodes, and the two are measured alternately. The existing keys are appended directly to the
+logs of the stopped nodes, which apply them at their next start; uploading them would take three times as long. Linux
+only, since it reads /proc.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ from dfs_core.model.raft_types import COMMAND, LogEntry
 DEFAULTS = (1_000_000, 10_000, 5)
 BASE_PORTS = {"new": 21_000, "full": 21_010}
 FILE_BYTES = 200
-BATCH = 256  # small stores in one entry, as a busy leader gathers them
+BATCH = 256  # commits per log entry, as a busy leader batches them
 
 
 def entry(index: int, commands: Sequence[AnyCommand], term: int) -> LogEntry:
@@ -37,7 +39,7 @@ def entry(index: int, commands: Sequence[AnyCommand], term: int) -> LogEntry:
 
 
 def commit(key: str) -> Commit:
-    """A small file, sealed in its head."""
+    """Return a commit of a small file. Random bytes stand in for the manifest head, which holds the content inline."""
     version_id, content = new_upload_id(), os.urandom(32)
     head = os.urandom(FILE_BYTES + 200)
     return Commit(version_id, version_id, key, FILE_BYTES, 1, 0o644, content, head, [], 0, 0, bytes(32), 1)
@@ -72,12 +74,14 @@ async def wait_applied(node: LocalNode, keys: int) -> None:
                 if (await client.status()).keys >= keys:
                     return
         except DfsError:
-            pass  # it is busy
+            pass  # the node is busy applying the log
         await asyncio.sleep(1)
 
 
 async def wait_idle(nodes: Sequence[LocalNode]) -> None:
-    """Wait for the first snapshot of the new keys, which nodes make in the background."""
+    """Wait until the nodes have used almost no CPU for ten seconds, which means that their background snapshot is
+    done.
+    """
     pids, quiet = [node.pid for node in nodes], 0
     while quiet < 5:
         before = used_s(pids)
@@ -110,9 +114,9 @@ async def measure(keys: int, files: int, rounds: int) -> None:
                     await asyncio.to_thread(bench.run, "store", 0, "store", "-r", small, "--prefix", f"round-{number}")
                 shutil.rmtree(small)
             print(
-                f"Storing {files:,} files of {FILE_BYTES} bytes: medians of {rounds} rounds, {os.cpu_count()} cores\n"
+                f"Upload of {files:,} files of {FILE_BYTES} bytes: medians of {rounds} rounds, {os.cpu_count()} cores\n"
             )
-            print("| | wall time | processor time, command | nodes |\n|---|---|---|---|")
+            print("| | wall time | CPU time: command | nodes |\n|---|---|---|---|")
             for title, bench in (("new cluster", benches["new"]), (f"with {keys:,} keys", benches["full"])):
                 wall_s, command_s, nodes_s = (
                     statistics.median(getattr(step, field) for step in bench.steps["store"])
@@ -125,7 +129,6 @@ async def measure(keys: int, files: int, rounds: int) -> None:
 
 
 def main() -> None:
-    """`python -m bench.growth [KEYS [FILES [ROUNDS]]]`"""
     given = [int(word) for word in sys.argv[1:4]]
     keys, files, rounds = (*given, *DEFAULTS[len(given) :])
     asyncio.run(measure(keys, files, rounds))

@@ -1,10 +1,12 @@
-"""The same workloads as `bench.homes` on real machines in three homes, beside rsync and Syncthing.
+"""Benchmark uploads between three sites with real processes and a shaped network, compared with rsync and Syncthing.
 
     sudo python -m bench.homes_lab [ROUNDS]
 
-Each home is a network namespace whose line of 20 Mbit/s delays packets by 10 ms each way. Needs Linux, iproute2,
-vde-switch, vde-wirefilter, rsync and Syncthing 2. rsync copies to one other home. Syncthing shares a folder between all
-three and is done when one other home has everything, which is also when dfs answers.
+The workloads are like those of `bench.homes`. Each site ("home") is a network namespace whose uplink has 20 Mbit/s and
+delays packets by 10 ms in each direction. Needs Linux, iproute2, vde-switch, vde-wirefilter, rsync and Syncthing 2.
+
+rsync copies to one other site. Syncthing shares a folder among all three, and counts as done when one other site has
+all files. That is also the point at which dfs confirms an upload.
 """
 
 from __future__ import annotations
@@ -22,24 +24,24 @@ from pathlib import Path
 from statistics import median
 from xml.etree import ElementTree
 
-BYTES_S, ONE_WAY_MS = 2_500_000, 10  # a packet passes two lines
+BYTES_S, ONE_WAY_MS = 2_500_000, 10  # a packet passes two uplinks
 WORKLOADS = {"500 files of 10 KB": (500, 10_000), "5,000 files of 1 KB": (5000, 1000), "20 MB": (1, 20_000_000)}
 HOMES = (1, 2, 3)
 DONE_WITHIN_S = 300.0
 
 
 class Lab:
-    """Three namespaces behind a router. Everything in `folder` is seen by all of them."""
+    """Three sites (1 to 3) and a router (0), each a network namespace. All of them share the directory `folder`."""
 
     def __init__(self, folder: Path) -> None:
         self.folder, self._name, self._running = folder, f"dfslab{os.getpid()}", list[subprocess.Popen[bytes]]()
         _run("ip", "netns", "add", self._name)
         self.on(0, "sysctl", "-qw", "net.ipv4.ip_forward=1")
         for home in HOMES:
-            self._lay(home)
+            self._add_site(home)
 
-    def _lay(self, home: int) -> None:
-        """A line: veth, bridge and tap, a wire filter, another tap."""
+    def _add_site(self, home: int) -> None:
+        """Create a site's namespace and its shaped uplink: a veth pair, a bridge, a tap, wirefilter and another tap."""
         space, socket = f"{self._name}-{home}", str(self.folder / f"wire{home}")
         _run("ip", "netns", "add", space)
         _run("ip", "link", "add", f"h{home}", "netns", self._name, "type", "veth", "peer", "eth0", "netns", space)
@@ -68,15 +70,15 @@ class Lab:
         return ["ip", "netns", "exec", space, "env", *own, *map(str, command)]
 
     def on(self, home: int, *command: str | Path) -> str:
-        """What a command prints in a home."""
+        """Run a command at a site and return its output. Exits the benchmark if the command fails."""
         return _run(*self._command(home, command))
 
     def works(self, home: int, *command: str | Path) -> bool:
-        """Whether a command succeeds in a home."""
+        """Run a command at a site and return whether it succeeded."""
         return subprocess.run(self._command(home, command), capture_output=True, check=False).returncode == 0
 
     def start(self, home: int, *command: str | Path) -> None:
-        """Have a program run until the end."""
+        """Start a program at a site in the background. It runs until `close`."""
         with (self.folder / "programs.log").open("ab") as log:
             process = subprocess.Popen(
                 self._command(home, command), stdin=subprocess.PIPE, stdout=log, stderr=log, start_new_session=True
@@ -84,7 +86,7 @@ class Lab:
         self._running.append(process)
 
     def close(self) -> None:
-        """End the programs and delete the namespaces."""
+        """Kill all processes in the namespaces, and delete the namespaces."""
         spaces = [f"{self._name}-{home}" if home else self._name for home in (*HOMES, 0)]
         for space in spaces:  # some programs leave their process group
             for number in _run("ip", "netns", "pids", space).split():
@@ -107,12 +109,12 @@ def _until(holds: Callable[[], bool]) -> None:
     end = time.monotonic() + DONE_WITHIN_S
     while not holds():
         if time.monotonic() > end:
-            sys.exit("it does not come to its end")
+            sys.exit(f"timed out after {DONE_WITHIN_S:.0f} s")
         time.sleep(0.02)
 
 
 def rsync(lab: Lab) -> Callable[[Path], None]:
-    """rsync to the daemon of another home."""
+    """Start an rsync daemon at site 2. Return a function that copies a directory to it from site 1."""
     target = lab.folder / "rsync"
     target.mkdir()
     config = lab.folder / "rsyncd.conf"
@@ -126,9 +128,12 @@ def rsync(lab: Lab) -> Callable[[Path], None]:
 
 
 def syncthing(lab: Lab) -> Callable[[Path], None]:
-    """A folder that three devices share."""
+    """Start Syncthing at all sites with one shared folder.
+
+    Return a function that copies a directory into the folder at site 1 and waits until another site has its files.
+    """
     homes = {home: lab.folder / f"syncthing{home}" for home in HOMES}
-    ask = (sys.executable, "-c", ASK)
+    rest = (sys.executable, "-c", REST_CLIENT)
     ids = {}
     for home, place in homes.items():
         lab.on(home, "syncthing", "generate", f"--home={place}", "--no-port-probing")
@@ -142,8 +147,11 @@ def syncthing(lab: Lab) -> Callable[[Path], None]:
         for old in [*root.findall("device"), *root.findall("folder")]:
             root.remove(old)
         for name, value in {**options, **dict.fromkeys(off, "false")}.items():
-            _only(root, f"options/{name}").text = value
-        _only(root, "gui/address").text, _only(root, "gui/apikey").text = "127.0.0.1:8384", "bench"
+            _replace_element(root, f"options/{name}").text = value
+        _replace_element(root, "gui/address").text, _replace_element(root, "gui/apikey").text = (
+            "127.0.0.1:8384",
+            "bench",
+        )
         folder = ElementTree.SubElement(root, "folder", id="shared", path=str(place / "shared"), type="sendreceive")
         for other, device in ids.items():
             ElementTree.SubElement(folder, "device", id=device)
@@ -151,13 +159,13 @@ def syncthing(lab: Lab) -> Callable[[Path], None]:
             ElementTree.SubElement(address, "address").text = f"tcp://10.77.{other}.2:22000"
         tree.write(place / "config.xml")
         lab.start(home, "syncthing", "serve", f"--home={place}", "--no-browser", "--no-restart", "--no-upgrade")
-        while not lab.on(home, *ask, "GET", "system/ping").strip():  # after three failures the others dial no more
+        while not lab.on(home, *rest, "GET", "system/ping").strip():  # peers stop dialling after three failures
             time.sleep(0.1)
-    _until(lambda: lab.on(1, *ask, "GET", "system/connections").count('"connected": true') == 2)
+    _until(lambda: lab.on(1, *rest, "GET", "system/connections").count('"connected": true') == 2)
 
     def send(source: Path) -> None:
         shutil.copytree(source, homes[1] / "shared" / source.name)
-        lab.on(1, *ask, "POST", "db/scan?folder=shared")
+        lab.on(1, *rest, "POST", "db/scan?folder=shared")
         there = [homes[home] / "shared" / source.name for home in (2, 3)]
         count = len(list(source.iterdir()))
         _until(lambda: any(len(list(place.glob("f*"))) == count for place in there))
@@ -165,7 +173,7 @@ def syncthing(lab: Lab) -> Callable[[Path], None]:
     return send
 
 
-ASK = """
+REST_CLIENT = """
 import sys, urllib.request
 url, key = "http://127.0.0.1:8384/rest/" + sys.argv[2], {"X-API-Key": "bench"}
 try: print(urllib.request.urlopen(urllib.request.Request(url, method=sys.argv[1], headers=key)).read().decode())
@@ -173,8 +181,8 @@ except OSError: pass
 """
 
 
-def _only(root: ElementTree.Element, path: str) -> ElementTree.Element:
-    """The one element of this path; others of its name are removed."""
+def _replace_element(root: ElementTree.Element, path: str) -> ElementTree.Element:
+    """Replace all elements at `path` ("parent/name") with one new, empty element, and return it."""
     parent, name = path.split("/")
     place = root.find(parent)
     assert place is not None
@@ -184,7 +192,7 @@ def _only(root: ElementTree.Element, path: str) -> ElementTree.Element:
 
 
 def dfs(lab: Lab) -> Callable[[Path], None]:
-    """Three full nodes."""
+    """Create a cluster with a full node at each site. Return a function that uploads a directory from site 1."""
     command = (sys.executable, "-m", "dfs_core")
     lab.on(1, *command, "init", "--listen", "10.77.1.2:7420", "--name", "one", "--capacity", "5G")
     for home in HOMES:
@@ -195,7 +203,7 @@ def dfs(lab: Lab) -> Callable[[Path], None]:
         lab.start(home, *command, "node")
         while not lab.works(home, *command, "status"):
             time.sleep(0.1)
-    time.sleep(20)  # distances are learned from pings
+    time.sleep(20)  # the nodes learn their latencies from pings
 
     def send(source: Path) -> None:
         lab.on(1, *command, "store", "-r", source, "--key", source.name)
@@ -204,13 +212,12 @@ def dfs(lab: Lab) -> Callable[[Path], None]:
 
 
 def main() -> None:
-    """`python -m bench.homes_lab`"""
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 3
     with tempfile.TemporaryDirectory(prefix="dfs-lab-") as name:
         lab = Lab(Path(name))
         try:
             programs = {"rsync": rsync(lab), "Syncthing": syncthing(lab), "dfs": dfs(lab)}
-            print(f"{'seconds':<22}{'line':>8}" + "".join(f"{program:>12}" for program in programs), flush=True)
+            print(f"{'seconds':<22}{'link':>8}" + "".join(f"{program:>12}" for program in programs), flush=True)
             for what, (count, size) in WORKLOADS.items():
                 took: dict[str, list[float]] = {program: [] for program in programs}
                 for number in range(rounds):
@@ -222,7 +229,7 @@ def main() -> None:
                         began = time.monotonic()
                         send(source)
                         took[program].append(time.monotonic() - began)
-                        time.sleep(2 * count * size / BYTES_S + 2)  # the other copies are on their way
+                        time.sleep(2 * count * size / BYTES_S + 2)  # let the remaining copies arrive
                 line_s = count * size / BYTES_S
                 print(
                     f"{what:<22}{line_s:>8.1f}" + "".join(f"{median(each):>12.1f}" for each in took.values()),

@@ -1,10 +1,10 @@
-"""How much an idle cluster talks: messages and bytes a second and node, for clusters of 3, 10, 30 and 100 nodes.
+"""Measure the traffic of an idle cluster: messages and bytes per second and node, for several cluster sizes.
 
-    python -m bench.idle_traffic [3 10 30 100]
+    python -m bench.idle_traffic [NODES ...]     defaults: 3 10 30 100
 
-Whole nodes in virtual time (`tests.simulation.cluster`), with the time constants of real ones. What is counted is
-every message that a connection was given to send, every ping and pong, and all bytes that went out, over a minute of
-virtual time after the last node had joined. TLS adds about 22 bytes a record, TCP/IP its headers.
+Complete nodes run in virtual time (`tests.simulation.cluster`) with their default timeouts. All messages, pings, pongs
+and bytes sent are counted for one virtual minute, after the last node has joined and the cluster has settled. On a real
+network, TLS adds about 22 bytes per record, and TCP/IP adds its headers.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ bytes_out = 0
 
 
 def count() -> None:
-    """From now on every message and every byte is counted."""
+    """Patch the transport so that every message, ping, pong and byte sent is counted from now on."""
     encode, write, encode_frame = Connection._encode, Pipe.write, protocol.encode_frame
 
     def counting_encode(self: Connection, message: msgspec.Struct) -> bytes:
@@ -56,8 +56,8 @@ def count() -> None:
 
 
 def measure(nodes: int) -> str:
-    """One row."""
-    with tempfile.TemporaryDirectory(prefix="dfs-chatter-") as folder:
+    """Simulate an idle cluster of `nodes` nodes, and return its row of the report."""
+    with tempfile.TemporaryDirectory(prefix="dfs-idle-") as folder:
 
         async def work() -> None:
             global bytes_out
@@ -84,7 +84,7 @@ def measure(nodes: int) -> str:
 def main() -> None:
     logging.disable()
     count()
-    print(f"{'nodes':>5} {'messages/s a node':>18} {'pings, pongs/s':>14} {'KiB/s a node':>16}   most often")
+    print(f"{'nodes':>5} {'messages/s/node':>18} {'pings, pongs/s':>14} {'KiB/s/node':>16}   most frequent")
     for nodes in [int(text) for text in sys.argv[1:]] or [3, 10, 30, 100]:
         print(measure(nodes), flush=True)
 

@@ -1,7 +1,8 @@
-"""How quick the dashboard answers a key with a hundred thousand keys in its list: from the key to the written picture.
+"""Measure the dashboard's latency from a key press to the screen update, with 100,000 keys in its list.
 
-A key comes in as the terminal's driver hands it over, so that it passes all that a key passes; the time ends when the
-picture was made into text with its escape sequences and handed to the terminal. What is waited for in between counts.
+A key press is posted to the app as the terminal driver would post it, so it takes the normal path. The time ends when
+the update has been rendered to text with escape sequences and written to the driver, and includes any waiting in
+between. `bench.dashboard` runs this module as its last part.
 """
 
 from __future__ import annotations
@@ -35,42 +36,45 @@ KEYS = 100_000
 EVENTS_PER_S = 5000
 CHARACTERS = {"at": "@", "colon": ":", "slash": "/"}
 TITLES = {name: (key, title) for name, key, title in (*VIEWS, *SIDE_VIEWS)}
-Time = tuple[float, float]  # milliseconds by the clock, and of the processor
+Time = tuple[float, float]  # wall time and CPU time in milliseconds
 
 
 class Terminal(HeadlessDriver):
-    """Takes what is painted as text, like a real one, and says when something came."""
+    """A driver that receives rendered output like a real terminal, and signals when an expected text is written."""
 
     wanted = written = ""
-    came = asyncio.Event()
+    arrived = asyncio.Event()
 
     @property
     def is_headless(self) -> bool:
-        return False  # else the toolkit does not make text of it
+        return False  # otherwise Textual does not render updates to text
 
     def write(self, data: str) -> None:
-        self.written += data  # with all that the terminal shows already
+        self.written += data  # before diffing, so it includes cells that are already on screen
         app = self._app
         assert isinstance(app, DfsApp)
         app.screen_diff.diff(data)
 
     def flush(self) -> None:
         if self.wanted in self.written:
-            self.came.set()
+            self.arrived.set()
 
     async def time(self, act: Callable[[], object], wanted: str = "") -> Time:
-        """From `act` until `wanted` is written. On a machine that others use as well the processor's time says more."""
+        """Call `act`, and return the wall time and CPU time until `wanted` is written.
+
+        On a shared machine, the CPU time is the more reliable figure.
+        """
         self.wanted, self.written = wanted, ""
-        self.came.clear()
+        self.arrived.clear()
         started, before = time.perf_counter(), time.process_time()
         act()
         async with asyncio.timeout(30):
-            await self.came.wait()
+            await self.arrived.wait()
         return 1000 * (time.perf_counter() - started), 1000 * (time.process_time() - before)
 
 
 class Bench:
-    """The app, its terminal, and somebody at its keys."""
+    """Press keys in a running dashboard and time its responses."""
 
     def __init__(self, app: DfsApp, pilot: Pilot[None], rounds: int) -> None:
         assert isinstance(app._driver, Terminal)
@@ -80,15 +84,15 @@ class Bench:
         character = CHARACTERS.get(key, key if len(key) == 1 else None)
         self.app.post_message(events.Key(key, character))
 
-    async def median(self, name: str, most: float, step: Callable[[int], object], wanted: str = "") -> Figure:
+    async def median(self, name: str, target: float, step: Callable[[int], object], wanted: str = "") -> Figure:
         times = []
         for number in range(self.rounds):
             await self.pilot.pause(0.1)
             times.append(await self.terminal.time(lambda n=number: step(n), wanted))  # type: ignore[misc]
-        return _figure(name, times, most)
+        return _figure(name, times, target)
 
     async def views(self) -> list[Figure]:
-        """To each view and back: for the first time, and again."""
+        """Time the switch to each view. The first switch to a view is reported separately from the later ones."""
         first: list[Time] = []
         found = []
         for view in VIEW_NAMES:
@@ -130,7 +134,7 @@ class Bench:
         return _figure("filter keystroke on 100,000 keys", times, 30)
 
     async def under_load(self) -> list[Figure]:
-        """A key press while five thousand events a second come in: the 95th percentile, and what it costs."""
+        """Time key presses while 5,000 events arrive per second. Return the 95th percentile and the median."""
         going = True
 
         async def flood() -> None:
@@ -151,13 +155,13 @@ class Bench:
         wall, cpu = ([each[kind] for each in times] for kind in (0, 1))
         worst = [statistics.quantiles(each, n=20)[18] for each in (wall, cpu)]
         return [
-            Figure(f"key to painted, p95, {EVENTS_PER_S} events/s", worst[0], most=30, cpu_ms=worst[1]),
+            Figure(f"key to painted, p95, {EVENTS_PER_S} events/s", worst[0], target=30, cpu_ms=worst[1]),
             _figure("  median", times, 0),
         ]
 
 
 async def measured(rounds: int) -> list[Figure]:
-    """What the app takes with a hundred thousand keys."""
+    """Start the dashboard, load 100,000 keys, and run all measurements."""
     os.environ.pop("NO_COLOR", "")
     os.environ |= {"TERM": "xterm-256color", "COLORTERM": "truecolor"}
     clock = SystemClock()
@@ -172,15 +176,15 @@ async def measured(rounds: int) -> list[Figure]:
         found.append(Figure("memory with 100,000 keys", resident_mib(), "MiB", 60))
         await bench.terminal.time(lambda: bench.press("4"))
         found.append(await bench.filter())
-        # By what the menu does when a column is chosen: the menu itself would take the keys that are pressed below.
-        found.append(await bench.median("sort 100,000 keys", 0, lambda n: arrange(app, COLUMNS[1 + n % 2])))
+        # Call what the sort menu calls: the menu itself would swallow the key presses below.
+        found.append(await bench.median("sort 100,000 keys", 0, lambda n: sort_keys(app, COLUMNS[1 + n % 2])))
         app.bridge.keys.set_order(Order(), 0.0)
         app.bridge.folders.flat = False
         app.draw()
         await pilot.pause(0.3)
         found += await bench.under_load()
         found += await bench.bar()
-        found.append(Figure("memory after all this", resident_mib(), "MiB"))
+        found.append(Figure("memory at the end", resident_mib(), "MiB"))
     return found
 
 
@@ -189,7 +193,7 @@ def _entry(number: int, version: int) -> KeyEntry:
 
 
 def loading(bridge: Bridge) -> list[Figure]:
-    """A hundred thousand keys, a thousand at a time, as a node lists them."""
+    """Time the loading of 100,000 keys in pages of 1,000, as a node lists them."""
     times = []
     for start in range(0, KEYS, 1000):
         page = tuple(_entry(number, number + 1) for number in range(start, start + 1000))
@@ -198,18 +202,18 @@ def loading(bridge: Bridge) -> list[Figure]:
         bridge.pump()
         times.append(1000 * (time.perf_counter() - started))
     return [
-        Figure("100,000 keys into the list", sum(times), most=150),
-        Figure("  of that, the longest the screen has to wait", max(times), most=16),
+        Figure("100,000 keys into the list", sum(times), target=150),
+        Figure("  longest time that the screen was blocked", max(times), target=16),
     ]
 
 
-def _figure(name: str, times: list[Time], most: float) -> Figure:
+def _figure(name: str, times: list[Time], target: float) -> Figure:
     wall, cpu = (statistics.median(each[kind] for each in times) for kind in (0, 1))
-    return Figure(name, wall, most=most, cpu_ms=cpu)
+    return Figure(name, wall, target=target, cpu_ms=cpu)
 
 
-def arrange(app: DfsApp, column: str) -> None:
-    """The list of all keys by this column, drawn."""
+def sort_keys(app: DfsApp, column: str) -> None:
+    """Sort the flat list of all keys by `column`, and redraw."""
     app.bridge.folders.flat = True
     app.bridge.keys.set_order(Order(column), app.bridge.wall())
     app.draw()

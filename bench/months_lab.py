@@ -1,23 +1,24 @@
-"""Three machines share five folders for a month: dfs and Syncthing live through the same events at the same time.
+"""A soak test of folder sync: three machines share five folders for a month of short days, with dfs and Syncthing.
 
     sudo python -m bench.months_lab SEED [--days 30] [--day SECONDS] [--programs dfs syncthing]
 
-Needs what `bench.homes_lab` needs, and git. The lines are the same, and each program has three machines of its own. The
-seed decides what happens, and when. People edit, rename and delete files, with editors that save in place or by
-renaming, take photographs, and commit to a git repository. Machines are restarted, lose their power, sleep, are offline
-for a day, have a full disk (the laptop's is small), and get another address. Only the days are short: all timeouts of
-the programs are as installed.
+It needs the same tools as `bench.homes_lab`, plus git, and uses the same uplinks. Each program has its own three
+machines, and both get the same events at the same time. The seed determines the events. Users edit, rename and delete
+files, with editors that save in place or by renaming; they also take photographs and commit to a git repository.
+Machines restart, lose power, sleep, go offline for a day, fill their disk (the laptop's is small), and change their
+address. Only the days are shortened: the programs keep their default timeouts.
 
-Each content is written once, so it is known afterwards which ones somebody has replaced or deleted. In the end:
+Every written content is unique and has a token, so the test knows which contents a user replaced or deleted. At the
+end:
 
 - all machines must have the same files;
-- everything that nobody replaced or deleted must be there, once: a file that was changed on two machines is one
-  conflict, and a version that somebody had replaced is a wrong one;
-- the repository must be whole, with all commits;
+- every content that no user replaced or deleted must exist exactly once: a file changed on two machines gives one
+  conflict copy, and a conflict copy of a replaced version is a false conflict;
+- the git repository must be intact, with all commits;
 - `dfs-core folder list` must show each conflict once.
 
-A change has arrived when another machine's disk has it. The time begins when both machines are on and connected;
-changes that had to wait for that are counted apart. Traffic is what the machines send.
+The latency of a change ends when another machine has it on disk, and starts once both machines are on and connected.
+Changes that had to wait for a machine are reported separately. Traffic is the number of bytes that the machines send.
 """
 
 from __future__ import annotations
@@ -63,13 +64,20 @@ Desktop/draft.txt, Desktop/new folder/list.txt, Desktop/new folder/old/b.txt
 )
 COMMON_FOLDERS = ("Documents/trip", "Documents/taxes", "Desktop/new folder")
 CHANGES_A_DAY = 24
-COPIES = (".conflict-", ".sync-conflict-")  # in names
-PARTIAL = (".dfs-", ".syncthing.", "~syncthing~", ".stfolder")  # begin the names of the programs' own files
+CONFLICT_MARKS = (".conflict-", ".sync-conflict-")  # parts of the names of conflict copies
+INTERNAL_PREFIXES = (
+    ".dfs-",
+    ".syncthing.",
+    "~syncthing~",
+    ".stfolder",
+)  # name prefixes of the programs' internal files
 SETTLED_WITHIN_S = 900.0
 
 
 class Event(NamedTuple):
-    """What happens at a machine, `at` so many days after the beginning."""
+    """An event on one machine. `at` is in days since the start, and `what` names the method of `Month` that performs
+    it.
+    """
 
     at: float
     home: int
@@ -78,19 +86,19 @@ class Event(NamedTuple):
     other: str = ""
 
 
-OUTAGES = {  # what begins, what ends it, after how many days, and where
+OUTAGES = {  # event: (the event that ends it, its duration in days, the machines that it can affect)
     "shut_down": ("start", 0.08, HOMES),
     "cut_power": ("start", 0.08, HOMES),
     "sleep": ("wake", 0.4, HOMES),
     "disconnect": ("connect", 1.0, HOMES),
     "fill_disk": ("free_disk", 0.5, (LAPTOP,)),
     "move": ("", 0.0, (ATTIC,)),
-    "collide": ("", 0.0, HOMES),  # two people save the same file at the same time
+    "collide": ("", 0.0, HOMES),  # two users save the same file at the same time
 }
 
 
 def plan(seed: int, days: int) -> list[Event]:
-    """The month of this seed."""
+    """Return the events that this seed generates for `days` days, in time order."""
     random, events, deck = Random(seed), list[Event](), list[str]()
     free_at = dict.fromkeys(HOMES, 0.0)
 
@@ -134,7 +142,7 @@ def plan(seed: int, days: int) -> list[Event]:
 
 
 class Machines(Lab):
-    """The machines of one program, which can be switched off, sleep, or be moved."""
+    """The three machines of one program. They can be switched off, suspended, disconnected or given a new address."""
 
     def __init__(self, folder: Path) -> None:
         for home in HOMES:
@@ -148,31 +156,33 @@ class Machines(Lab):
         self._moves = 0
 
     def boot(self, home: int, *command: str | Path) -> None:
-        """Start a program as with the machine. Its log does not need the machine's disk."""
+        """Start a program under the machine's host name. Its log is kept outside the machine's disk, which may be
+        full.
+        """
         log = self.folder / f"{NAMES[home]}.log"
         script = 'hostname "$0"; log=$1; shift; exec "$@" >>"$log" 2>&1'
         self.start(home, "unshare", "--uts", "sh", "-c", script, NAMES[home], log, *command)
 
     def signal(self, home: int, number: int) -> None:
-        """Send it to all programs of a machine."""
+        """Send a signal to all processes of a machine."""
         found = subprocess.run(["ip", "netns", "pids", f"{self._name}-{home}"], capture_output=True, check=True)
         for process in found.stdout.split():
             with suppress(ProcessLookupError):
                 os.kill(int(process), number)
 
     def connect(self, home: int, *, on: bool) -> None:
-        """The line of a home. The machine itself sees no difference."""
+        """Connect or disconnect a machine's uplink at the router. The machine's own interface stays up."""
         self.on(0, "ip", "link", "set", f"b{home}", "up" if on else "down")
 
     def move(self, home: int) -> None:
-        """Give a machine another address."""
+        """Give a machine a new IP address."""
         self._moves += 1
         self.on(home, "ip", "addr", "flush", "dev", "eth0")
         self.on(home, "ip", "addr", "add", f"10.77.{home}.{2 + self._moves % 200}/24", "dev", "eth0")
         self.on(home, "ip", "route", "add", "default", "via", f"10.77.{home}.1")
 
     def sent(self) -> int:
-        """Bytes that all machines have sent."""
+        """Return the total number of bytes that the machines have sent."""
         shown = [json.loads(self.on(home, "ip", "-s", "-j", "link", "show", "eth0"))[0] for home in HOMES]
         return sum(one["stats64"]["tx"]["bytes"] for one in shown)
 
@@ -182,7 +192,7 @@ class Machines(Lab):
 
 
 class Program(Protocol):
-    """What keeps the folders of three machines the same. `questions`: what it has asked."""
+    """A program that syncs the folders of three machines. `questions` lists the confirmations that it asked for."""
 
     questions: list[str]
 
@@ -194,7 +204,7 @@ class Program(Protocol):
 
 
 class Dfs:
-    """Three nodes, and a list of folders on each machine."""
+    """dfs under test: a full node and the sync service on each machine."""
 
     command = (sys.executable, "-m", "dfs_core")
 
@@ -223,7 +233,9 @@ class Dfs:
         return [json.loads(line) for line in shown.splitlines()]
 
     def is_done(self) -> bool:
-        """Whether all folders are said to be the same. What is asked is answered: these files were deleted."""
+        """Return whether all folders report that they are in sync. Confirms any mass deletion that a folder waits
+        on.
+        """
         states = [(home, one) for home in HOMES for one in self._states(home)]
         for home, one in states:
             if one["state"] == "waits":
@@ -232,12 +244,15 @@ class Dfs:
         return {one["state"] for _, one in states} == {"same"} and not any(one["problems"] for _, one in states)
 
     def conflicts(self, home: int) -> list[str] | None:
-        """The paths that the machine shows."""
+        """Return the conflict copies that `dfs-core folder list` shows on a machine."""
         return [path for one in self._states(home) for path in one["conflicts"]]
 
 
 class Syncthing:
-    """Three devices without discovery, relays, reports and upgrades. Changes are noticed after 10 s, as installed."""
+    """Syncthing under test: three devices without discovery, relays, usage reports or upgrades.
+
+    It keeps its default delay of 10 s before it acts on a change.
+    """
 
     def __init__(self, lab: Machines) -> None:
         self._lab, ids = lab, {}
@@ -285,17 +300,17 @@ PROGRAMS: dict[str, Callable[[Machines], Program]] = {"dfs": Dfs, "syncthing": S
 
 @dataclass
 class Machine:
-    """What is known of a machine. `back_at`: when it was last on and connected again; inf: it is not."""
+    """The state of one machine. `back_at` is when it last became available again, or inf while it is unavailable."""
 
     home: int
     folder: Path
     back_at: float = 0.0
-    is_used: bool = True  # somebody can work at it
+    is_used: bool = True  # a user can work on it
     is_full: bool = False
 
 
-class Underway(NamedTuple):
-    """A change that another machine should get. `token`: of the new content; empty: the file is deleted."""
+class PendingChange(NamedTuple):
+    """A change that has not reached `target` yet. `token` identifies the new content, and is empty for a deletion."""
 
     name: str
     token: str
@@ -306,10 +321,10 @@ class Underway(NamedTuple):
 
 @dataclass
 class Result:
-    """What is measured. `wrong`: everything that must not be."""
+    """The measurements of one run. `wrong` describes every failed check."""
 
     arrived_s: list[float] = field(default_factory=list)
-    returned_s: list[float] = field(default_factory=list)  # … after a machine was on and connected again
+    returned_s: list[float] = field(default_factory=list)  # latencies of changes that waited for a machine to return
     settled_s: float = 0.0
     sent: int = 0
     written: int = 0  # bytes
@@ -321,15 +336,15 @@ class Result:
 
 
 class Month:
-    """The people at the machines of one program."""
+    """One run with one program: performs the users' actions and the outages, then checks the result."""
 
     def __init__(self, program: str, lab: Machines, seed: int) -> None:
         self._lab, self._seed, self.result = lab, seed, Result()
         self._machines = {home: Machine(home, lab.folder / str(home)) for home in HOMES}
         self._written, self._unwanted, self._moved = set[str](), set[str](), set[str]()
-        self._underway: list[Underway] = []
+        self._pending: list[PendingChange] = []
         self._commits, self._committer = 0, self._machines[1]
-        self._diary = (lab.folder / "diary").open("w", buffering=1)
+        self._event_log = (lab.folder / "diary").open("w", buffering=1)
         for machine in self._machines.values():
             for folder in FOLDERS:
                 (machine.folder / folder).mkdir()
@@ -341,34 +356,36 @@ class Month:
         self.commit(desk)
         self._program = PROGRAMS[program](lab)
         self._settle()
-        self._underway, self.result = [], Result(wrong=self.result.wrong)
+        self._pending, self.result = [], Result(wrong=self.result.wrong)
 
     def live(self, days: int, day_s: float) -> Result:
-        """All events, and what must be so at the end."""
+        """Perform all events with days of `day_s` seconds, wait until the machines are in sync, and check the
+        outcome.
+        """
         result = self.result
         sent, began = self._lab.sent(), time.monotonic()
         for event in plan(self._seed, days):
             while (left := began + event.at * day_s - time.monotonic()) > 0:
-                self._look()
+                self._record_arrivals()
                 time.sleep(min(left, 0.1))
             machine = self._machines[event.home]
-            self._diary.write(f"{time.time():.2f} {event.at:.3f} {NAMES[event.home]} {' '.join(event[2:])}\n")
+            self._event_log.write(f"{time.time():.2f} {event.at:.3f} {NAMES[event.home]} {' '.join(event[2:])}\n")
             if event.what in OUTAGES or event.what in {end for end, _, _ in OUTAGES.values()}:
                 getattr(self, event.what)(machine)
             elif machine.is_used and not (machine.is_full and event.what not in ("delete", "delete_folder")):
                 try:
                     getattr(self, event.what)(machine, *filter(None, event[3:]))
-                except OSError as error:  # a program has just deleted the folder
-                    self._diary.write(f"{error}\n")
+                except OSError as error:  # the sync program has just deleted the directory
+                    self._event_log.write(f"{error}\n")
         ended = time.monotonic()
         self._settle()
         result.settled_s, result.sent = time.monotonic() - ended, self._lab.sent() - sent
-        self._judge()
+        self._check_outcome()
         return result
 
-    # -- what happens to machines
+    # -- outages
 
-    def _returns(self, machine: Machine) -> None:
+    def _mark_available(self, machine: Machine) -> None:
         machine.back_at, machine.is_used = time.monotonic(), True
 
     def shut_down(self, machine: Machine) -> None:
@@ -382,7 +399,7 @@ class Month:
     def start(self, machine: Machine) -> None:
         self._lab.signal(machine.home, signal.SIGKILL)
         self._program.start(machine.home)
-        self._returns(machine)
+        self._mark_available(machine)
 
     def sleep(self, machine: Machine) -> None:
         self._lab.connect(machine.home, on=False)
@@ -392,7 +409,7 @@ class Month:
     def wake(self, machine: Machine) -> None:
         self._lab.connect(machine.home, on=True)
         self._lab.signal(machine.home, signal.SIGCONT)
-        self._returns(machine)
+        self._mark_available(machine)
 
     def disconnect(self, machine: Machine) -> None:
         self._lab.connect(machine.home, on=False)
@@ -400,7 +417,7 @@ class Month:
 
     def connect(self, machine: Machine) -> None:
         self._lab.connect(machine.home, on=True)
-        self._returns(machine)
+        self._mark_available(machine)
 
     def fill_disk(self, machine: Machine) -> None:
         space = os.statvfs(machine.folder)
@@ -414,16 +431,16 @@ class Month:
     def free_disk(self, machine: Machine) -> None:
         (machine.folder / "film").unlink()
         machine.is_full = False
-        self._returns(machine)
+        self._mark_available(machine)
 
     def move(self, machine: Machine) -> None:
         self._lab.move(machine.home)
-        self._returns(machine)
+        self._mark_available(machine)
 
-    # -- what people do
+    # -- user actions
 
     def _new(self, machine: Machine, name: str, size: int = 0) -> Path:
-        """A new content in a file beside `name`."""
+        """Write a new, unique content to a temporary file next to `name`, and return the path of that file."""
         token = f"{self._seed}-{len(self._written)}"
         size = size or Random(token).choice((200, 3000, 40_000))
         path = machine.folder / name
@@ -432,23 +449,23 @@ class Month:
         new.write_bytes(content(token, size))
         self._written.add(token)
         self.result.written += size
-        self._tell(machine, name, token)
+        self._expect(machine, name, token)
         return new
 
-    def _tell(self, machine: Machine, name: str, token: str) -> None:
-        """The others should get this, and nothing else that was on its way there."""
+    def _expect(self, machine: Machine, name: str, token: str) -> None:
+        """Expect this content of `name` on the other machines, in place of any earlier change that is still pending."""
         others = [one for one in self._machines.values() if one is not machine]
         now = time.monotonic()
-        self._underway = [one for one in self._underway if one.name != name]
-        self._underway += [Underway(name, token, machine, other, now) for other in others]
+        self._pending = [one for one in self._pending if one.name != name]
+        self._pending += [PendingChange(name, token, machine, other, now) for other in others]
 
-    def _throw_away(self, path: Path) -> None:
-        """Delete a file that only this person has, and know what was in it."""
+    def _discard(self, path: Path) -> None:
+        """Delete a file that no sync program can replace any more, and record that a user discarded its content."""
         self._unwanted.add(token_of(path))
         path.unlink(missing_ok=True)
 
     def _take(self, path: Path) -> Path | None:
-        """Give a file another name, so that no other version can take its place."""
+        """Rename a file to a backup name, so that no sync program can replace it. Returns None if it does not exist."""
         taken = path.with_name(f"{path.name}~")
         try:
             path.rename(taken)
@@ -460,20 +477,20 @@ class Month:
         new, path = self._new(machine, name), machine.folder / name
         while True:
             if (old := self._take(path)) is not None:
-                self._throw_away(old)
+                self._discard(old)
             if rename_no_replace(new, path):
                 return
 
     def replace(self, machine: Machine, name: str, size: int = 0) -> None:
-        """As most editors: the new file takes the old one's place at once."""
+        """Save a file as most editors do, by atomically replacing it with a new file."""
         new, path = self._new(machine, name, size), machine.folder / name
         while not rename_no_replace(new, path):
-            if exchange(new, path):  # so it is certain what was replaced
-                self._throw_away(new)
+            if exchange(new, path):  # a swap shows exactly which content was replaced
+                self._discard(new)
                 return
 
     def write(self, machine: Machine, name: str) -> None:
-        """In place."""
+        """Overwrite an existing file in place."""
         path = machine.folder / name
         if not path.exists():
             return
@@ -486,15 +503,15 @@ class Month:
                 self._unwanted.add(old)
                 new.unlink()
                 return
-        self._throw_away(new)
+        self._discard(new)
 
     def photograph(self, machine: Machine, name: str) -> None:
         self.replace(machine, name, Random(name).randrange(200_000, 2_000_000))
 
     def delete(self, machine: Machine, name: str) -> None:
         if (taken := self._take(machine.folder / name)) is not None:
-            self._throw_away(taken)
-            self._tell(machine, name, "")
+            self._discard(taken)
+            self._expect(machine, name, "")
 
     def rename(self, machine: Machine, name: str, other: str) -> None:
         old, new = machine.folder / name, machine.folder / other
@@ -507,17 +524,17 @@ class Month:
         self._moved.add(token)
         while not rename_no_replace(taken, new):
             if (older := self._take(new)) is not None:
-                self._throw_away(older)
-        self._tell(machine, name, "")
-        self._tell(machine, other, token)
+                self._discard(older)
+        self._expect(machine, name, "")
+        self._expect(machine, other, token)
 
     def delete_folder(self, machine: Machine, name: str) -> None:
         for folder, _, files in os.walk(machine.folder / name, topdown=False):
             for file in files:
                 path = Path(folder, file)
-                if not file.startswith(PARTIAL):
+                if not file.startswith(INTERNAL_PREFIXES):
                     self.delete(machine, str(path.relative_to(machine.folder)))
-            with suppress(OSError):  # something has just arrived there
+            with suppress(OSError):  # a synced file has just arrived in it
                 Path(folder).rmdir()
 
     def _git(self, machine: Machine, *command: str) -> str:
@@ -530,7 +547,9 @@ class Month:
         return done.stdout if not done.returncode else f"failed: {done.stderr}"
 
     def commit(self, machine: Machine) -> None:
-        """One person works on the repository, and changes the machine only when all of it is there."""
+        """Make a git commit. The single developer moves to `machine` only if it has the current state of the
+        repository.
+        """
         last = self._committer
         if machine is not last and files_in(machine.folder / REPOSITORY) != files_in(last.folder / REPOSITORY):
             machine = last
@@ -543,16 +562,16 @@ class Month:
             path.with_suffix(".new").write_text(f"{self._commits}\n" * 50)
             path.with_suffix(".new").replace(path)
         self._git(machine, "add", "-A")
-        if "failed" in (said := self._git(machine, "commit", "-qm", f"Change {self._commits}")):
-            self.result.wrong.append(f"git on {NAMES[machine.home]}: {said}")
+        if "failed" in (output := self._git(machine, "commit", "-qm", f"Change {self._commits}")):
+            self.result.wrong.append(f"git on {NAMES[machine.home]}: {output}")
         self._commits += 1
 
-    # -- what follows
+    # -- checks
 
-    def _look(self) -> None:
-        """See what has arrived."""
+    def _record_arrivals(self) -> None:
+        """Record the latency of each pending change that has arrived, and stop tracking it."""
         left = []
-        for one in self._underway:
+        for one in self._pending:
             if one.target.back_at == inf or token_of(one.target.folder / one.name) != one.token:
                 left.append(one)
                 continue
@@ -561,25 +580,25 @@ class Month:
             times = self.result.arrived_s if since == one.at else self.result.returned_s
             times.append(time.monotonic() - since)
             if times[-1] > 30:
-                self._diary.write(
+                self._event_log.write(
                     f"{time.time():.2f} {one.name} needed {times[-1]:.0f} s to {NAMES[one.target.home]}\n"
                 )
-        self._underway = left
+        self._pending = left
 
     def _settle(self) -> None:
         """Wait until all machines have the same files."""
         end, equal = time.monotonic() + SETTLED_WITHIN_S, 0
         while equal < 3:
-            self._look()
+            self._record_arrivals()
             is_done = self._program.is_done()
             first, *others = (files_in(machine.folder) for machine in self._machines.values())
             equal = equal + 1 if is_done and all(other == first for other in others) else 0
             if time.monotonic() > end:
-                self.result.wrong.append(f"not the same after {SETTLED_WITHIN_S:.0f} s")
+                self.result.wrong.append(f"not in sync after {SETTLED_WITHIN_S:.0f} s")
                 return
             time.sleep(2)
 
-    def _judge(self) -> None:
+    def _check_outcome(self) -> None:
         result, wrong = self.result, self.result.wrong
         trees = {home: {**files_in(machine.folder, whole=True)} for home, machine in self._machines.items()}
         for home in HOMES[1:]:
@@ -587,28 +606,30 @@ class Month:
             wrong += [f"{name} differs on {NAMES[home]}" for name in sorted({*differ})]
         there = Counter[str]()
         for name, data in trees[1].items():
-            is_copy = any(mark in name for mark in COPIES)
+            is_copy = any(mark in name for mark in CONFLICT_MARKS)
             result.conflicts += is_copy
             if name.startswith("Projects/"):
                 if is_copy:
                     result.wrong_conflicts += 1
-                    wrong.append(f"{name} is a conflict, and only one person works there")
+                    wrong.append(f"{name} is a conflict copy, although only one user edits that folder")
                 continue
             token, _, size = data.partition(b"\n")[0].decode(errors="replace").partition(" ")
             if not size.isdigit() or data != content(token, int(size)):
                 wrong.append(f"{name} is damaged")
             there[token] += 1
             if token not in self._moved and (token in self._unwanted or there[token] > 1):
-                wrong.append(f"{name} has {token}, which was {'twice' if there[token] > 1 else 'replaced or deleted'}")
+                wrong.append(f"{name} has {token}, which {'is a duplicate' if there[token] > 1 else 'was discarded'}")
                 result.wrong_conflicts += is_copy
         lost = self._written - self._unwanted - there.keys()
         result.lost = len(lost)
         wrong += [f"{token} is lost" for token in sorted(lost)]
         for home, machine in self._machines.items():
-            copies = sorted(str(machine.folder / name) for name in trees[home] if any(mark in name for mark in COPIES))
+            copies = sorted(
+                str(machine.folder / name) for name in trees[home] if any(mark in name for mark in CONFLICT_MARKS)
+            )
             shown = self._program.conflicts(home)
             if shown is not None and sorted(shown) != copies:
-                wrong.append(f"{NAMES[home]} has the conflicts {copies}, and shows {sorted(shown)}")
+                wrong.append(f"{NAMES[home]} has the conflict copies {copies}, but lists {sorted(shown)}")
             checks = (self._git(machine, "fsck", "--strict"), self._git(machine, "status", "--porcelain"))
             commits = len(self._git(machine, "log", "--oneline").splitlines())
             if any(checks) or commits != self._commits:
@@ -617,7 +638,9 @@ class Month:
 
 
 def content(token: str, size: int) -> bytes:
-    """What only one file has. Its first line tells how it goes on."""
+    """Return the unique content for `token`. Its first line has the token and size, from which the rest can be
+    verified.
+    """
     return f"{token} {size}\n".encode() + Random(token).randbytes(size)
 
 
@@ -626,7 +649,7 @@ def token_in(line: bytes) -> str:
 
 
 def token_of(path: Path) -> str:
-    """Which content a file has; empty: there is none."""
+    """Return the token of a file's content, or an empty string if the file cannot be read."""
     try:
         with path.open("rb") as file:
             return token_in(file.read(40))
@@ -635,20 +658,23 @@ def token_of(path: Path) -> str:
 
 
 def files_in(place: Path, *, whole: bool = False) -> dict[str, bytes]:
-    """The files in the shared folders, or below a folder in them, with their contents or only the beginnings."""
+    """Return the contents of files by relative path: their first 4 KiB, or everything if `whole` is set.
+
+    `place` is a machine's home directory, of which only the synced folders are read, or a directory inside one.
+    """
     return dict(_read(place, whole=whole))
 
 
 def _read(place: Path, *, whole: bool) -> Iterator[tuple[str, bytes]]:
     tops = [place / name for name in FOLDERS] if (place / FOLDERS[0]).exists() else [place]
     for folder, _, names in (found for top in tops for found in os.walk(top)):
-        for path in (Path(folder, name) for name in names if not name.startswith(PARTIAL)):
+        for path in (Path(folder, name) for name in names if not name.startswith(INTERNAL_PREFIXES)):
             with suppress(FileNotFoundError), path.open("rb") as file:
                 yield str(path.relative_to(place)), file.read() if whole else file.read(4096)
 
 
 def live(program: str, *, seed: int, days: int, day_s: float) -> Result:
-    """The month with one program. What is wrong can be looked into afterwards."""
+    """Run the month with one program. If a check fails, its directory is kept for inspection."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended"))
     folder = Path(tempfile.mkdtemp(prefix=f"dfs-month-{program}-"))
     lab = Machines(folder)
@@ -657,7 +683,7 @@ def live(program: str, *, seed: int, days: int, day_s: float) -> Result:
         result = Month(program, lab, seed).live(days, day_s)
     finally:
         if result is None or result.wrong:
-            print(f"{program}: everything stays in {folder}", flush=True)
+            print(f"{program}: files and logs are kept in {folder}", flush=True)
         lab.close()
         if result is not None and not result.wrong:
             shutil.rmtree(folder)
@@ -665,7 +691,6 @@ def live(program: str, *, seed: int, days: int, day_s: float) -> Result:
 
 
 def main() -> None:
-    """`python -m bench.months_lab`"""
     parser = argparse.ArgumentParser()
     parser.add_argument("seed", type=int)
     parser.add_argument("--days", type=int, default=30)
@@ -677,14 +702,14 @@ def main() -> None:
         results = dict(zip(chosen.programs, pool.map(one, chosen.programs), strict=True))
     for program, result in results.items():
         print(f"\n{program}")
-        for what, times in (("changes arrived", result.arrived_s), ("… after a return", result.returned_s)):
+        for what, times in (("changes arrived", result.arrived_s), ("… after an outage", result.returned_s)):
             late = quantiles(times, n=20)[-1] if len(times) > 1 else inf
             most = max(times, default=inf)
-            print(f"{what}: {len(times)}, median {median(times or [inf]):.1f} s, 95 % {late:.1f} s, all {most:.0f} s")
-        print(f"all machines the same {result.settled_s:.0f} s after the last day")
+            print(f"{what}: {len(times)}, median {median(times or [inf]):.1f} s, p95 {late:.1f} s, max {most:.0f} s")
+        print(f"all machines in sync {result.settled_s:.0f} s after the last day")
         print(f"written {result.written / 1e6:.1f} MB, sent {result.sent / 1e6:.1f} MB")
-        print(f"conflicts {result.conflicts}, wrong ones {result.wrong_conflicts}, lost {result.lost}")
-        print("\n".join([*(f"asked on {question}" for question in result.questions), *result.wrong]) or "all is well")
+        print(f"conflicts {result.conflicts}, false conflicts {result.wrong_conflicts}, lost {result.lost}")
+        print("\n".join([*(f"prompt on {question}" for question in result.questions), *result.wrong]) or "no problems")
     sys.exit(any(result.wrong for result in results.values()))
 
 

@@ -1,10 +1,11 @@
-"""How evenly chunks are placed, and how many copies move when a node comes or goes.
+"""Measure how evenly chunks are placed, and how many copies move when a node joins or leaves.
 
     python -m bench.placement [--chunks 10000000]
 
-For tables of up to 100 nodes of unequal capacity: the worst node's copies ÷ its achievable share, and the copies that
-move ÷ the fewest that could. Ten million placements by the real function take a quarter of an hour for 100 nodes, so
-they are computed by arrays, and compared with the real function for a thousand addresses of every table first.
+For layouts of up to 100 nodes with unequal capacities, it prints the largest deviation of a node from its achievable
+share, and the ratio of moved copies to the minimum possible. The real placement function needs 15 minutes for ten
+million chunks on 100 nodes, so a NumPy version is used. It is first checked against the real function with 1,000
+addresses per layout.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from dfs_core.limits import GIB
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
-from dfs_core.model.placement import _candidates, achievable_shares, holders
+from dfs_core.model.placement import _plan, achievable_shares, holders
 
 COPIES = 3
 BATCH = 250_000
@@ -31,7 +32,10 @@ _S33 = np.uint64(33)
 
 
 def layout(capacities: Sequence[int], revision: int) -> Layout:
-    """Nodes of these many GiB, each a zone of its own; the same place has the same id in every table."""
+    """Return a layout of nodes with these capacities in GiB, each in its own zone.
+
+    A node's id depends only on its index, so it is the same in every layout.
+    """
     nodes = [NodeId(blake3(b"node %d" % n).digest()) for n in range(len(capacities))]
     members = [
         Member(node, b"", "full", "", c * GIB, "joined", (), 1) for node, c in zip(nodes, capacities, strict=True)
@@ -39,17 +43,20 @@ def layout(capacities: Sequence[int], revision: int) -> Layout:
     return Layout(revision, tuple(members), COPIES)
 
 
-class Placed:
-    """Which nodes hold each of a batch of addresses, by arrays."""
+class ArrayPlacement:
+    """A NumPy version of the placement function, for many addresses in one call."""
 
     def __init__(self, made: Layout) -> None:
-        candidates, _ = _candidates(made)
+        candidates = _plan(made).candidates
         self.nodes = [candidate.node for candidate in candidates]
         self._hashed = np.array([candidate.hashed for candidate in candidates], dtype=np.uint64)
         self._rarity = np.array([candidate.rarity / 2**64 for candidate in candidates])
 
     def holders(self, seeds: np.ndarray) -> np.ndarray:
-        """A row of places in `nodes` for each address, in no order."""
+        """Return one row per address with the indexes of its holders in `nodes`, unordered.
+
+        `seeds` has the first 8 bytes of each address as an integer.
+        """
         scores = np.empty((len(seeds), len(self.nodes)))
         for place, (hashed, rarity) in enumerate(zip(self._hashed, self._rarity, strict=True)):
             mixed = seeds ^ hashed
@@ -60,7 +67,7 @@ class Placed:
         return np.argpartition(scores, COPIES - 1, axis=1)[:, :COPIES]
 
     def check(self, made: Layout) -> None:
-        """AssertionError unless the real function agrees."""
+        """Assert that the real placement function chooses the same holders for CHECKED random addresses."""
         random = Random(1)
         addresses = [random.randbytes(32) for _ in range(CHECKED)]
         seeds = np.array([int.from_bytes(address[:8], "big") for address in addresses], dtype=np.uint64)
@@ -69,9 +76,13 @@ class Placed:
 
 
 def measure(capacities: Sequence[int], new: int, chunks: int) -> tuple[float, float, float]:
-    """Worst deviation from the achievable share; copies moved ÷ fewest possible when `new` comes, and when it goes."""
+    """Place `chunks` chunks before and after a node of capacity `new` joins.
+
+    Returns the largest relative deviation of a node from its achievable share, and the ratio of moved copies to the
+    minimum possible, once for the node joining and once for it leaving.
+    """
     before, after = layout(capacities, 1), layout([*capacities, new], 2)
-    one, two = Placed(before), Placed(after)
+    one, two = ArrayPlacement(before), ArrayPlacement(after)
     one.check(before)
     two.check(after)
     order_one = [[m.node for m in before.members].index(node) for node in one.nodes]
@@ -91,7 +102,7 @@ def measure(capacities: Sequence[int], new: int, chunks: int) -> tuple[float, fl
     worst = max(abs(count / chunks / share - 1) for count, share in zip(held, shares, strict=True))
     gains = shares[-1] + sum(max(0.0, s - t) for s, t in zip(shares, then, strict=False))
     losses = sum(max(0.0, t - s) for s, t in zip(shares, then, strict=False))
-    # Each copy that is new in one direction is the one that comes back in the other.
+    # The same number of copies moves when the node leaves as when it joins.
     return worst, moved / chunks / gains, moved / chunks / losses
 
 
@@ -108,13 +119,13 @@ def main() -> None:
         "100, 1 to 40 at random": [random.randint(100, 4000) for _ in range(100)],
         "100, ninety of 1, ten of 10": [100] * 90 + [1000] * 10,
     }
-    print(f"{chunks:,} chunks, {COPIES} copies; one node of mean capacity comes, or goes")
-    print(f"{'nodes':30} {'worst node off its share':>26} {'moved ÷ least, coming':>23} {'going':>8} {'s':>6}")
+    print(f"{chunks:,} chunks, {COPIES} copies; one node of mean capacity joins or leaves")
+    print(f"{'nodes':30} {'worst deviation from share':>26} {'moved ÷ minimum: join':>23} {'leave':>8} {'s':>6}")
     for name, capacities in tables.items():
         began = time.perf_counter()
-        worst, coming, going = measure(capacities, sum(capacities) // len(capacities), chunks)
+        worst, joining, leaving = measure(capacities, sum(capacities) // len(capacities), chunks)
         took = time.perf_counter() - began
-        print(f"{name:30} {worst:>25.2%} {coming:>23.3f} {going:>8.3f} {took:>6.0f}", flush=True)
+        print(f"{name:30} {worst:>25.2%} {joining:>23.3f} {leaving:>8.3f} {took:>6.0f}", flush=True)
 
 
 if __name__ == "__main__":

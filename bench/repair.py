@@ -1,7 +1,9 @@
-"""Many files of 10 KB: memory, space, a node's start, its scrub, and the healing after a node is lost.
+"""Benchmark a cluster with many files of 10 KB: memory, disk space, node startup, scrub, and repair after a node loss.
 
-`python -m bench.repair [FILES ...]`, by default 20000 and 100000: four local nodes for each, so that the others can
-take the lost node's share. What grows with the number of files must grow no faster than it. Linux only.
+    python -m bench.repair [FILES ...]     defaults: 20000 100000
+
+Each run uses four local nodes, so that three remain to take over the lost node's copies. No cost may grow faster than
+linearly with the number of files. Linux only.
 """
 
 from __future__ import annotations
@@ -21,53 +23,53 @@ from dfs_core.client import Client, NodeStatus
 from dfs_core.local import LocalCluster
 
 DEFAULTS = (20_000, 100_000)
-FILE_BYTES, AT_ONCE = 10_000, 20_000
+FILE_BYTES, FILES_PER_UPLOAD = 10_000, 20_000
 BASE_PORT = 21_020
-OUT_S = 3  # a lost node's share is copied after this time
+OUT_S = 3  # a lost node is marked out after this time, which starts the repair
 
 
-async def wait(cluster: LocalCluster, name: str, what: Callable[[NodeStatus], bool]) -> float:
-    """The seconds until the status of a node is so."""
+async def wait(cluster: LocalCluster, name: str, condition: Callable[[NodeStatus], bool]) -> float:
+    """Poll the status of node `name` until `condition` is true for it. Return the seconds waited."""
     began = time.monotonic()
     async with await Client.connect(cluster.node(name).control) as client:
         while True:
-            if what(await client.status()):
+            if condition(await client.status()):
                 return time.monotonic() - began
             await asyncio.sleep(0.1)
 
 
 async def scrub(cluster: LocalCluster, name: str) -> float:
-    """The seconds that a node needs to check all its chunks without rests."""
+    """Start a scrub pass on node `name`, and return the seconds until it has finished."""
     began = time.monotonic()
     async with await Client.connect(cluster.node(name).control) as client:
-        tours = (await client.start_scrub()).tours
+        passes = (await client.start_scrub()).tours
         while True:
-            if (await client.scrub()).tours > tours:
+            if (await client.scrub()).tours > passes:
                 break
             await asyncio.sleep(0.1)
     return time.monotonic() - began
 
 
 async def store(cluster: LocalCluster, files: int, folder: Path) -> float:
-    """Start the nodes and store so many files. Returns the time that this took."""
+    """Start four nodes, upload `files` files, and wait for all copies. Return the seconds that the uploads took."""
     bench, source = Bench(folder, await cluster.up(4, base_port=BASE_PORT)), folder / "source"
     async with await Client.connect(cluster.node("n1").control) as client:
         await client.change_setting("out_ms", OUT_S * 1000)
-    for start in range(0, files, AT_ONCE):
-        fill(source, Workload("", [FILE_BYTES] * min(AT_ONCE, files - start)))
+    for start in range(0, files, FILES_PER_UPLOAD):
+        fill(source, Workload("", [FILE_BYTES] * min(FILES_PER_UPLOAD, files - start)))
         await asyncio.to_thread(bench.run, "store", 0, "store", "-r", source, "--prefix", f"{start}")
         shutil.rmtree(source)
-    await until_whole(cluster)
+    await until_healthy(cluster)
     return sum(step.wall_s for step in bench.steps["store"])
 
 
-async def until_whole(cluster: LocalCluster) -> float:
-    """The seconds until every chunk has all its copies."""
+async def until_healthy(cluster: LocalCluster) -> float:
+    """Wait until every chunk has all its copies. Return the seconds waited."""
     return await wait(cluster, "n1", lambda status: status.health == "HEALTHY" and status.resync_length == 0)
 
 
 async def examine(cluster: LocalCluster, files: int) -> list[str]:
-    """What the nodes need with so many files."""
+    """Measure disk space, restart n2, scrub n1 and destroy n4. Return the results as table cells."""
     async with await Client.connect(cluster.node("n1").control) as client:
         chunks = sum(peer.chunks for peer in await client.peers())
     files_there = [file for file in cluster.root.glob("n*/data/**/*") if file.is_file() and file.name != "reserve"]
@@ -78,27 +80,27 @@ async def examine(cluster: LocalCluster, files: int) -> list[str]:
     await wait(cluster, "n2", lambda status: status.state == "ready")
     started_s = time.monotonic() - began
     memory = psutil.Process(cluster.node("n2").pid).memory_info().rss / 2**20
-    await until_whole(cluster)
+    await until_healthy(cluster)
     scrubbed_s = await scrub(cluster, "n1")
     others = [node.pid for node in cluster.nodes() if node.name != "n4" and node.pid]
     before_s = used_s(others)
     await cluster.kill("n4")
-    shutil.rmtree(cluster.root / "n4")  # its disk is lost, too, and the others may need the space
+    shutil.rmtree(cluster.root / "n4")  # lose its disk too; the others may need the space
     await wait(cluster, "n1", lambda status: status.under_chunks > 0)
-    healed_s = await until_whole(cluster)
+    repaired_s = await until_healthy(cluster)
     return [
         f"{chunks / files:.2f}",
         f"{held / (3 * files * FILE_BYTES):.3f}",
         f"{memory:.0f} MiB",
         f"{started_s:.1f} s",
         f"{scrubbed_s:.0f} s",
-        f"{healed_s:.0f} s",
+        f"{repaired_s:.0f} s",
         f"{(used_s(others) - before_s) / files * 1000:.2f} ms",
     ]
 
 
 async def measure(files: int, folder: Path) -> list[str]:
-    """One column of the table."""
+    """Run the benchmark with `files` files, and return its column of the table."""
     cluster = LocalCluster(folder / "cluster")
     try:
         stored_s = await store(cluster, files, folder)
@@ -108,17 +110,16 @@ async def measure(files: int, folder: Path) -> list[str]:
 
 
 def main() -> None:
-    """`python -m bench.repair [FILES ...]`"""
     names = (
         "files of 10 KB",
-        "stored",
-        "copies of each",
+        "uploaded",
+        "copies per file",
         "space on disk / three times the content",
-        "a node's memory after a start",
-        "its start",
-        "reading and checking all its chunks",
-        "healing after one of four nodes is lost",
-        "processor time of the others, for each file",
+        "memory of a node after a restart",
+        "startup time",
+        "scrub pass",
+        "repair after one of four nodes is lost",
+        "CPU time of the remaining nodes, per file",
     )
     columns = []
     for files in [int(word) for word in sys.argv[1:]] or DEFAULTS:

@@ -1,12 +1,14 @@
-"""Many small objects through S3 endpoints: requests per second, and processor time of the servers for each.
+"""Benchmark small objects over S3: requests per second, and server CPU time per request.
 
-What the servers use at rest is left out.
+    python -m bench.endpoint small [SECONDS [ROUNDS [BYTES]]]     defaults: 5, 3, 1024
 
-`python -m bench.endpoint small [SECONDS [ROUNDS [BYTES]]]`, by default 5, 3 and 1024. 16 clients send the mix of
-MinIO's `warp`: GET 45 %, HEAD 30 %, PUT 15 %, DELETE 10 %, objects of so many bytes; then each kind of request alone;
-then one client sends requests, so that the time of each one counts. Three local nodes with one endpoint; beside them a
-SeaweedFS with three volume servers, if the program `weed` is installed (or named in DFS_TEST_WEED). Both keep three
-copies, run all the time, and are measured in turn.
+First, 16 clients send the mix of MinIO's `warp` (GET 45 %, HEAD 30 %, PUT 15 %, DELETE 10 %) with objects of BYTES
+bytes. Then they send each kind of request alone. Finally a single client sends requests, which shows their latency. The
+CPU time that the servers use while idle is subtracted.
+
+dfs runs as three local nodes with one S3 gateway. It is compared with SeaweedFS with three volume servers, if the
+program `weed` is installed or named in DFS_TEST_WEED. Both keep three copies, run throughout, and are measured
+alternately.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ from bench.transfers import used_s
 from dfs_core.gateway.signing import ALGORITHM, UNSIGNED, sign, signing_key
 
 CLIENTS = 16
-READ = 100  # objects that are read
+READ = 100  # number of objects that GET and HEAD choose from
 COPIES = 3
 
 
@@ -38,7 +40,7 @@ class Load(NamedTuple):
     name: str
     weights: Mapping[str, int]
     clients: int = CLIENTS
-    deleted: int = 0  # objects for each second, each deleted once: who finds none ends
+    deleted: int = 0  # objects to prepare for DELETE, per second of the run; a client stops if none is left
 
 
 LOADS = (
@@ -48,7 +50,7 @@ LOADS = (
     *(Load(f"{method}, one client", {method: 1}, clients=1) for method in ("GET", "PUT")),
 )
 BUCKET = "small"
-REST_S = 8.0
+IDLE_S = 8.0
 
 
 class Service(NamedTuple):
@@ -62,11 +64,11 @@ class Service(NamedTuple):
 
 class Result(NamedTuple):
     per_second: float
-    cpu_ms: Sequence[float]  # of each server process, for each request
+    cpu_ms: Sequence[float]  # per request, for each server process
 
 
 def signed(service: Service, method: str, path: str) -> dict[str, str]:
-    """The headers of a request, signed as the usual SDKs do it."""
+    """Return the headers of a request, signed with AWS Signature Version 4 as the SDKs do."""
     now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
     host, scope = urlsplit(service.url).netloc, f"{now[:8]}/us-east-1/s3/aws4_request"
     names = "host;x-amz-content-sha256;x-amz-date"
@@ -82,20 +84,21 @@ def signed(service: Service, method: str, path: str) -> dict[str, str]:
 async def request(session: aiohttp.ClientSession, service: Service, method: str, path: str) -> int:
     body = os.urandom(service.object_bytes) if method == "PUT" and path.count("/") > 1 else b""
     headers = signed(service, method, path)
-    async with session.request(method, service.url + path, data=body or None, headers=headers) as answer:
-        await answer.read()
-        return answer.status
+    async with session.request(method, service.url + path, data=body or None, headers=headers) as response:
+        await response.read()
+        return response.status
 
 
 def used_each_s(service: Service) -> list[float]:
-    """The processor time of each process so far."""
+    """Return the CPU seconds that each process of the service has used so far."""
     return [used_s([process]) for process in service.processes]
 
 
-async def measure_load(service: Service, load: Load, seconds: float, seed: int, rests: Sequence[float]) -> Result:
-    """Let all clients send requests for a time. `rests`: the processors that each process uses without requests.
+async def measure_load(service: Service, load: Load, seconds: float, seed: int, idle_rates: Sequence[float]) -> Result:
+    """Send the requests of `load` for `seconds`, and return their rate and CPU cost.
 
-    RuntimeError: a request was refused.
+    `idle_rates` has the CPU seconds per second that each server process uses without requests. Raises RuntimeError if a
+    request is refused.
     """
     chance = random.Random(seed)
     made = [f"/{BUCKET}/{seed}-{number}" for number in range(READ + int(load.deleted * seconds))]
@@ -125,23 +128,26 @@ async def measure_load(service: Service, load: Load, seconds: float, seed: int, 
         took_s, after = time.monotonic() - began, used_each_s(service)
     if refused := {status: number for status, number in count.items() if status >= 300}:
         raise RuntimeError(f"{service.name} refused requests: {refused}")
-    spent = [used - at_first - rest * took_s for used, at_first, rest in zip(after, before, rests, strict=True)]
+    spent = [used - at_first - idle * took_s for used, at_first, idle in zip(after, before, idle_rates, strict=True)]
     return Result(count.total() / took_s, [1000 * each / count.total() for each in spent])
 
 
 def measure(services: Sequence[Service], seconds: float, rounds: int) -> str:
-    """Markdown: medians over the rounds; below, the processor time of each process of the first service."""
+    """Run all loads against all services, and return two Markdown tables of medians over the rounds.
+
+    The first compares the services. The second has the CPU time per request of each process of the first service.
+    """
     results: dict[tuple[str, str], list[Result]] = defaultdict(list)
     before = [used_each_s(service) for service in services]
-    time.sleep(REST_S)
-    rests = [
-        [(after - used) / REST_S for after, used in zip(used_each_s(service), each, strict=True)]
+    time.sleep(IDLE_S)
+    idle_rates = [
+        [(after - used) / IDLE_S for after, used in zip(used_each_s(service), each, strict=True)]
         for service, each in zip(services, before, strict=True)
     ]
     for turn in range(rounds):
         for number, load in enumerate(LOADS):
-            for service, rest in zip(services, rests, strict=True):
-                result = asyncio.run(measure_load(service, load, seconds, turn * 100 + number, rest))
+            for service, idle in zip(services, idle_rates, strict=True):
+                result = asyncio.run(measure_load(service, load, seconds, turn * 100 + number, idle))
                 results[load.name, service.name].append(result)
 
     def cell(load: Load, service: Service) -> str:
@@ -154,7 +160,7 @@ def measure(services: Sequence[Service], seconds: float, rounds: int) -> str:
         return [f"{statistics.median(column):.2f} ms" for column in zip(*found, strict=True)]
 
     names = [service.name for service in services]
-    processes = ["endpoint", "its node", *["another node"] * (len(services[0].processes) - 2)]
+    processes = ["S3 gateway", "its node", *["another node"] * (len(services[0].processes) - 2)]
     return "\n\n".join(
         (
             table(names, {load.name: [cell(load, service) for service in services] for load in LOADS}),
@@ -164,14 +170,14 @@ def measure(services: Sequence[Service], seconds: float, rounds: int) -> str:
 
 
 def table(columns: Sequence[str], rows: Mapping[str, Sequence[str]]) -> str:
-    """Markdown."""
+    """Format a Markdown table. `rows` maps the title of each row to its cells."""
     lines = [("", *columns), ["---"] * (len(columns) + 1), *((name, *cells) for name, cells in rows.items())]
     return "\n".join(f"| {' | '.join(line)} |" for line in lines)
 
 
 @contextmanager
 def seaweed(folder: Path) -> Iterator[list[Service]]:
-    """A SeaweedFS of its own, if it is installed."""
+    """Run a temporary SeaweedFS and yield a list with its service. The list is empty if SeaweedFS is not installed."""
     from tests.support.seaweed import KEY, SECRET, Seaweed, find_weed
 
     program = find_weed()

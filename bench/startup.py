@@ -1,6 +1,8 @@
-"""How long the command line takes to answer: its version, its help, and `ls` on a running node; and what it imports.
+"""Measure the startup time and the imports of the command line: `--version`, `--help`, `ls` and `status`.
 
-The targets are 0.25 s for `--version` and 0.4 s for `ls` on an idle machine. `python -m bench.startup [ROUNDS]`.
+    python -m bench.startup [ROUNDS]
+
+The targets on an idle machine are 0.25 s for `--version` and 0.4 s for `ls` on a running node.
 """
 
 from __future__ import annotations
@@ -24,14 +26,17 @@ SLOWEST_IMPORTS = 12
 
 
 def timed(command: Sequence[str], environment: Mapping[str, str] | None = None) -> float:
-    """Seconds from starting a new interpreter to its end; it must end well. (`Cli.ok` forks a warm one.)"""
+    """Run `command`, which must succeed, and return the seconds that it took.
+
+    This starts a new interpreter, unlike `Cli.ok`, which forks a warm one.
+    """
     started = time.perf_counter()
     subprocess.run(command, env=environment, capture_output=True, check=True)
     return time.perf_counter() - started
 
 
 def imports(cli: Cli, *words: str) -> tuple[int, list[tuple[float, str]]]:
-    """How many modules a verb imports, and the slowest by their own time (milliseconds)."""
+    """Return the number of modules that a command imports, and the slowest as (self time in milliseconds, name)."""
     command = cli.command(*words)
     command[1:1] = ["-X", "importtime"]
     shown = subprocess.run(command, env=cli.environment, capture_output=True, text=True, check=True).stderr
@@ -41,7 +46,7 @@ def imports(cli: Cli, *words: str) -> tuple[int, list[tuple[float, str]]]:
 
 
 def report(cli: Cli, rounds: int) -> list[str]:
-    """The lines of the report."""
+    """Time each command `rounds` times, and return the lines of the report."""
     lines = [f"{'command':<22} {'median':>8} {'slowest':>8} {'target':>8} {'modules':>8}"]
     for words in (("--version",), ("--help",), ("ls",), ("ls", "--json"), ("status",)):
         times = [timed(cli.command(*words), cli.environment) for _ in range(rounds)]
@@ -50,16 +55,16 @@ def report(cli: Cli, rounds: int) -> list[str]:
         lines.append(
             f"{' '.join(words):<22} {statistics.median(times):6.3f} s {max(times):6.3f} s {target:>8} {count:8}"
         )
-    bare = [timed([sys.executable, "-c", "pass"]) for _ in range(rounds)]  # what Python alone takes
+    bare = [timed([sys.executable, "-c", "pass"]) for _ in range(rounds)]  # the baseline: Python's own startup
     lines.append(f"{'python -c pass':<22} {statistics.median(bare):6.3f} s {max(bare):6.3f} s")
     lines.append("")
-    lines.append("slowest imports of `ls` (their own time, measured with -X importtime, which slows them)")
+    lines.append("slowest imports of `ls` (self time, measured with -X importtime, which adds overhead)")
     lines += [f"  {own_ms:6.1f} ms  {name}" for own_ms, name in imports(cli, "ls")[1]]
     return lines
 
 
 def main(rounds: int = ROUNDS) -> list[str]:
-    """Run it all against one node of its own, print and return the report."""
+    """Run the benchmark against a temporary node. Print the report and return its lines."""
     with tempfile.TemporaryDirectory(prefix="dfs-bench-") as folder:
         cluster = LocalCluster(Path(folder) / "local")
         try:

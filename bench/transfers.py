@@ -1,11 +1,11 @@
-"""Store, retrieve and list files of every size on three local nodes, and folders with the sizes that people have.
-
-Every step is a `dfs-core` command in a process of its own, as a user would type it: start-up counts. Beside it stands
-the least that such a store must do with one large file, in one process and without a network: read, hash, encrypt, and
-write three synced copies. Linux only: it reads /proc.
+"""Benchmark uploads, downloads and listings on three local nodes, with files of many sizes and realistic folders.
 
     python -m bench.transfers [--rounds N] [--only TEXT]
-    python -m bench.transfers --steps     files right below and right above each limit of the program
+    python -m bench.transfers --steps     use sizes just below and above each size threshold of dfs
+
+Every step is a `dfs-core` command in a new process, as a user would run it, so startup time is included. The baseline
+is the minimum work for one large file, in one process and without a network: read, hash, encrypt, and write and fsync
+three copies. Linux only, since it reads /proc.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ LARGE_MIB = 1024
 
 @dataclass(frozen=True)
 class Workload:
-    """Files of these sizes in folders of `per_folder`, which are stored and retrieved with one command each."""
+    """A set of files with these sizes, `per_folder` in each directory. One command uploads or downloads all of them."""
 
     name: str
     sizes: Sequence[int]
@@ -64,14 +64,17 @@ class Workload:
         return sum(self.sizes) / MIB
 
 
-def likely(count: int, median: int, spread: float, seed: int) -> list[int]:
-    """Sizes with a log-normal distribution, as files in folders have them. `spread`: of the natural logarithm."""
+def lognormal_sizes(count: int, median: int, spread: float, seed: int) -> list[int]:
+    """Return `count` file sizes with a log-normal distribution, which is typical of real files.
+
+    `spread` is the standard deviation of the natural logarithm of the size.
+    """
     random = Random(seed)
     return [max(1, round(random.lognormvariate(log(median), spread))) for _ in range(count)]
 
 
 def workloads() -> list[Workload]:
-    """The sizes, then the mixtures."""
+    """Return the default workloads: files of equal size, then realistic mixtures."""
     equal = {
         "1 KiB": (KIB, 5000),
         "4 KiB": (4 * KIB, 5000),
@@ -83,14 +86,18 @@ def workloads() -> list[Workload]:
     }
     return [
         *(Workload(f"files of {name}", [size] * count) for name, (size, count) in equal.items()),
-        Workload("a source tree", likely(4000, 4000, 1.4, seed=1), per_folder=15),
-        Workload("a folder of photographs", likely(80, 3_500_000, 0.4, seed=2), per_folder=80),
-        Workload("a mail folder", likely(2000, 7000, 1.0, seed=3) + likely(100, 250_000, 1.2, seed=4), per_folder=2100),
+        Workload("a source tree", lognormal_sizes(4000, 4000, 1.4, seed=1), per_folder=15),
+        Workload("a folder of photographs", lognormal_sizes(80, 3_500_000, 0.4, seed=2), per_folder=80),
+        Workload(
+            "a mail folder",
+            lognormal_sizes(2000, 7000, 1.0, seed=3) + lognormal_sizes(100, 250_000, 1.2, seed=4),
+            per_folder=2100,
+        ),
     ]
 
 
 def limits() -> list[Workload]:
-    """Right below and right above each size at which the program does something else."""
+    """Return workloads with file sizes just below and just above each threshold at which dfs changes its behaviour."""
     return [
         Workload(f"{size:,} bytes", [size] * min(2000, max(40, 100 * MIB // size)))
         for limit in (INLINE_BYTES_MAX, CHUNK_BYTES_MIN, MIB, BATCH_BYTES_MAX // 2, BATCH_BYTES_MAX, CHUNK_BYTES_MAX)
@@ -100,7 +107,7 @@ def limits() -> list[Workload]:
 
 @dataclass(frozen=True)
 class Step:
-    """One timed command: wall time, and processor time of the command and of all nodes."""
+    """The times of one command: wall time, CPU time of the command, and CPU time of all nodes."""
 
     wall_s: float
     command_s: float
@@ -136,7 +143,7 @@ def make_large(path: Path, mib: int) -> None:
 
 
 class Bench:
-    """A running cluster and the commands given to it."""
+    """Run commands against a running cluster, and collect their times by name in `steps`."""
 
     def __init__(self, folder: Path, nodes: Sequence[LocalNode]) -> None:
         self._folder, self._nodes = folder, nodes
@@ -157,24 +164,24 @@ class Bench:
         return used_s(node.pid for node in self._nodes)
 
     def peak_mib(self) -> float:
-        """The largest resident sizes of all nodes so far, added up."""
+        """Return the sum of the peak resident memory of all nodes, in MiB."""
         lines = [line for node in self._nodes for line in Path(f"/proc/{node.pid}/status").read_text().splitlines()]
         return sum(int(line.split()[1]) for line in lines if line.startswith("VmHWM:")) / 1024
 
 
 def used_s(processes: Iterable[int]) -> float:
-    """Processor time of running processes, by their ids."""
+    """Return the total CPU seconds used by the running processes with these ids."""
     return sum(sum(psutil.Process(process).cpu_times()[:2]) for process in processes)
 
 
 def spent_s() -> float:
-    """Processor time of this process and of the commands that have ended."""
+    """Return the CPU seconds used by this process and by its child processes that have exited."""
     used = [resource.getrusage(who) for who in (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN)]
     return sum(each.ru_utime + each.ru_stime for each in used)
 
 
 def fill(folder: Path, workload: Workload) -> None:
-    """Create its files, with new content: what is stored already would not be sent."""
+    """Create the files of `workload` with random content. Content that is already stored would not be sent again."""
     for number, size in enumerate(workload.sizes):
         place = folder / f"{number // workload.per_folder:04}"
         place.mkdir(parents=True, exist_ok=True)
@@ -205,9 +212,9 @@ def median_of(steps: Sequence[Step], field: str) -> float:
 
 
 def table(steps: dict[str, list[Step]], peak_mib: float, wanted: Sequence[Workload]) -> str:
-    """Markdown: medians over the rounds. The bars are the time for each file: equal steps are equal factors."""
+    """Return a Markdown table of the medians over all rounds. The bars show the upload time per file on a log scale."""
     lines = [
-        "| | files | store | | retrieve | | processor time of the nodes, store | retrieve | time to store a file |",
+        "| | files | upload | | download | | CPU time of the nodes: upload | download | upload time per file |",
         "|---|---|---|---|---|---|---|---|---|",
     ]
     for workload in wanted:
@@ -217,13 +224,13 @@ def table(steps: dict[str, list[Step]], peak_mib: float, wanted: Sequence[Worklo
             wall_s = median_of(steps[f"{act} {workload.name}"], "wall_s")
             cells += [f"{count / wall_s:,.0f}/s" if count > 1 else "", f"{workload.mib / wall_s:,.0f} MiB/s"]
         for act in ("store", "retrieve"):
-            cells.append(f"{1000 * median_of(steps[f'{act} {workload.name}'], 'nodes_s') / count:,.2f} ms a file")
+            cells.append(f"{1000 * median_of(steps[f'{act} {workload.name}'], 'nodes_s') / count:,.2f} ms per file")
         file_ms = 1000 * median_of(steps[f"store {workload.name}"], "wall_s") / count
         bar = "▇" * max(1, round(4 * log2(1 + 4 * file_ms)))
         lines.append(f"| {workload.name} | {' | '.join(cells)} | {bar} {file_ms:,.2f} ms |")
     if "least work" in steps:
         speed = LARGE_MIB / median_of(steps["least work"], "wall_s")
-        lines.append(f"\nRead, hash, encrypt and write three synced copies of 1 GiB: {speed:,.0f} MiB/s")
+        lines.append(f"\nRead, hash, encrypt, write and fsync three copies of 1 GiB: {speed:,.0f} MiB/s")
     return "\n".join([*lines, f"\nPeak memory of the three nodes: {peak_mib:.0f} MiB"])
 
 
@@ -243,11 +250,10 @@ async def measure(wanted: Sequence[Workload], rounds: int) -> None:
 
 
 def main() -> None:
-    """`python -m bench.transfers`"""
     parser = argparse.ArgumentParser(prog="python -m bench.transfers")
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--only", default="", help="measure the workloads with this text in their names")
-    parser.add_argument("--steps", action="store_true", help="measure right below and above each limit")
+    parser.add_argument("--only", default="", help="run only workloads whose names contain this text")
+    parser.add_argument("--steps", action="store_true", help="use file sizes just below and above each threshold")
     given = parser.parse_args()
     wanted = [one for one in (limits() if given.steps else workloads()) if given.only in one.name]
     asyncio.run(measure(wanted, given.rounds))

@@ -1,7 +1,8 @@
-"""`sync` of a folder that has not changed, beside `rclone check --size-only` of the same folder and a copy of it.
+"""Benchmark `dfs-core sync` of an unchanged directory, compared with `rclone check --size-only` against a local copy.
 
-Both only list and compare. rclone is left out if it is not installed. `python -m bench.unchanged_sync [FILES
-[ROUNDS]]`, by default 100000 and 5. Linux only: it reads /proc.
+    python -m bench.unchanged_sync [FILES [ROUNDS]]     defaults: 100000, 5
+
+Both programs only list and compare. rclone is skipped if it is not installed. Linux only, since it reads /proc.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ BASE_PORT = 21_100
 
 
 def make_files(folder: Path, count: int) -> None:
-    """`count` files of a few bytes, PER_FOLDER in each folder."""
+    """Create `count` files of a few bytes, PER_FOLDER in each subdirectory."""
     for number in range(count):
         place = folder / f"{number // PER_FOLDER:04}"
         if number % PER_FOLDER == 0:
@@ -34,11 +35,11 @@ def make_files(folder: Path, count: int) -> None:
 
 
 def rounds_of(bench: Bench, folder: Path, files: int, rounds: int) -> None:
-    """Store the folder, then compare it several times, in turn with rclone."""
+    """Create and upload the files, then time `rounds` syncs without changes, alternating with rclone."""
     tree, copy, rclone = folder / "tree", folder / "copy", shutil.which("rclone")
     make_files(tree, files)
     bench.run("store", 0, "sync", tree, "tree")
-    time.sleep(SETTLE_S + 1)  # until then, each run reads the files, which may have changed unseen
+    time.sleep(SETTLE_S + 1)  # sync rereads younger files, since a change might not show in their mtime
     bench.run("settle", 0, "sync", tree, "tree")
     if rclone:
         shutil.copytree(tree, copy)
@@ -59,7 +60,7 @@ async def measure(files: int, rounds: int) -> None:
         finally:
             await cluster.down()
     print(f"Compare {files:,} unchanged files: medians of {rounds} rounds, {os.cpu_count()} cores\n")
-    print("| | wall time | processor time, command | nodes |\n|---|---|---|---|")
+    print("| | wall time | CPU time: command | nodes |\n|---|---|---|---|")
     for what, steps in bench.steps.items():
         if what not in ("store", "settle"):
             wall, command, spent = map(
@@ -69,7 +70,6 @@ async def measure(files: int, rounds: int) -> None:
 
 
 def main() -> None:
-    """`python -m bench.unchanged_sync [FILES [ROUNDS]]`"""
     given = [int(word) for word in sys.argv[1:3]]
     files, rounds = (*given, *DEFAULTS[len(given) :])
     asyncio.run(measure(files, rounds))

@@ -1,4 +1,8 @@
-"""Driving the real app without a terminal: a generated cluster, a clock turned by hand, keys, drops, and the screen."""
+"""Drive the real dashboard in tests, without a terminal.
+
+`dashboard` starts the app on a generated cluster with a manual clock. Its `Drive` sends keys, clicks and drops,
+advances the clock, and reads the screen as text.
+"""
 
 import asyncio
 import time
@@ -22,20 +26,20 @@ from tests.tui.generated.source import GeneratedSource
 from tests.tui.worlds import HandClock
 
 PATIENCE_S = 40.0
-STEP_MAX_S = 0.5  # of the clock that is turned by hand
+STEP_MAX_S = 0.5  # the largest step by which `Drive.until` advances the manual clock
 NEVER_S = 86400.0
 KEY_NAMES = {" ": "space", "/": "slash", ".": "full_stop", "-": "minus", "~": "tilde", "_": "underscore"}
 KEY_NAMES |= {":": "colon", "\r": "enter"}
 
 
 def screen_lines(app):
-    """What is on screen, a line a row."""
+    """Return the text on screen, one string per row."""
     with mock.patch.object(Console, "export_svg", lambda console, **_: console.export_text()):
         return [line.rstrip() for line in App.export_screenshot(app).splitlines()]
 
 
 class ClockOnTheWall(HandClock):
-    """For real nodes: time that goes by itself, and is waited for."""
+    """A clock with the interface of `HandClock` that follows real time, for tests with real nodes."""
 
     def now(self):
         return time.monotonic()
@@ -52,7 +56,7 @@ class ClockOnTheWall(HandClock):
 
 @dataclass
 class Drive:
-    """One running dashboard."""
+    """A running dashboard, with methods that act as its user and read its screen."""
 
     app: DfsApp
     pilot: Pilot[None]
@@ -60,29 +64,29 @@ class Drive:
     cluster: GeneratedCluster
 
     async def press(self, *keys):
-        """Press keys as a person does: one after the other."""
+        """Press keys one after another, letting the screen update after each."""
         for key in keys:
             await self.pilot.press(key)
             self.app.call_later(self.app.drops.flush_keys)
             await self.pilot.pause()
             self.app.pump()
-            await self.pilot.pause()  # what the key opened is made in the first, and painted in this one
+            await self.pilot.pause()  # the first pause mounts what the key opened; this one paints it
 
     async def home(self):
-        """Go to the first view, with no dialog, filter or mark, for another look at the same cluster."""
+        """Close dialogs, clear filters and marks, and go to the first row of the first view."""
         await self.press("escape", "escape", "escape", "1", "g")
 
     async def type(self, text):
         """Type into the field that has the focus."""
         field = self.app.focused
         assert isinstance(field, Input)
-        field.insert_text_at_cursor(text[:-3])  # the first letters at once: a key press takes a while
+        field.insert_text_at_cursor(text[:-3])  # simulated key presses are slow, so only the last three are real
         for char in text[-3:]:
             await self.pilot.press(KEY_NAMES.get(char, char))
         await self.pilot.pause()
 
     async def enter(self, text, *, instead=False):
-        """Type into the field that has the focus, and accept it. `instead`: of what it has."""
+        """Type into the focused field and press enter. If `instead` is set, clear the field first."""
         if instead:
             await self.clear()
         await self.type(text)
@@ -102,29 +106,29 @@ class Drive:
         await self.pilot.pause()
 
     async def click(self, text):
-        """Click where the screen says this first."""
+        """Click on the first occurrence of `text` on screen."""
         y, line = next((y, line) for y, line in enumerate(screen_lines(self.app)) if text in line)
         await self.pilot.click(offset=(line.index(text), y))
         await self.look()
 
     async def paste(self, text):
-        """What a terminal sends for a drop."""
+        """Send `text` as a bracketed paste, which is how most terminals deliver a dropped file."""
         self.app.post_message(events.Paste(text))
         await self.pilot.pause()
 
     async def burst(self, text):
-        """What a terminal sends for a drop that it does not mark as a paste."""
+        """Send `text` as a burst of key presses, which is how a terminal without bracketed paste delivers a drop."""
         for key in keys_of(text):
             self.app.post_message(key)
         await self.pilot.pause()
 
     async def pass_time(self, seconds):
-        """Let time go by, and the screen catch up."""
+        """Advance the clock by `seconds`, and update the screen."""
         await self.clock.advance(seconds)
         await self.look()
 
     async def look(self):
-        """Let everything that is under way reach the screen."""
+        """Process pending messages and events, and update the screen."""
         await self.pilot.pause()
         self.app.pump()
         await self.pilot.pause()
@@ -139,7 +143,7 @@ class Drive:
         return screen_lines(self.app)[-2]
 
     def answer(self, **calls):
-        """What the nodes answer from now on, by methods of the client."""
+        """Replace methods of the generated client from now on. Each keyword is the name of a `Client` method."""
         source = self.app.bridge.source
         assert isinstance(source, GeneratedSource)
         make = source.client
@@ -152,21 +156,21 @@ class Drive:
         source.client = client
 
     def offer(self, *, seed=3, nodes=2, keys=3):
-        """A second cluster that the dashboard can show."""
+        """Add a second generated cluster to those that the dashboard can switch to, and return it."""
         other = GeneratedCluster(seed=seed, nodes_wanted=nodes, keys_wanted=keys, busy=False, wall_s=self.clock.wall())
         first = self.app.bridge.source
         self.app.clusters.known = {"first": lambda: first, "second": lambda: GeneratedSource(other, self.clock)}
         return other
 
-    async def until(self, condition, *, seconds=0.1, what="it"):
-        """Let time go by until something is so; fails with the screen after a while."""
+    async def until(self, condition, *, seconds=0.1, what="the condition"):
+        """Advance the clock until `condition` is true. Raises AssertionError with the screen's text after a timeout."""
         try:
             async with asyncio.timeout(PATIENCE_S):
                 while not condition():
                     await self.pass_time(seconds)
                     seconds = min(seconds * 1.2, STEP_MAX_S)
         except TimeoutError:
-            raise AssertionError(f"{what} never came; the screen:\n{self.text}") from None
+            raise AssertionError(f"timed out waiting for {what}; the screen:\n{self.text}") from None
 
     async def sees(self, text):
         """Wait until `text` is on screen."""
@@ -174,17 +178,20 @@ class Drive:
 
 
 def unpainted():
-    """Inside, apps paint nothing, which takes a third of the time of small ones. `screen_lines` still shows them."""
+    """Return a context manager in which apps skip painting, which is a third of a small app's run time.
+
+    `screen_lines` still works inside it.
+    """
     render = screen.Compositor.render_update
 
-    def asked(compositor, *, full=False, **how):
+    def render_if_full(compositor, *, full=False, **how):
         return render(compositor, full=True, **how) if full else None
 
-    return mock.patch.object(screen.Compositor, "render_update", asked)
+    return mock.patch.object(screen.Compositor, "render_update", render_if_full)
 
 
 def keys_of(text):
-    """The keys of a text that came at one moment."""
+    """Return the key events for `text`, all with the current time, as in a burst."""
     return [events.Key(KEY_NAMES.get(char, char), char) for char in text]
 
 
@@ -201,10 +208,12 @@ async def dashboard(
     paints=False,
     folders=False,
 ):
-    """A dashboard of a generated cluster, its first picture on screen. `paints`: for tests of what is painted.
-    `folders`: Keys shows one folder, as for a new user, instead of all keys in one list, which most tests look at.
+    """Run a dashboard on a generated cluster, and yield its `Drive` once the first screen is drawn.
 
-    It takes in what happened when it is driven, and never by itself in between.
+    Set `paints` in tests that check the output to the terminal. With `folders`, the Keys view shows one folder at a
+    time, as it does for a new user; by default it shows the flat list of all keys, which most tests check.
+
+    The app processes cluster events only when the test drives it, never on its own timer.
     """
     clock = clock or HandClock()
     cluster = GeneratedCluster(seed=7, nodes_wanted=nodes, keys_wanted=keys, busy=False, wall_s=clock.wall())
@@ -212,10 +221,12 @@ async def dashboard(
     app.bridge.folders.flat = not folders
     if state is not None:
         app.preferences.load(state)
-    never = mock.patch.multiple(app_module, PUMP_S=NEVER_S)
-    never_now = mock.patch.object(DfsApp, "refresh_now", lambda _: None)  # nothing is on screen by itself
-    at_once = mock.patch.object(controller_module, "REACTION_S", 0.0)  # tests answer as soon as a question is there
-    with never, never_now, at_once, nullcontext() if paints else unpainted():
+    no_timer = mock.patch.multiple(app_module, PUMP_S=NEVER_S)
+    no_refresh = mock.patch.object(DfsApp, "refresh_now", lambda _: None)  # no redraws that the test did not trigger
+    no_reaction_time = mock.patch.object(
+        controller_module, "REACTION_S", 0.0
+    )  # tests answer a dialog as soon as it opens
+    with no_timer, no_refresh, no_reaction_time, nullcontext() if paints else unpainted():
         async with app.run_test(size=size) as pilot:
             drive = Drive(app, pilot, clock, cluster)
             await drive.pass_time(1.0 if not isinstance(clock, ClockOnTheWall) else 0.0)
@@ -224,7 +235,7 @@ async def dashboard(
 
 
 def make_tree(folder):
-    """A folder with two files, one below another."""
+    """Create and return the directory "pics" in `folder`, with the files "a b.raw" and "sub/c.raw"."""
     (folder / "pics" / "sub").mkdir(parents=True)
     (folder / "pics" / "a b.raw").write_bytes(b"a" * 3000)
     (folder / "pics" / "sub" / "c.raw").write_bytes(b"c" * 5000)

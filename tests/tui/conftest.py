@@ -1,4 +1,8 @@
-"""Tests of the dashboard wait for what they look for, never for a processor that has nothing else to do."""
+"""Fixtures for the dashboard's tests, and patches that make Textual faster under test.
+
+Tests wait for a condition, never for the CPU to become idle, which may not happen on a busy machine. Stylesheets are
+parsed and matched once per process instead of once per app.
+"""
 
 import asyncio
 import re
@@ -19,43 +23,45 @@ from tests.world import own_world, world, world_of_file
 
 __all__ = ("own_world", "world", "world_of_file")
 
-TURNS = 40  # of the loop: a key goes from the driver to the app, from there to a widget, and a redraw follows
-BREATH_S = 0.002
+TURNS = 40  # event loop iterations: enough for a key to pass from the driver to the app to a widget, and for the redraw
+PAUSE_S = 0.002
 VARIABLE = re.compile(r"\$([\w-]+)")
 
 
 def pytest_asyncio_loop_factories():
-    """A tenth quicker than the plain loop, which the dashboard has in a terminal: tests/process starts it there."""
+    """Run the tests on uvloop, which is 10 % faster. The real dashboard uses the standard loop; tests/process covers
+    it.
+    """
     return {"uvloop": uvloop.new_event_loop}
 
 
-async def _give_way(min_sleep=0.0, max_sleep=0.0):
-    """Let the app go on. The toolkit's own waits until the process is idle, which on a busy machine it never is."""
+async def _run_briefly(min_sleep=0.0, max_sleep=0.0):
+    """Let the app run briefly. Replaces Textual's `wait_for_idle`, which waits for an idle process."""
     for _ in range(TURNS):
         await asyncio.sleep(0)
-    await asyncio.sleep(BREATH_S)
+    await asyncio.sleep(PAUSE_S)
 
 
-def _rests(pump):
-    """Has it processed every message, and waits for the next?"""
+def _is_idle(pump):
+    """Return whether a Textual message pump has stopped, or has processed all its messages and waits for the next."""
     ready = pump._message_queue.ready_event
     return not pump.is_running or bool(ready._waiters and not ready.is_set())
 
 
 async def _processed(pilot, timeout=30.0):
-    """Wait until no widget has a message left.
+    """Wait until no widget has messages left to process. Returns False if the app has failed.
 
-    The toolkit's own sends one more message to every widget and waits for them all, which makes all tests here a third
-    slower. So this one uses private names: nothing public tells whether a widget is still at work.
+    This replaces `Pilot._wait_for_screen`, which sends an extra message to every widget and so makes these tests a
+    third slower. It uses private attributes because Textual has no public way to check whether a widget is busy.
     """
     app, end, turns = pilot.app, time.monotonic() + timeout, 0
-    while not all(map(_rests, (app, *app.screen.walk_children(with_self=True)))):
-        if app.return_code:  # it failed
+    while not all(map(_is_idle, (app, *app.screen.walk_children(with_self=True)))):
+        if app.return_code:  # the app has crashed
             return False
         if time.monotonic() > end:
             raise WaitForScreenTimeout("widgets still have messages to process")
         turns += 1
-        await asyncio.sleep(0 if turns < TURNS else BREATH_S)
+        await asyncio.sleep(0 if turns < TURNS else PAUSE_S)
     return True
 
 
@@ -63,7 +69,7 @@ _parse, _parsed = stylesheet.parse, {}
 
 
 def _parse_once(scope, css, read_from, variable_tokens, **named):
-    """What was parsed for one dashboard is good for the next: nothing changes a rule."""
+    """Parse a stylesheet, with a cache that all apps share. This is safe because parsed rules are never modified."""
     used = ((name, tuple(variable_tokens.get(name, ()))) for name in set(VARIABLE.findall(css)))
     key = (scope, css, read_from, frozenset(used), *named.values())
     if key not in _parsed:
@@ -72,39 +78,41 @@ def _parse_once(scope, css, read_from, variable_tokens, **named):
 
 
 _apply = Stylesheet.apply
-_sheets: dict[tuple[int, ...], int] = {}  # number by the rules, which _parsed keeps
+_sheets: dict[tuple[int, ...], int] = {}  # numbers each set of rules, by their ids; `_parsed` keeps the rules alive
 
 
-class Known(dict):
-    """The rules for one kind of node, whatever they are asked for by."""
+class RuleCache(dict):
+    """Textual's style cache for one kind of DOM node. `get` returns the cached rules whatever the key."""
 
     def get(self, *_):
         return next(iter(self.values()), None)
 
 
-_applied = defaultdict(Known)
+_applied = defaultdict(RuleCache)
 
 
-def _described(node):
-    """All that a selector may ask about a node, except its place among its siblings."""
+def _selector_state(node):
+    """Return everything about a DOM node that a selector can match, except its position among its siblings."""
     if not isinstance(node, Widget):
         return type(node), node.id, node.classes
     return type(node), node.id, node.classes, node.mouse_hover, node.has_focus, node.is_disabled, node.can_focus
 
 
 def _apply_once(sheet, node, *, animate=False, cache=None):
-    """The next dashboard has the same widgets, and finding the rules for each took a fifth of the time."""
+    """Apply a stylesheet with a cache that all apps share. Matching rules to widgets took a fifth of the tests'
+    time.
+    """
     rules, path = sheet.rules_map, node.css_path_nodes
-    if vars(sheet).get("numbered") is not rules:  # it is made anew when a rule has changed
+    if vars(sheet).get("numbered") is not rules:  # Textual rebuilds `rules_map` when a rule changes
         sheet.numbered, sheet.number = rules, _sheets.setdefault(tuple(map(id, sheet.rules)), len(_sheets))
-    key = (sheet.number, path[0].pseudo_classes, *map(_described, path))
+    key = (sheet.number, path[0].pseudo_classes, *map(_selector_state, path))
     _apply(sheet, node, animate=animate, cache=_applied[key])
 
 
 @pytest.fixture(autouse=True)
 def _quick_dashboards(monkeypatch):
-    monkeypatch.setattr(textual.app, "wait_for_idle", _give_way)
-    monkeypatch.setattr(textual.pilot, "wait_for_idle", _give_way)
+    monkeypatch.setattr(textual.app, "wait_for_idle", _run_briefly)
+    monkeypatch.setattr(textual.pilot, "wait_for_idle", _run_briefly)
     monkeypatch.setattr(Pilot, "_wait_for_screen", _processed)
     monkeypatch.setattr(stylesheet, "parse", _parse_once)
     monkeypatch.setattr(Stylesheet, "apply", _apply_once)
@@ -112,8 +120,8 @@ def _quick_dashboards(monkeypatch):
 
 @pytest_asyncio.fixture
 async def drive():
-    """A dashboard of a generated cluster as most tests need it."""
-    from tests.tui.app_driver import dashboard  # it loads the whole dashboard
+    """Yield a dashboard on a generated cluster, with the default settings that most tests use."""
+    from tests.tui.app_driver import dashboard  # imported late, since it loads the whole dashboard
 
     async with dashboard() as found:
         yield found

@@ -1,4 +1,4 @@
-"""One dialog over an empty app, and what it was dismissed with."""
+"""Show one dialog in an otherwise empty app, and record its result."""
 
 import asyncio
 from contextlib import asynccontextmanager
@@ -9,8 +9,8 @@ from tests.tui.app_driver import KEY_NAMES, unpainted
 from tests.tui.widget_host import STYLES, Hosted
 
 
-class Reporter(App[None]):
-    """Shows one dialog."""
+class DialogHost(App[None]):
+    """An app that shows one dialog and appends its result to `answers`."""
 
     CSS_PATH = STYLES
     ENABLE_COMMAND_PALETTE = False
@@ -25,7 +25,7 @@ class Reporter(App[None]):
 
 
 class Shown(Hosted):
-    """The dialog on screen."""
+    """A dialog under test, with methods to type into it and to wait for text on screen."""
 
     async def press(self, *keys):
         await super().press(*keys)
@@ -46,8 +46,8 @@ class Shown(Hosted):
 
 @asynccontextmanager
 async def shown(make, size=(80, 24)):
-    """The dialog that `make` makes, on a screen of this size."""
-    app = Reporter(make)
+    """Show the dialog that `make()` returns on a screen of `size`, and yield it as a `Shown`."""
+    app = DialogHost(make)
     with unpainted():
         async with app.run_test(size=size) as pilot:
             await pilot.pause()

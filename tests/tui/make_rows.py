@@ -1,7 +1,7 @@
-"""How things look in every state they can be in: the cells of their rows, and their details.
+"""Render the table rows and detail panes of nodes, links and transfers in each of their states, as reference files.
 
-`python -m tests.tui.make_rows` writes them to tests/tui/rows. To test another state, add it to one of the tables here,
-and look at the difference before you keep it.
+`python -m tests.tui.make_rows` writes them to tests/tui/rows. To cover another state, add a case here, regenerate the
+files, and review the diff before you commit it.
 """
 
 from pathlib import Path
@@ -23,7 +23,7 @@ FOLDER = Path(__file__).parent / "rows"
 
 
 def clusters():
-    """What is so, in which cluster, and which of its nodes to draw (by name; none: all)."""
+    """Yield the cases for node rows: a title, a cluster view, and the names of the nodes to draw (empty for all)."""
     others = local("n2"), local("n3")
     yield "up, one leads", healthy(), ()
     for process in ProcessState:
@@ -41,19 +41,19 @@ def clusters():
     peers = [peer_of(node=node, liveness="up", member_state=state) for state, node in members.items()]
     peers[0] = replace(peers[0], liveness="self", addresses=["\x1b[2J"])
     peers[1] = replace(peers[1], liveness="down", error="\x1b]0;x\x07")
-    told = status_of(node=N1, name="\x1b[31mn1", peers=tuple(peers))
-    yield "joined, out, draining, removed", view_of(events.NodeReported("node", told)), ()
+    status = status_of(node=N1, name="\x1b[31mn1", peers=tuple(peers))
+    yield "joined, out, draining, removed", view_of(events.NodeReported("node", status)), ()
 
 
 def drawn(cells, details, *, silent=" -"):
-    """In one line the cells that say more than `silent`, and the details below it."""
-    said = {name: text_of(cell) for name, cell in cells.items() if name[0] != "="}
-    yield "  ".join(f"{name}: {text.strip()}" for name, text in said.items() if text.strip(silent))
+    """Yield a row's cells as one line, then its detail lines. Cells with only characters of `silent` are left out."""
+    texts = {name: text_of(cell) for name, cell in cells.items() if name[0] != "="}
+    yield "  ".join(f"{name}: {text.strip()}" for name, text in texts.items() if text.strip(silent))
     yield from (f"    {text_of(line)}".rstrip() for line in details)
 
 
 def nodes():
-    """All states of nodes."""
+    """Yield the lines of nodes.txt: a node in each of its states."""
     for what, view, names in clusters():
         yield f"## {what}"
         for row in node_rows(view):
@@ -63,13 +63,13 @@ def nodes():
 
 
 def seen(what, **known):
-    """A link from n1 to n2 as n1 sees it."""
+    """Return the title `what` and a link from n1 to n2 as n1 reports it. `known` sets fields of the peer status."""
     usual = {"rtt_ms": 0.42, "sent_bytes": 2048, "received_bytes": 4096, "seen_s": 0.3, "address": "10.0.0.2:3000"}
     return what, PeerLink("n1>n2", "n1", "n2", "10.0.0.2:3000", peer_of(node=N2, **usual | known), stale=False)
 
 
 def links():
-    """All states of links, each with what the other end sees."""
+    """Yield the lines of links.txt: a link in each of its states, with the other end's view of it."""
     up, error = seen("up", liveness="up")[1], "timed out after 3 s \x1b[2J"
     back = replace(up, id="n2>n1", seen_by="n2", name="n1", nodes=())
     cases = [
@@ -90,26 +90,28 @@ def links():
 
 
 def moved(*happened, files=1, size=100 * MIB, **how):
-    """A transfer to which this happened, each at its time."""
+    """Return the transfers by id after one transfer was queued and got the events `happened`, as (time, event)
+    pairs.
+    """
     way = how.get("way", Direction.STORE)
     keys, place = frozenset(("beach.raw",)), "/pics/beach.raw"
-    book = transfers_of(events.TransferQueued("own/1", way, "beach.raw\x1b[2J", size, files, keys, place))
+    by_id = transfers_of(events.TransferQueued("own/1", way, "beach.raw\x1b[2J", size, files, keys, place))
     for now, event in happened:
-        book = transfers_of(event, before=book, now=now)
-    return book
+        by_id = transfers_of(event, before=by_id, now=now)
+    return by_id
 
 
 def transfers():
-    """All states of transfers, each at a moment."""
+    """Yield the lines of transfers.txt: a transfer in each of its states, drawn at a given time."""
     begun, some = (0.0, events.TransferAdvanced("own/1", 0, 0)), (5.0, events.TransferAdvanced("own/1", 25 * MIB, 7))
     every = (5.0, events.TransferAdvanced("own/1", 100 * MIB, 0))
     copies = {"a" * 64: 50, "b" * 64: 49, "c" * 64: 50}
     report = transfer_of("t", Direction.STORE, "beach.raw", TransferState.ACTIVE, 20 * MIB, 100 * MIB)
     report = replace(report, bytes_copied=10 * MIB, copies=copies)
 
-    def ended(state, **told):
-        way = Direction.RETRIEVE if "place" in told else Direction.STORE
-        return moved(begun, (4.0, events.TransferEnded("own/1", state, **told)), way=way)
+    def ended(state, **fields):
+        way = Direction.RETRIEVE if "place" in fields else Direction.STORE
+        return moved(begun, (4.0, events.TransferEnded("own/1", state, **fields)), way=way)
 
     cases = [
         ("queued", moved(), 1.0),
@@ -133,9 +135,9 @@ def transfers():
         ("cancelled", ended(TransferState.CANCELLED, text="nothing was stored"), 9.0),
     ]
     names = {"a" * 64: "n1", "b" * 64: "n2"}
-    for what, book, now in cases:
+    for what, by_id, now in cases:
         yield f"## {what}"
-        transfer = book["own/1"]
+        transfer = by_id["own/1"]
         details = transfer_lines(transfer, now, ASCII, names, 60)
         yield from drawn(transfer_cells(transfer, now, ASCII, names=names), details, silent="")
         yield ""
@@ -145,7 +147,7 @@ TABLES = {"nodes": nodes, "links": links, "transfers": transfers}
 
 
 def main():
-    """Write them all."""
+    """Write all reference files to tests/tui/rows."""
     FOLDER.mkdir(exist_ok=True)
     for name, lines in TABLES.items():
         (FOLDER / f"{name}.txt").write_text("\n".join(lines()), encoding="utf-8")

@@ -1,9 +1,10 @@
-"""Every screen as text, at two sizes, and in a large window those that use it.
+"""Render every screen of the dashboard as text, as reference files for test_screens.py.
 
-`python -m tests.tui.make_screens` writes them to tests/tui/screens.
+`python -m tests.tui.make_screens` writes them to tests/tui/screens, at two sizes. Screens that use more space are also
+rendered in a large window.
 
-The cluster is generated, its clock is turned by hand, and nothing is drawn but when it is asked for, so a screen is the
-same each time. Look at the difference before you keep it: it is what a person will see.
+The output is deterministic: the cluster is generated, the clock is manual, and the app redraws only on request. Review
+the diff before you commit it, since it is what users will see.
 """
 
 import asyncio
@@ -49,8 +50,10 @@ LONG = (
 
 
 @contextmanager
-def surroundings():
-    """A home folder of its own, the time zone of nobody, and no redraw of the app's own."""
+def fixed_environment():
+    """Use a temporary home directory and UTC, and turn off the app's redraw timer. Yield a sample directory in the
+    home.
+    """
     with tempfile.TemporaryDirectory() as folder:
         changed = {"HOME": folder, "TZ": "UTC"}
         with mock.patch.dict(os.environ, changed), mock.patch.object(app_module, "PUMP_S", NEVER_S):
@@ -60,7 +63,7 @@ def surroundings():
 
 
 async def _settle(drive, condition):
-    """Until something is so, without the clock going on."""
+    """Update the screen until `condition` is true, without advancing the clock."""
     async with asyncio.timeout(40):
         while not condition():
             await drive.look()
@@ -71,16 +74,16 @@ async def _inspected(drive):
     app = drive.app
 
     def known():
-        facts = app.bridge.key_detail
-        if not isinstance(facts, KeyDetail) or facts.entry.key != app.keys.pane.table.cursor_id:
-            return isinstance(facts, str)
+        detail = app.bridge.key_detail
+        if not isinstance(detail, KeyDetail) or detail.entry.key != app.keys.pane.table.cursor_id:
+            return isinstance(detail, str)
         return app.bridge.preview is not None
 
     await _settle(drive, lambda: known() or not app.keys.pane.detail.display)
 
 
 async def screens(size):
-    """All screens by name."""
+    """Return the text of every screen at this size, by name."""
     found: dict[str, str] = {}
 
     async def keep(name, drive):
@@ -90,17 +93,17 @@ async def screens(size):
             await _inspected(drive)
         found[name] = "\n".join(line.rstrip() for line in drive.text.splitlines()) + "\n"
 
-    with surroundings() as tree:
+    with fixed_environment() as tree:
         if size == LARGE:
             async with dashboard(size=size) as drive:
                 await _large(drive, keep)
-            await _beside(size, tree, keep)
+            await _local_pane(size, tree, keep)
             return found
         async with dashboard(size=size) as drive:
             await _views(drive, keep)
             await _clusters(drive, keep)
             await _dialogs(drive, tree, keep)
-            await _healing(drive, keep)
+            await _repair(drive, keep)
             await _lost(drive, keep)
         async with dashboard(size=size, keys=0) as drive:
             for key, name in (("1", "empty-cluster"), ("4", "empty-keys"), ("5", "empty-transfers")):
@@ -115,7 +118,7 @@ async def screens(size):
             await keep("keys-hostile", drive)
             await drive.press("ctrl+d")
             await keep("dialog-delete-hostile", drive)
-        await _beside(size, tree, keep)
+        await _local_pane(size, tree, keep)
         async with dashboard(size=(50, 12)) as drive:
             await keep("too-small", drive)
         await states(size, keep)
@@ -123,7 +126,7 @@ async def screens(size):
 
 
 async def _large(drive, keep):
-    """While something is stored, so that graphs have something to show."""
+    """Capture the large-window screens after 30 s of transfers, so that the graphs have data."""
     drive.cluster.busy = True
     for _ in range(30):
         await drive.pass_time(1.0)
@@ -132,8 +135,8 @@ async def _large(drive, keep):
         await keep(name, drive)
 
 
-async def _beside(size, tree, keep):
-    """A folder of this machine beside the one of the same name in the store."""
+async def _local_pane(size, tree, keep):
+    """Capture the local pane next to the cluster's folder of the same name, their comparison, and the sync dialog."""
     async with dashboard(size=size, keys=0, folders=True) as drive:
         for name in ("a b.raw", "sub/c.raw", "sub/d.raw", "theirs.txt"):
             drive.app.bridge.receive(events.KeyStored(entry_of(f"pics/{name}", 1, 3000, WALL_S, 3)))
@@ -145,14 +148,14 @@ async def _beside(size, tree, keep):
         await keep("keys-beside", drive)
         drive.app.local_pane.show_comparison(found := Comparison(str(tree), "pics/"))
         found.at_s = drive.clock.wall()
-        likes = {
+        results = {
             "a b.raw": CompareResult.NEWER,
             "sub/c.raw": CompareResult.SAME,
             "sub/d.raw": CompareResult.THERE,
             "theirs.txt": CompareResult.THERE,
         }
-        for name, like in likes.items():
-            found.record(f"pics/{name}", like)
+        for name, result in results.items():
+            found.record(f"pics/{name}", result)
         await drive.press("j", "space", "tab")
         await keep("keys-compared", drive)
         steps = [SyncOutcome("store", "pics/a b.raw", "", 3000), SyncOutcome("remove", "pics/theirs.txt", "", 3000)]
@@ -164,7 +167,7 @@ async def _beside(size, tree, keep):
 
 
 async def _views(drive, keep):
-    drive.clock.time += 20  # the first message has gone
+    drive.clock.time += 20  # let the first message expire
     names = ("cluster", "nodes", "peers", "keys", "transfers", "logs", "repair")
     for number, name in enumerate(names, 1):
         await drive.press(str(number))
@@ -201,19 +204,19 @@ async def _views(drive, keep):
 
 
 async def _clusters(drive, keep):
-    """The cluster on screen, one that lacks a node, one that does not answer, and one that is being asked."""
+    """Capture the list of clusters with four entries: the current one, a degraded, an unreachable and a pending one."""
     reasons = ("1 of 3 nodes cannot be reached: attic", "2 chunks have 2 of 3 copies")
     office = replace(report("n1", health="DEGRADED", reasons=reasons), keys=18_204, peers=peers("n1", n3="down"))
-    told = {"office": office, "nas.lan:7420": "nas.lan:7420: no connection within 5 s"}
+    statuses = {"office": office, "nas.lan:7420": "nas.lan:7420: no connection within 5 s"}
 
-    async def ask(place, _, __, hear):
-        if place in told:
-            hear(told[place])
+    async def poll(place, _, __, report_status):
+        if place in statuses:
+            report_status(statuses[place])
 
     clusters = drive.app.clusters
     before, source = clusters.known, drive.app.bridge.source
     clusters.known = dict.fromkeys(("demo", "office", "nas.lan:7420", "cabin"), lambda: source)
-    with mock.patch.object(clusters_module, "poll_status", ask):
+    with mock.patch.object(clusters_module, "poll_status", poll):
         await drive.press("w")
         await _settle(drive, lambda: "no answer" in drive.text)
         await keep("clusters", drive)
@@ -269,7 +272,7 @@ async def _dialogs(drive, tree, keep):
 
 
 async def _conflicts(drive, tree, keep):
-    """Two keys exist, one of them with another content."""
+    """Capture the upload dialog when two of its keys exist already, one of them with a different size."""
     for name, size in (("a b.raw", 3000), ("sub/c.raw", 4000)):
         drive.app.bridge.receive(events.KeyStored(entry_of(f"pics/{name}", 1, size, WALL_S, 3)))
     (tree / "new.raw").write_bytes(b"new" * 1000)
@@ -284,10 +287,10 @@ async def _conflicts(drive, tree, keep):
 
 
 async def _add(drive, keep):
-    """The dialog of a new node with something typed and something wrong; and one that could not be made."""
-    wish = NewNode("tea", "/srv/disk2/a folder with a long name/tea", 7421, 3 << 40, replaces="tea")
+    """Capture a node whose creation failed, and the dialog for adding it again with a port that is in use."""
+    request = NewNode("tea", "/srv/disk2/a folder with a long name/tea", 7421, 3 << 40, replaces="tea")
     why = "port 7421 is in use by another program; 7422 is free"
-    failed = LocalNode("tea", "", ProcessState.FAILED, error=why, wish=wish)
+    failed = LocalNode("tea", "", ProcessState.FAILED, error=why, wish=request)
     drive.app.bridge.receive(events.LocalNodesListed((*drive.cluster.local_nodes().nodes, failed)))
     await drive.press("2", "G")
     await keep("node-not-made", drive)
@@ -301,7 +304,7 @@ async def _add(drive, keep):
     await drive.press("1")
 
 
-async def _healing(drive, keep):
+async def _repair(drive, keep):
     await drive.press("1", "j", "K", "k")
     for step in range(1, 26):
         await drive.pass_time(1.0)
@@ -344,12 +347,12 @@ async def _lost(drive, keep):
 
 
 def path_of(name, size):
-    """Where a screen is kept."""
+    """Return the path of the reference file for a screen."""
     return FOLDER / f"{name}-{size[0]}x{size[1]}.txt"
 
 
 def main():
-    """Write them all, and nothing else stays."""
+    """Write all screens to tests/tui/screens, and delete the files of screens that no longer exist."""
     drawn = {path_of(name, size): text for size in SIZES for name, text in asyncio.run(screens(size)).items()}
     for old in set(FOLDER.glob("*.txt")) - set(drawn):
         old.unlink()

@@ -1,4 +1,6 @@
-"""Every view in every state: what is on screen while there is nothing, nobody, too little or too much to show."""
+"""Capture the views in their edge states for the reference screens: loading, empty, filtered, stale, failed,
+read-only.
+"""
 
 from contextlib import asynccontextmanager
 from functools import partial
@@ -13,7 +15,7 @@ from tests.tui.worlds import HEALTHY, IDS, WALL_S, local, report
 
 WHY = "no node could be started: port 3000 is taken by another program; free it, or choose others with --base-port"
 NAS = "nas.lan:3000"
-AWAY = "nas.lan:3000: no connection within 3 s"
+UNREACHABLE = "nas.lan:3000: no connection within 3 s"
 REFUSED = (
     "/data/operator is not an operator directory (No such file or directory): create one with 'dfs-core join' and an "
     "invitation from 'dfs-core invite --role operator'"
@@ -21,16 +23,16 @@ REFUSED = (
 
 
 class SilentSource(Source):
-    """Tells nothing by itself: the test does."""
+    """A source that emits no events, so that a test can inject its own."""
 
     refusal = "nobody is there"
 
     async def watch(self, emit):
-        """Nothing."""
+        """Return without emitting anything."""
 
 
 @asynccontextmanager
-async def _told(size, *happened, read_only=False):
+async def _dashboard_after(size, *happened, read_only=False):
     async with dashboard(size=size, source=SilentSource()) as drive:
         drive.app.read_only = read_only
         for event in happened:
@@ -39,7 +41,7 @@ async def _told(size, *happened, read_only=False):
         yield drive
 
 
-LAYOUTS = ("cluster", "nodes", "keys")  # for a text that every view shows alike: several boxes, two, one
+LAYOUTS = ("cluster", "nodes", "keys")  # one view of each layout: several boxes, two boxes, one box
 
 
 async def _keep_views(drive, keep, state, views):
@@ -49,12 +51,16 @@ async def _keep_views(drive, keep, state, views):
 
 
 async def states(size, keep, *, read_only=False):
-    """All views, state after state. A large window says the same, so stored screens have only some of them in it."""
+    """Put the dashboard into each state, and call `keep(name, drive)` for each screen to capture.
+
+    A window wider than 80 columns shows the same texts, so only some screens are captured there, unless `read_only` is
+    set.
+    """
     large = size[0] > 80
     views = LAYOUTS if large and not read_only else VIEW_NAMES
-    told = partial(_told, size, read_only=read_only)
+    after = partial(_dashboard_after, size, read_only=read_only)
     page = tuple(entry_of(f"photos/{number:04}.raw", number + 1, 1 << 20, WALL_S, 3) for number in range(40))
-    async with told(*HEALTHY, events.KeysRestarted()) as drive:
+    async with after(*HEALTHY, events.KeysRestarted()) as drive:
         await _keep_views(drive, keep, "loading", ("cluster", "keys"))
         drive.app.bridge.receive(events.KeysListed(page, complete=False))
         await _keep_views(drive, keep, "loading-some", ("keys",))
@@ -69,30 +75,30 @@ async def states(size, keep, *, read_only=False):
         await _keep_views(drive, keep, "stale", views)
         drive.app.bridge.receive(events.LocalNodesListed(tuple(local(name, ProcessState.STOPPED) for name in IDS)))
         await _keep_views(drive, keep, "stopped", ("cluster", "nodes", "keys"))
-    async with told(*HEALTHY, events.KeysListed((), True)) as drive:
+    async with after(*HEALTHY, events.KeysListed((), True)) as drive:
         await _transfers(drive, keep)
     if large and not read_only:
         return
-    async with told() as drive:
+    async with after() as drive:
         await _keep_views(drive, keep, "opening", ("cluster", "keys"))
     starting = events.LocalNodesListed(tuple(local(name, ProcessState.STARTING) for name in IDS))
-    async with told(HEALTHY[0], starting) as drive:
+    async with after(HEALTHY[0], starting) as drive:
         await _keep_views(drive, keep, "starting", VIEW_NAMES)
-    async with told(*HEALTHY, events.KeysListed((), True)) as drive:
+    async with after(*HEALTHY, events.KeysListed((), True)) as drive:
         await _keep_views(drive, keep, "empty", ("peers", "logs", "repair", "activity"))
-    async with told(HEALTHY[0], events.SourceFailed(WHY)) as drive:
+    async with after(HEALTHY[0], events.SourceFailed(WHY)) as drive:
         await _keep_views(drive, keep, "error", LAYOUTS)
     opened = events.SourceOpened(NAS, can_run_nodes=False, attached=NAS)
-    async with told(opened, events.LinkLost(NAS, REFUSED, 1009.0, denied=True)) as drive:
+    async with after(opened, events.LinkLost(NAS, REFUSED, 1009.0, denied=True)) as drive:
         await _keep_views(drive, keep, "denied", LAYOUTS)
-    async with told(opened, events.LinkLost(NAS, AWAY, 1009.0)) as drive:
+    async with after(opened, events.LinkLost(NAS, UNREACHABLE, 1009.0)) as drive:
         await _keep_views(drive, keep, "away", ("cluster", "logs"))
         await drive.press("e")
         await keep("dialog-address", drive)
         await drive.press("escape")
-        drive.app.bridge.receive(events.LinkLost(NAS, AWAY, -1.0))
+        drive.app.bridge.receive(events.LinkLost(NAS, UNREACHABLE, -1.0))
         await _keep_views(drive, keep, "away-given-up", ("cluster", "keys"))
-    async with told(events.SourceFailed("there is nothing at /srv/node7")) as drive:
+    async with after(events.SourceFailed("there is nothing at /srv/node7")) as drive:
         await _keep_views(drive, keep, "nothing-there", ("cluster",))
     if read_only:
         return
@@ -122,30 +128,30 @@ async def _filtered(drive, keep):
 
 
 async def _transfers(drive, keep):
-    """One that moves, one that stands still, one that waits, one that is done, one that came to nothing."""
+    """Capture the Transfers view with a running, a stalled, a queued, a finished and a failed transfer."""
     await drive.press("5")
-    tell, mib = drive.app.bridge.receive, 1 << 20
+    receive, mib = drive.app.bridge.receive, 1 << 20
     for number, name in enumerate(("beach.raw", "dunes.raw", "alps.raw", "home.tar"), 2):
         way = Direction.RETRIEVE if name == "home.tar" else Direction.STORE
         keys = frozenset((name,))
-        tell(events.TransferQueued(f"own/{number}", way, name, 400 * mib, 1, keys, f"~/photos/{name}"))
+        receive(events.TransferQueued(f"own/{number}", way, name, 400 * mib, 1, keys, f"~/photos/{name}"))
     trip = frozenset(("trip/1.raw",))
-    tell(events.TransferQueued("own/45", Direction.RETRIEVE, "trip/", 400 * mib, 12, trip, "~/photos/trip"))
-    tell(events.TransferAdvanced("own/45", 0, 0))
+    receive(events.TransferQueued("own/45", Direction.RETRIEVE, "trip/", 400 * mib, 12, trip, "~/photos/trip"))
+    receive(events.TransferAdvanced("own/45", 0, 0))
     for number in (2, 3, 5):
-        tell(events.TransferAdvanced(f"own/{number}", 0, 0))
-        tell(events.TransferAdvanced(f"own/{number}", 20 * number * mib, 0))
+        receive(events.TransferAdvanced(f"own/{number}", 0, 0))
+        receive(events.TransferAdvanced(f"own/{number}", 20 * number * mib, 0))
     drive.clock.time += 12.0
-    tell(events.TransferAdvanced("own/2", 300 * mib, 0))
+    receive(events.TransferAdvanced("own/2", 300 * mib, 0))
     chunks = {IDS["n1"]: 201, IDS["n2"]: 199, IDS["n3"]: 130}
     moving = transfer_of("t", Direction.STORE, "beach.raw", TransferState.ACTIVE, 200 * mib, 400 * mib, copies=chunks)
-    tell(events.TransferReported("n1", replace(moving, bytes_copied=130 * mib)))
+    receive(events.TransferReported("n1", replace(moving, bytes_copied=130 * mib)))
     why = (
         "n2: chunk 5f0c71aa93de is on no reachable node (n2 no link to it; n3 no link to it). "
         "Downloaded data is kept; start the missing nodes, then R resumes"
     )
-    tell(events.TransferEnded("own/45", TransferState.DONE))
-    tell(events.TransferEnded("own/5", TransferState.FAILED, why))
+    receive(events.TransferEnded("own/45", TransferState.DONE))
+    receive(events.TransferEnded("own/5", TransferState.FAILED, why))
     await drive.look()
     drive.app.draw()
     await keep("transfers-moving", drive)

@@ -1,4 +1,4 @@
-"""Values of the client as a test needs them: only what matters to it is given."""
+"""Factories for the client's result types. A test passes only the fields that matter to it; the rest get defaults."""
 
 import dataclasses
 
@@ -8,55 +8,62 @@ from dfs_core import client as api
 from dfs_tui.cluster.types import with_defaults
 from tests.tui.generated.content import entry_of as entry_of
 
-CALLED = {"size_bytes": "bytes", "capacity_bytes": "capacity", "free_bytes": "free", "repair_limit": "repair_bytes_s"}
+FIELD_NAMES = {
+    "size_bytes": "bytes",
+    "capacity_bytes": "capacity",
+    "free_bytes": "free",
+    "repair_limit": "repair_bytes_s",
+}
 
 
 def _named(known):
-    """Some fields of the client have the names of built-in functions."""
-    return {CALLED.get(name, name): list(value) if isinstance(value, tuple) else value for name, value in known.items()}
+    """Translate keyword arguments to the client's field names, such as `size_bytes` to `bytes`, and tuples to lists."""
+    return {
+        FIELD_NAMES.get(name, name): list(value) if isinstance(value, tuple) else value for name, value in known.items()
+    }
 
 
 def replace(value, **changes):
-    """The same value with some changes, of the client or of the dashboard."""
+    """Return a copy of a msgspec Struct or a dataclass with some fields changed."""
     if not isinstance(value, msgspec.Struct):
         return dataclasses.replace(value, **changes)
     return msgspec.structs.replace(value, **_named(changes))
 
 
 def status_of(*, node, **known):
-    """What a node tells about itself."""
+    """Return a `NodeStatus`, by default of a full node that is ready."""
     usual = {"state": "ready", "role": "full", "copies": 3, "recovery_confirmed": True}
     return with_defaults(api.NodeStatus, node=node, **usual | _named(known))
 
 
 def peer_of(*, address="", **known):
-    """A member that votes, with one address."""
+    """Return a `PeerStatus`, by default of a full node that has joined and votes."""
     usual = {"member_state": "joined", "role": "full", "voter": True, "seen_s": -1.0, "rtt_ms": -1.0}
     return with_defaults(api.PeerStatus, addresses=[address] if address else [], **usual | _named(known))
 
 
 def worker_of(name, state, **known):
-    """A background worker."""
+    """Return the `WorkerStatus` of a background worker."""
     return with_defaults(api.WorkerStatus, name=name, state=state, **{"oldest_s": -1.0} | known)
 
 
 def version_of(version, size, stored_s, stored_by="", *, removed=False, digest=""):
-    """One version of a key."""
+    """Return a `KeyEntry` for one version of the key "k"."""
     return replace(entry_of("k", version, size, stored_s, stored_by=stored_by, removed=removed), hash=digest)
 
 
 def transfer_of(name, direction, key, state, done, size, *, copied_bytes=0, elapsed_s=0.0, **known):
-    """A transfer as a node reports it."""
+    """Return a `Transfer` as a node reports it."""
     return api.Transfer(name, direction, key, state, done, size, 0.0, elapsed_s, bytes_copied=copied_bytes, **known)
 
 
 def watched_of(path, key, direction, since_s, changed="", changed_s=0.0, problem=""):
-    """A folder that a client keeps synchronised."""
+    """Return a `WatchedFolder`: a synced folder as a node reports it."""
     return api.WatchedFolder(path, key, direction, int(since_s * 1000), changed, int(changed_s * 1000), problem)
 
 
 def preview_of(moved_chunks, moved_bytes, usable_before, usable_after, **known):
-    """What a change of the layout would do. `shares`: node, bytes before and after."""
+    """Return the preview of a layout change. The keyword `shares` takes tuples of (node, bytes before, bytes after)."""
     usual = {"copies_before": 3, "copies_after": 3, "exact": True}
     nodes = [api.NodeBytes(*share) for share in known.pop("shares", ())]
     sums = {"moved_chunks": moved_chunks, "moved_bytes": moved_bytes}
@@ -65,7 +72,7 @@ def preview_of(moved_chunks, moved_bytes, usable_before, usable_after, **known):
 
 
 def facts_of(key, current, chunks, holders=(), chunk_copies=(), history=(), *, stale=False):
-    """A version of a key. `holders`: node, chunks that it has, and chunks that it should have."""
+    """Return a `KeyDetail`. `holders` has tuples of (node, chunks that it has, chunks that it should have)."""
     entry = replace(current, key=key, chunks=chunks)
     lists = [api.ChunkHolders("", 1, [""] * copies, []) for copies in chunk_copies]
     held = {node: count for node, count, _ in holders if count}
@@ -73,7 +80,7 @@ def facts_of(key, current, chunks, holders=(), chunk_copies=(), history=(), *, s
 
 
 def matches(wanted, entry, wall_s):
-    """What `Filter.select` does, for a single key."""
+    """Return whether `entry` passes the filter `wanted`. This is the equivalent of `Filter.select` for a single key."""
     return wanted.matches_words(entry.key) and all(
         test(getattr(entry, column), wall_s) for column, test in wanted.tests
     )

@@ -1,4 +1,4 @@
-"""One widget alone in an app, for tests of what it draws and says."""
+"""Run one widget alone in an app, to test what it draws and which messages it posts."""
 
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -20,7 +20,7 @@ STYLES = Path(dfs_tui.__file__).parent / "styles" / "dashboard.tcss"
 
 
 class Host(App[None]):
-    """Shows one widget and keeps what it says."""
+    """An app that shows one widget and collects the widget's messages in `said`."""
 
     CSS_PATH = STYLES
     ENABLE_COMMAND_PALETTE = False
@@ -45,7 +45,7 @@ class Host(App[None]):
 
 @dataclass
 class Hosted:
-    """The app around one widget."""
+    """A widget under test, with methods to read the screen, press keys and click."""
 
     app: Host
     pilot: Pilot[None]
@@ -62,7 +62,7 @@ class Hosted:
         return [message for message in self.app.said if isinstance(message, kind)]
 
     async def click_heading(self, title):
-        """Click where a table's heading says this."""
+        """Click on the column heading `title` of a table."""
         y, line = next((y, line) for y, line in enumerate(self.lines) if title in line)
         await self.pilot.click(offset=(line.index(title), y))
         await self.pilot.pause()
@@ -74,7 +74,10 @@ class Hosted:
 
 @asynccontextmanager
 async def hosted(widget, size=(60, 12)):
-    """`widget` on a screen of this size. Fields can be made only inside an app: hand in what makes them."""
+    """Show `widget` on a screen of `size`, and yield it as a `Hosted`.
+
+    `widget` may be a function that creates it. Input fields need this, since they can only be created inside an app.
+    """
     app = Host(widget if not isinstance(widget, Widget) else lambda: widget)
     async with app.run_test(size=size) as pilot:
         await pilot.pause()

@@ -1,4 +1,4 @@
-"""Small worlds for the dashboard's tests: views, reports and a clock that is turned by hand."""
+"""Small test data for the dashboard: status reports and views of a three-node cluster, and a manual clock."""
 
 import asyncio
 import contextlib
@@ -26,7 +26,7 @@ WALL_S = 1_760_000_000.0
 
 
 def peers(seen_by, **liveness):
-    """All three nodes as `seen_by` sees them; up unless said otherwise."""
+    """Return the status of all three nodes as `seen_by` reports it. A node is "up" unless `liveness` overrides it."""
     return tuple(
         peer_of(
             node=node,
@@ -44,7 +44,7 @@ def peers(seen_by, **liveness):
 
 
 def report(name, *, leader=N1, health="HEALTHY", reasons=(), **liveness):
-    """A node's report on a cluster of three."""
+    """Return the `NodeStatus` of node `name` in a cluster of three."""
     return status_of(
         node=IDS[name],
         name=name,
@@ -66,13 +66,13 @@ def report(name, *, leader=N1, health="HEALTHY", reasons=(), **liveness):
 
 
 def local(name, state=ProcessState.RUNNING, error=""):
-    """A local node with its identity."""
+    """Return the `LocalNode` for `name`, with its fixed id, process id and port."""
     pid = 4000 + int(name[1]) if state is ProcessState.RUNNING else 0
     return LocalNode(name, IDS.get(name, ""), state, pid, f"127.0.0.1:300{name[1]}", error)
 
 
 class RealSource(Source):
-    """A real node."""
+    """A source that sends its calls to a real node through `client`."""
 
     def __init__(self, client):
         self.client = client
@@ -85,7 +85,7 @@ class RealSource(Source):
 
 
 def view_of(*happened, now=0.0):
-    """The view after these events."""
+    """Return the `ClusterView` that results from the events `happened`."""
     view = ClusterView()
     for event in happened:
         view = reduce(view, event, now)
@@ -101,12 +101,12 @@ HEALTHY = (
 
 
 def healthy(now=0.0):
-    """Three local nodes that all run, answer and agree."""
+    """Return the view of a healthy cluster of three running local nodes."""
     return view_of(*HEALTHY, now=now)
 
 
 def transfers_of(*happened, before=None, now=0.0):
-    """The transfers after these events."""
+    """Return the transfers by id after applying the events `happened` to `before`."""
     found = before or {}
     for event in happened:
         found = apply_event(found, event, now)
@@ -114,13 +114,13 @@ def transfers_of(*happened, before=None, now=0.0):
 
 
 def notes(bridge):
-    """The texts in the log of the dashboard."""
+    """Process pending events, and return the texts of all lines in the dashboard's log."""
     bridge.pump()
     return [line.text for line in bridge.log.lines.values()]
 
 
 def index_of(*entries, loading=False):
-    """A key list that was read."""
+    """Return a `KeyIndex` with these entries. If `loading` is set, the listing is not complete yet."""
     index = KeyIndex()
     index.apply([events.KeysListed(entries, complete=not loading)], WALL_S)
     index.refresh(WALL_S)
@@ -128,7 +128,7 @@ def index_of(*entries, loading=False):
 
 
 def picture_of(view, keys=None, log=None, *, now=0.0, glyphs=ASCII, samples=(), transfers=None):
-    """What a pane would draw from."""
+    """Return the `ViewModel` that a pane would draw for this cluster view."""
     known = {"view": view, "keys": keys or index_of(), "log": log or EventLog(), "samples": samples}
     known["transfers"] = transfers or {}
     return ViewModel(now=now, wall_s=WALL_S + now, glyphs=glyphs, **known)
@@ -136,7 +136,7 @@ def picture_of(view, keys=None, log=None, *, now=0.0, glyphs=ASCII, samples=(), 
 
 @dataclass
 class HandClock:
-    """Time that stands still until `advance` is called."""
+    """A manual clock: time stands still until `advance` is called."""
 
     time: float = 1000.0
     _waiting: list[tuple[float, int, asyncio.Future[None]]] = field(default_factory=list)
@@ -155,7 +155,9 @@ class HandClock:
         await future
 
     async def advance(self, seconds):
-        """Let `seconds` pass: everybody who sleeps until then wakes up in order, and acts before time goes on."""
+        """Advance the time by `seconds`. Sleeping tasks wake in order, and each gets to run before the time moves
+        on.
+        """
         end = self.time + seconds
         while self._waiting and self._waiting[0][0] <= end + 1e-9:
             due, _, future = heapq.heappop(self._waiting)
@@ -168,7 +170,7 @@ class HandClock:
 
 
 async def store(source, *files, folders=(), compare=True):
-    """Store these files, as many at once as the source likes."""
-    tally = UploadTracker(files, folders, lambda *_: None, lambda _: contextlib.nullcontext(), {}, compare=compare)
-    await source.call(tally.run, wait_s=None)
-    return tally
+    """Upload `files` through `source` without a limit on concurrency, and return the `UploadTracker`."""
+    tracker = UploadTracker(files, folders, lambda *_: None, lambda _: contextlib.nullcontext(), {}, compare=compare)
+    await source.call(tracker.run, wait_s=None)
+    return tracker

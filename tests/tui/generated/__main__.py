@@ -1,4 +1,4 @@
-"""The real program on the generated cluster: `python -m tests.tui.generated [OPTION ...]`."""
+"""Run the real dashboard on a generated cluster: `python -m tests.tui.generated [OPTION ...]`."""
 
 import sys
 

@@ -1,8 +1,9 @@
-"""A simulated cluster: nodes, keys, copies, repair and transfers, from a seed and a clock.
+"""A simulated cluster for the dashboard's tests: nodes, keys, copies, repair and transfers, generated from a seed.
 
-It behaves like a real one where that is visible: a killed node is suspected after three seconds and down after ten,
-copies are made elsewhere once it is out, the copies of a returning node count at once, and a store ends when its copies
-exist. It uses no disk, no tasks and no real time, so a test can advance it by an hour in a moment.
+It behaves like a real cluster as far as the dashboard can see. A killed node is suspect after three seconds and down
+after ten, and its copies are rebuilt elsewhere once it is out. The copies of a returning node count immediately. An
+upload ends when its copies exist. The simulation uses no disk, no tasks and no real time, so a test can advance it by
+an hour almost instantly.
 """
 
 import hashlib
@@ -21,9 +22,9 @@ from tests.tui.generated.content import (
     CAPACITY_BYTES,
     CHUNK_BYTES,
     COPIES,
-    GeneratedHealing,
     GeneratedKey,
     GeneratedNode,
+    GeneratedRepair,
     GeneratedTransfer,
     acknowledged,
     entry_of,
@@ -33,30 +34,30 @@ from tests.tui.generated.content import (
     workers,
 )
 
-OLDER_MAX = 3  # earlier versions of a generated key
+OLDER_MAX = 3  # a generated key has fewer older versions than this
 CONTENT_LINES = 24
 _WORDS = ("alpine", "lake", "meeting", "budget", "draft", "review", "harbour", "garden", "release", "idea")
 
 
 @dataclass
 class DemoHistory:
-    """Versions by key, newest first."""
+    """The version history of the generated cluster. `versions` has the versions of each key, newest first."""
 
     versions: dict[str, list[KeyEntry]] = field(default_factory=dict)
 
-    def begin(self, entries, dice):
-        """Give some keys earlier versions."""
+    def begin(self, entries, rng):
+        """Start the history with the current `entries`, and invent older versions for some of the *.md keys."""
         for key, entry in entries.items():
             made = [entry]
-            for older in range(dice.randrange(OLDER_MAX) if entry.key.endswith(".md") else 0):
-                size = max(int(entry.size * dice.uniform(0.7, 1.1)), 1)
+            for older in range(rng.randrange(OLDER_MAX) if entry.key.endswith(".md") else 0):
+                size = max(int(entry.size * rng.uniform(0.7, 1.1)), 1)
                 at_s = entry.stored_ms / 1000 - 86400 * (older + 1)
                 made.append(entry_of(key, -older - 1, size, at_s, stored_by=entry.stored_by))
-            numbers = sorted((dice.randrange(1, max(entry.version, 2)) for _ in made[1:]), reverse=True)
+            numbers = sorted((rng.randrange(1, max(entry.version, 2)) for _ in made[1:]), reverse=True)
             self.versions[key] = [entry, *(changed(v, version=n) for v, n in zip(made[1:], numbers, strict=True))]
 
     def of(self, key):
-        """The versions of a key; empty if it never existed."""
+        """Return the versions of a key, newest first. The list is empty if the key never existed."""
         return self.versions.get(key, [])
 
     def add(self, entry):
@@ -64,7 +65,7 @@ class DemoHistory:
         self.versions.setdefault(entry.key, []).insert(0, entry)
 
     def find(self, key, version):
-        """A version; 0 is the newest that is not a removal."""
+        """Return a version of a key, or None if there is none. Version 0 means the newest that is not a tombstone."""
         for found in self.of(key):
             if found.version == version or (not version and not found.removed):
                 return changed(found, hash=content_hash(key, found.version)) if not found.removed else found
@@ -73,51 +74,51 @@ class DemoHistory:
 
 @cache
 def content(key, version):
-    """The text of this version: always the same lines, a few of them different from other versions."""
+    """Return deterministic text for a version of a key. Versions of the same key differ in a few lines."""
     lines = [f"This stands for the demo's {key!r}."]
     for number in range(CONTENT_LINES):
-        dice = random.Random(f"{key} {number}")
+        rng = random.Random(f"{key} {number}")
         if random.Random(f"{key} {number} {version}").random() < 0.15:
-            dice = random.Random(f"{key} {number} {version} changed")
-        lines.append(" ".join(dice.choice(_WORDS) for _ in range(dice.randrange(2, 8))))
+            rng = random.Random(f"{key} {number} {version} changed")
+        lines.append(" ".join(rng.choice(_WORDS) for _ in range(rng.randrange(2, 8))))
     return "\n".join(lines) + "\n"
 
 
 def content_hash(key, version):
-    """Stands for the hash of the file."""
+    """Return a stand-in for the content hash of a version."""
     return hashlib.blake2s(content(key, version).encode()).hexdigest()
 
 
 OUT_S = 15.0
 PORTS = {1: 3000, 2: 7000, 3: 5000}
-MAKING = ("joining", "joined, starting")  # the steps of a new node
+CREATION_STEPS = ("joining", "joined, starting")  # the steps shown while a node is being created
 START_S, STOP_S, ELECTION_S = 0.8, 0.5, 1.0
 RATE_BYTES_S = 42 << 20  # of one transfer
-HEALED_KEYS_S = 40
+REPAIRED_KEYS_S = 40
 REPORT_S = 1.0
 
 
 @dataclass
 class GeneratedCluster:
-    """Call `advance` to let time pass. It returns what happened as events."""
+    """The state of a simulated cluster. `advance` moves its time forward and returns the resulting events."""
 
     seed: int = 1
     nodes_wanted: int = 5
     keys_wanted: int = 1204
-    busy: bool = True  # other clients store and retrieve now and then
+    busy: bool = True  # whether other clients upload and download now and then
     wall_s: float = 1_760_000_000.0
     now: float = 0.0
     nodes: dict[str, GeneratedNode] = field(default_factory=dict)
     keys: dict[str, GeneratedKey] = field(default_factory=dict)
     transfers: dict[str, GeneratedTransfer] = field(default_factory=dict)
     leader: str = ""
-    repair_limit: int = 0  # bytes a second for each node; 0: no limit
+    repair_limit: int = 0  # bytes per second and node, or 0 for no limit
     recovery_confirmed: bool = True
-    freed: set[str] = field(default_factory=set)  # kinds of `Freeable`
-    copies_chosen: dict[str, int] = field(default_factory=dict)  # by folder
-    _may_move: float = 0.0  # bytes that the limit allows to move now
-    made: int = 0  # names are not used twice
-    healing: GeneratedHealing = field(default_factory=GeneratedHealing)
+    freed: set[str] = field(default_factory=set)  # the kinds of `Freeable` that have been freed
+    copies_chosen: dict[str, int] = field(default_factory=dict)  # the target number of copies, by folder
+    _repair_budget: float = 0.0  # bytes that the repair limit still allows to be copied
+    made: int = 0  # nodes created so far, so that no name is reused
+    repair_progress: GeneratedRepair = field(default_factory=GeneratedRepair)
     past: DemoHistory = field(default_factory=DemoHistory)
     _events: list[events.SourceEvent] = field(default_factory=list)
     _reported_at: float = -REPORT_S
@@ -143,25 +144,25 @@ class GeneratedCluster:
         node = self.nodes[name]
         if node.state in (ProcessState.STOPPED, ProcessState.KILLED, ProcessState.FAILED):
             node.pid = 4000 + self._random.randrange(1000)
-            self._move(node, ProcessState.STARTING)
+            self._set_state(node, ProcessState.STARTING)
 
     def stop(self, name):
         node = self.nodes[name]
         if node.state is ProcessState.RUNNING:
-            self._move(node, ProcessState.STOPPING)
+            self._set_state(node, ProcessState.STOPPING)
 
     def kill(self, name):
         node = self.nodes[name]
         if node.state in (ProcessState.RUNNING, ProcessState.STARTING, ProcessState.STOPPING):
-            self._move(node, ProcessState.KILLED)
+            self._set_state(node, ProcessState.KILLED)
             self._events.append(events.LinkDropped(name))
             self._lose(node)
 
     def add(self, name="", port=0):
         self.made += 1
         node = self._make_node(self.made, name, port)
-        node.step = MAKING[0]
-        self._move(node, ProcessState.STARTING)
+        node.step = CREATION_STEPS[0]
+        self._set_state(node, ProcessState.STARTING)
         self._note(Level.INFO, f"{node.name} joins the cluster", "")
         return node.name
 
@@ -178,7 +179,11 @@ class GeneratedCluster:
         return True
 
     def restore(self, key, version):
-        """Make an older version a new one; 0: the newest that is not a removal. Returns 0 if there is none."""
+        """Make an older version the current one again. Return the new version number, or 0 if there is nothing to
+        restore.
+
+        Version 0 means the newest that is not a tombstone.
+        """
         found = self.past.find(key, version)
         if found is None or found.removed:
             return 0
@@ -187,14 +192,16 @@ class GeneratedCluster:
         return made
 
     def remove_node(self, name):
-        """Remove a node for ever. Its copies are made elsewhere."""
+        """Remove a node permanently. Its copies are rebuilt on other nodes."""
         node = self.nodes.pop(name)
         self._events += [self.local_nodes(), events.LinkDropped(name)]
         self._note(Level.WARNING, f"{node.name} was removed from the cluster", self._first_up())
         self._recount({name})
 
     def drain(self, identity, *, undo):
-        """Drain a node, or end that. False if it is not possible."""
+        """Start draining a node, or stop if `undo` is set. Returns False if it is unknown or too few nodes would
+        remain.
+        """
         node = next((node for node in self.nodes.values() if node.node == identity), None)
         if node is None or (not undo and len(self._staying() - {node.name}) < COPIES):
             return False
@@ -206,21 +213,23 @@ class GeneratedCluster:
     # -- time
 
     def advance(self, seconds):
-        """Let `seconds` pass. Returns the events of that time in order."""
+        """Advance the simulation by `seconds`, and return the events of that time in order."""
         self.now += seconds
         for node in list(self.nodes.values()):
             self._step_process(node)
         self._elect()
-        self._heal(seconds)
+        self._repair(seconds)
         self._move_off(seconds)
         for transfer in list(self.transfers.values()):
             self._step_transfer(transfer, seconds)
         if self.busy and self.now >= self._next_busy_s:
             self._next_busy_s = self.now + self._random.uniform(2.0, 9.0)
-            self._do_something()
+            self._start_random_transfer()
         if self.now - self._reported_at >= REPORT_S:
             self._reported_at = self.now
-            repair = self.healing.report(self.keys, self.now, begun=any(node.out for node in self.nodes.values()))
+            repair = self.repair_progress.report(
+                self.keys, self.now, begun=any(node.out for node in self.nodes.values())
+            )
             moving = bool(self.transfers or repair.rate)
             self._events += node_reports(self, self._random, repair, moving=moving)
             self._events += [events.WorkersReported(node.name, workers(repair, self.now, node)) for node in self._up()]
@@ -228,8 +237,8 @@ class GeneratedCluster:
         return happened
 
     def local_nodes(self):
-        """The processes as they are now."""
-        pids = {node.name: node.pid if self._lives(node) else 0 for node in self.nodes.values()}
+        """Return a `LocalNodesListed` event with the current state of all node processes."""
+        pids = {node.name: node.pid if self._is_alive(node) else 0 for node in self.nodes.values()}
         made = (LocalNode(n.name, n.node, n.state, pids[n.name], n.listen, n.step) for n in self.nodes.values())
         return events.LocalNodesListed(tuple(made))
 
@@ -243,7 +252,7 @@ class GeneratedCluster:
         return node
 
     @staticmethod
-    def _lives(node):
+    def _is_alive(node):
         return node.state in (ProcessState.STARTING, ProcessState.RUNNING, ProcessState.STOPPING)
 
     def _up(self):
@@ -252,7 +261,7 @@ class GeneratedCluster:
     def _first_up(self):
         return next((node.name for node in self._up()), "")
 
-    def _move(self, node, state):
+    def _set_state(self, node, state):
         node.state, node.since = state, self.now
         node.step = node.step if state is ProcessState.STARTING else ""
         self._events.append(self.local_nodes())
@@ -262,21 +271,23 @@ class GeneratedCluster:
 
     def _step_process(self, node):
         waited = self.now - node.since
-        if node.step and node.step != (step := MAKING[min(int(waited / START_S * len(MAKING)), len(MAKING) - 1)]):
+        if node.step and node.step != (
+            step := CREATION_STEPS[min(int(waited / START_S * len(CREATION_STEPS)), len(CREATION_STEPS) - 1)]
+        ):
             node.step = step
             self._events.append(self.local_nodes())
         if node.state is ProcessState.STARTING and waited >= START_S:
             node.up_since, node.out = self.now, False
-            self._move(node, ProcessState.RUNNING)
+            self._set_state(node, ProcessState.RUNNING)
             self._events.append(events.LinkOpened(node.name))
             self._note(Level.INFO, f"{node.name} is up at {node.listen}", self._first_up())
             self._recount({node.name})
         elif node.state is ProcessState.STOPPING and waited >= STOP_S:
-            self._move(node, ProcessState.STOPPED)
+            self._set_state(node, ProcessState.STOPPED)
             self._events.append(events.LinkDropped(node.name))
             self._note(Level.INFO, f"{node.name} stopped", "")
             self._lose(node)
-        elif not self._lives(node) and not node.out and waited >= OUT_S and len(self.nodes) > COPIES:
+        elif not self._is_alive(node) and not node.out and waited >= OUT_S and len(self.nodes) > COPIES:
             node.out = True
             self._note(Level.WARNING, f"{node.name} is out: its copies are made elsewhere", self._first_up())
 
@@ -293,7 +304,7 @@ class GeneratedCluster:
     def _move_off(self, seconds):
         """Copy keys from draining nodes to others, then delete them there."""
         draining = {node.name for node in self.nodes.values() if node.draining}
-        budget = max(int(HEALED_KEYS_S * seconds), 1) if draining else 0
+        budget = max(int(REPAIRED_KEYS_S * seconds), 1) if draining else 0
         for key in self.keys.values():
             free = sorted(self._staying() - key.holders) if budget else []
             if free and key.holders & draining:
@@ -307,9 +318,9 @@ class GeneratedCluster:
     def _recount(self, names):
         for key in self.keys.values():
             if key.holders & names:
-                self._tell(key)
+                self._update_copies(key)
 
-    def _tell(self, key):
+    def _update_copies(self, key):
         old = key.entry
         key.entry = changed(old, copies=self._live_copies(key))
         if old != key.entry:
@@ -320,21 +331,21 @@ class GeneratedCluster:
             return
         up = self._up()
         majority = len(up) > len(self.nodes) // 2
-        quiet = all(self.now - node.since >= ELECTION_S for node in self.nodes.values() if not self._lives(node))
+        quiet = all(self.now - node.since >= ELECTION_S for node in self.nodes.values() if not self._is_alive(node))
         before, self.leader = self.leader, up[0].name if up and majority and quiet else ""
         if self.leader and self.now and before != self.leader:
             self._note(Level.INFO, f"{self.leader} leads", self.leader)
 
-    def _heal(self, seconds):
+    def _repair(self, seconds):
         out = {node.name for node in self.nodes.values() if node.out}
         out |= {name for key in self.keys.values() for name in key.holders} - set(self.nodes)
         places = [node.name for node in self._up() if "resync" not in node.paused]
         if not places:
             return
-        budget = max(int(HEALED_KEYS_S * seconds), 1)
-        self._may_move = min(self._may_move, 0.0) + self.repair_limit * len(places) * seconds
+        budget = max(int(REPAIRED_KEYS_S * seconds), 1)
+        self._repair_budget = min(self._repair_budget, 0.0) + self.repair_limit * len(places) * seconds
         for key in self.keys.values():
-            if not budget or (self.repair_limit and self._may_move <= 0):
+            if not budget or (self.repair_limit and self._repair_budget <= 0):
                 return
             if not key.holders & out and len(key.holders) >= COPIES:  # a new key may lack a holder
                 continue
@@ -342,13 +353,13 @@ class GeneratedCluster:
             if free and self._live_copies(key) < COPIES:
                 key.holders -= out
                 key.holders.add(self._random.choice(free))
-                self.healing.made(key.entry.size, self.now)
-                self._may_move -= key.entry.size
-                self._tell(key)
+                self.repair_progress.made(key.entry.size, self.now)
+                self._repair_budget -= key.entry.size
+                self._update_copies(key)
                 budget -= 1
 
     def begin(self, direction, key, size_bytes, moved=None, ended=None):
-        """Store or retrieve; returns the transfer's id. Without `moved` and `ended` it is another client's."""
+        """Start an upload or download, and return its id. Without `moved` and `ended`, it belongs to another client."""
         self._serial += 1
         via = self._first_up()
         transfer = GeneratedTransfer(f"t{self._serial}", direction, key, size_bytes, via, self.now, 0, moved, ended)
@@ -383,7 +394,7 @@ class GeneratedCluster:
             self._report(transfer, TransferState.FAILED if error else TransferState.DONE, error)
 
     def hold(self, key, size_bytes, via):
-        """Add a version of `key` on as many nodes as there are copies. Returns its number."""
+        """Add a version of `key`, held by up to COPIES running nodes. Return its version number."""
         self._serial += 1
         up = [node.name for node in self._up()]
         holders = set(self._random.sample(up, min(COPIES, len(up))))
@@ -395,20 +406,20 @@ class GeneratedCluster:
 
     def _report(self, transfer, state, error=""):
         chunks: dict[str, int] = {}
-        safe, copied = transfer.done_bytes, 0
+        durable, copied = transfer.done_bytes, 0
         if transfer.direction is Direction.STORE and state is not TransferState.DONE:
-            safe, copied, chunks = acknowledged(transfer, self._up())
-        told = NodeTransfer(
-            *(transfer.id, transfer.direction, transfer.key, state, safe, transfer.size_bytes),
+            durable, copied, chunks = acknowledged(transfer, self._up())
+        status = NodeTransfer(
+            *(transfer.id, transfer.direction, transfer.key, state, durable, transfer.size_bytes),
             rate=0.0,
             elapsed_s=self.now - transfer.begun_at,
             error=error,
             copies=chunks,
             bytes_copied=copied,
         )
-        self._events.append(events.TransferReported(transfer.via, told))
+        self._events.append(events.TransferReported(transfer.via, status))
 
-    def _do_something(self):
+    def _start_random_transfer(self):
         if self._random.random() < 0.4 and self.keys:
             key = self._random.choice(list(self.keys))
             self.begin(Direction.RETRIEVE, key, self.keys[key].entry.size)
@@ -421,7 +432,7 @@ TOO_FEW = "no such node, or too few others to move its chunks to"
 
 
 def preview(cluster, identity, state):
-    """What would move if a node became joined, draining or removed."""
+    """Return the preview of a layout change that sets node `identity` to `state`: joined, draining or removed."""
     node = next((each for each in cluster.nodes.values() if each.node == identity), None)
     stay = [each for each in cluster.nodes.values() if each is not node and not each.draining]
     leaves = state != "joined"
@@ -456,7 +467,7 @@ FREE_BYTES = 212 << 30
 
 
 def proposal(cluster, new):
-    """Checks names and ports as for real nodes. Folders are never created."""
+    """Validate the name and port of the node `new` and fill in defaults, as for a real node. Creates no directory."""
     ports = {int(node.listen.rpartition(":")[2]): node.name for node in cluster.nodes.values()}
     troubles = {}
     if new.name in cluster.nodes:

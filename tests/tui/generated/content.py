@@ -1,4 +1,7 @@
-"""Generates nodes, keys with plausible names and sizes, and transfers, from a seeded random generator."""
+"""The data of the generated cluster: nodes, keys with plausible names and sizes, transfers and status reports.
+
+All randomness comes from a seeded generator, so the data is reproducible.
+"""
 
 import math
 from collections import deque
@@ -29,7 +32,7 @@ _SIZES = {"photos/2024": 24 << 20, "backups": 300 << 20, "notes": 9 << 10, "musi
 
 @dataclass(slots=True)
 class GeneratedNode:
-    """One node: its process, and when that last changed."""
+    """A simulated node. `state` is the state of its process, and `since` is when that last changed."""
 
     name: str
     node: str
@@ -42,14 +45,14 @@ class GeneratedNode:
     draining: bool = False
     paused: set[str] = field(default_factory=set)  # names of workers
     paces: dict[str, float] = field(default_factory=dict)
-    frozen_at: float = -1.0  # when its process was frozen; -1: it is not
-    bans: dict[str, float] = field(default_factory=dict)  # by node id: until when it is banned
-    step: str = ""  # the current step while it is created
+    frozen_at: float = -1.0  # when its process was frozen, or -1 if it is not frozen
+    bans: dict[str, float] = field(default_factory=dict)  # the end time of each ban, by node id
+    step: str = ""  # the current step while the node is being created
 
 
 @dataclass(slots=True)
 class GeneratedKey:
-    """One key and the nodes that have it."""
+    """A key and the names of the nodes that hold its chunks."""
 
     entry: KeyEntry
     holders: set[str]
@@ -57,7 +60,10 @@ class GeneratedKey:
 
 @dataclass(slots=True)
 class GeneratedTransfer:
-    """A transfer. `moved` is called with the progress, `ended` once, with an error or an empty text."""
+    """A simulated upload or download.
+
+    `moved` is called with the number of bytes done so far. `ended` is called once, with the error or an empty string.
+    """
 
     id: str
     direction: Direction
@@ -68,50 +74,51 @@ class GeneratedTransfer:
     done_bytes: int = 0
     moved: Callable[[int], None] | None = None
     ended: Callable[[str], None] | None = None
-    fails: str = ""  # fails half way with this error
+    fails: str = ""  # if set, the transfer fails halfway with this error
 
 
 FAILURE_ONE_IN = 12
-WINDOW_BYTES = 16 << 20  # of a store: bytes sent but not safe; as many more are safe but do not have all copies
+# In an upload, durable bytes lag this far behind sent bytes, and fully replicated bytes twice as far
+WINDOW_BYTES = 16 << 20
 
 
-def random_failure(direction, dice, nodes):
-    """Why this transfer of another client fails half way, as real nodes say it; mostly empty."""
-    if dice.randrange(FAILURE_ONE_IN) or len(nodes) < COPIES:
+def random_failure(direction, rng, nodes):
+    """Return a realistic error for one in FAILURE_ONE_IN transfers of other clients, and otherwise an empty string."""
+    if rng.randrange(FAILURE_ONE_IN) or len(nodes) < COPIES:
         return ""
-    one, two = dice.sample(nodes, 2)
+    one, two = rng.sample(nodes, 2)
     if direction is Direction.STORE:
-        return f"1 of 2 needed copies could be made: {one}: no answer within 60 s; {two}: no room for another chunk"
-    return f"{one}: chunk {dice.getrandbits(48):012x} is on no reachable node ({one} no answer within 30 s)"
+        return f"1 of 2 needed copies could be made: {one}: no answer within 60 s; {two}: the disk is full"
+    return f"{one}: chunk {rng.getrandbits(48):012x} is on no reachable node ({one} no answer within 30 s)"
 
 
 def acknowledged(transfer, nodes):
-    """Of a store: safe bytes, bytes with all copies, and chunks by node."""
+    """Return the progress of an upload: durable bytes, fully replicated bytes, and the number of chunks by node id."""
     window = min(WINDOW_BYTES, transfer.size_bytes // 8)
-    safe, everywhere = (max(transfer.done_bytes - count * window, 0) for count in (1, 2))
-    chunks = safe // CHUNK_BYTES
+    durable, replicated = (max(transfer.done_bytes - count * window, 0) for count in (1, 2))
+    chunks = durable // CHUNK_BYTES
     last = COPIES - 1
-    found = {node.node: chunks if at < last else everywhere // CHUNK_BYTES for at, node in enumerate(nodes[:COPIES])}
-    return safe, everywhere, found if chunks else {}
+    found = {node.node: chunks if at < last else replicated // CHUNK_BYTES for at, node in enumerate(nodes[:COPIES])}
+    return durable, replicated, found if chunks else {}
 
 
 def entry_of(key, version, size, stored_s, copies=-1, stored_by="", *, removed=False):
-    """A version of a key."""
+    """Return the `KeyEntry` for one version of a key."""
     chunks = 0 if removed else size // CHUNK_BYTES + 1
     stored_ms = round(stored_s * 1000)
     return KeyEntry(key, version, size, 0, 0, stored_ms, chunks, removed, stored_by=stored_by, copies=copies)
 
 
-def generate_keys(dice, count, nodes, wall_s):
-    """`count` keys on some of the `nodes`, stored within the last forty days."""
+def generate_keys(rng, count, nodes, wall_s):
+    """Return `count` keys by name, each held by some of `nodes` and uploaded within the last 40 days."""
     keys: dict[str, GeneratedKey] = {}
     folders = list(_FOLDERS)
     for number in range(count):
-        folder = folders[min(int(dice.expovariate(0.9)), len(folders) - 1)]
-        key = f"{folder}/{dice.choice(_FOLDERS[folder])}-{number:04}.{_ENDINGS[folder]}"
-        size = max(int(_SIZES[folder] * dice.uniform(0.2, 1.8)), 1)
-        stored_s = wall_s - dice.uniform(60, 40 * 86400)
-        holders = set(dice.sample(nodes, min(COPIES, len(nodes))))
+        folder = folders[min(int(rng.expovariate(0.9)), len(folders) - 1)]
+        key = f"{folder}/{rng.choice(_FOLDERS[folder])}-{number:04}.{_ENDINGS[folder]}"
+        size = max(int(_SIZES[folder] * rng.uniform(0.2, 1.8)), 1)
+        stored_s = wall_s - rng.uniform(60, 40 * 86400)
+        holders = set(rng.sample(nodes, min(COPIES, len(nodes))))
         keys[key] = GeneratedKey(entry_of(key, number + 1, size, stored_s, len(holders), nodes[0]), holders)
     return keys
 
@@ -120,20 +127,22 @@ WINDOW_S = 3.0
 
 
 @dataclass
-class GeneratedHealing:
-    """Counts copies as they are made. `total` starts again whenever there was nothing to repair."""
+class GeneratedRepair:
+    """The progress of a simulated repair, in chunks. The counts are reset whenever nothing is left to repair."""
 
     total: int = 0
     done: int = 0
     _made: deque[tuple[float, int]] = field(default_factory=deque)
 
     def made(self, size_bytes, now):
-        """A key got one more copy."""
+        """Record that a key of `size_bytes` got one more copy."""
         self._made.append((now, size_bytes))
         self.done += size_bytes // CHUNK_BYTES + 1
 
     def report(self, keys, now, *, begun):
-        """`begun`: copies are being made, not only missing."""
+        """Return the `Repair` status. `begun` means that the missing copies are being made, so there is a rate and an
+        ETA.
+        """
         missing = [(COPIES - key.entry.copies, key.entry.size) for key in keys.values()]
         left = sum(number * (size // CHUNK_BYTES + 1) for number, size in missing if number > 0)
         left_bytes = sum(number * size for number, size in missing if number > 0)
@@ -153,7 +162,7 @@ class GeneratedHealing:
 
 
 def copies_found(keys):
-    """Chunks by their number of copies."""
+    """Return a histogram: the number of chunks with 0, 1, ... COPIES copies."""
     counts = [0] * (COPIES + 1)
     for key in keys.values():
         counts[min(max(key.entry.copies, 0), COPIES)] += key.entry.size // CHUNK_BYTES + 1
@@ -161,11 +170,11 @@ def copies_found(keys):
 
 
 def workers(repair, now, node=None):
-    """The workers of one node. `node`: has their settings."""
+    """Return the status of a node's workers. If `node` is given, its pause and throttle settings are applied."""
     busy = repair.rate > 0
     made = partial(with_defaults, WorkerStatus, oldest_s=-1.0)
     found = (
-        made(name="audit", state="busy" if repair.left else "idle", done=int(now), detail="4096 of 4096 buckets"),
+        made(name="audit", state="busy" if repair.left else "idle", done=int(now), detail="4096 of 4096 partitions"),
         made(
             name="resync",
             state="busy" if busy else "idle",
@@ -176,10 +185,10 @@ def workers(repair, now, node=None):
         made(name="scrub", state="resting", pace=4.0, waiting=3, oldest_s=86400.0, done=int(now * 7), rate=7.0),
         made(name="collect", state="idle"),
     )
-    return tuple(_steered(worker, node) for worker in found) if node is not None else found
+    return tuple(_with_settings(worker, node) for worker in found) if node is not None else found
 
 
-def _steered(worker, node):
+def _with_settings(worker, node):
     paused = worker.name in node.paused
     pace = node.paces.get(worker.name, worker.pace)
     return changed(worker, paused=paused, pace=pace, state="paused" if paused else worker.state)
@@ -188,8 +197,8 @@ def _steered(worker, node):
 SUSPECT_S, DOWN_S = 3.0, 10.0
 
 
-def node_reports(cluster, dice, repair, *, moving):
-    """One report from every running node. `moving`: files are stored, retrieved or copied."""
+def node_reports(cluster, rng, repair, *, moving):
+    """Yield a `NodeReported` event for every running node. `moving` means that transfers or repairs are in progress."""
     nodes, keys, now = cluster.nodes, cluster.keys, cluster.now
     held = dict.fromkeys(nodes, 0)
     chunks = dict.fromkeys(nodes, 0)
@@ -234,7 +243,7 @@ def node_reports(cluster, dice, repair, *, moving):
             capacity=CAPACITY_BYTES,
             free=CAPACITY_BYTES - held[node.name],
             peers=[
-                _peer(node, other, held[other.name], chunks[other.name], other.name == cluster.leader, now, dice, load)
+                _peer(node, other, held[other.name], chunks[other.name], other.name == cluster.leader, now, rng, load)
                 for other, load in loads
             ],
         )
@@ -242,35 +251,38 @@ def node_reports(cluster, dice, repair, *, moving):
 
 
 def _load(place, count, now, *, moving):
-    """The load of the one machine with all `count` nodes. Each has a disk of its own, and the third a slow one."""
+    """Return the `Load` of the node with index `place`.
+
+    All `count` nodes share one machine. Each has its own disk, and the third node's disk is slow.
+    """
     wave = 0.55 + 0.45 * math.sin(now / 4) if moving else 0.0
-    processor = 12 + round(60 * wave)
+    cpu = 12 + round(60 * wave)
     return Load(
-        processor=processor,
+        processor=cpu,
         memory=46,
         disk=round((96 if place == 2 else 30 + 3 * place) * wave),
         written_bytes_s=round(wave * 45e6),
         received_bytes_s=round(wave * 52e6),
         sent_bytes_s=round(wave * 21e6),
-        own_processor=processor * 4 // (5 * count),
+        own_processor=cpu * 4 // (5 * count),
         own_memory_bytes=(70 + 4 * place) << 20,
     )
 
 
 def health_of(keys):
-    """The health in a word, and the reasons."""
+    """Return the cluster's health, such as "DEGRADED", and the list of reasons."""
     worst = min((key.entry.copies for key in keys.values()), default=COPIES)
     fewer = sum(key.entry.copies < COPIES for key in keys.values())
     if worst >= COPIES:
         return "HEALTHY", []
-    said = f"{fewer} keys have fewer than {COPIES} copies"
-    return ("LOST" if worst == 0 else "AT RISK" if worst == 1 else "DEGRADED"), [said]
+    reason = f"{fewer} keys have fewer than {COPIES} copies"
+    return ("LOST" if worst == 0 else "AT RISK" if worst == 1 else "DEGRADED"), [reason]
 
 
 GATEWAY = "http://127.0.0.1:7480"
 
 
-def _peer(node, other, held, chunks, leads, now, dice, load):
+def _peer(node, other, held, chunks, leads, now, rng, load):
     frozen = other.frozen_at >= 0
     silent = now - (other.frozen_at if frozen else other.since)
     banned_s = max(node.bans.get(other.node, 0.0) - now, 0.0)
@@ -297,16 +309,16 @@ def _peer(node, other, held, chunks, leads, now, dice, load):
         leader=leads,
         seen_s=0.0 if liveness in ("self", "up") else silent,
         load=load if liveness in ("self", "up") else Load(),
-        rtt_ms=dice.uniform(0.3, 0.9) if liveness == "up" else -1.0,
+        rtt_ms=rng.uniform(0.3, 0.9) if liveness == "up" else -1.0,
         chunks=chunks,
         bytes=held,
         capacity=CAPACITY_BYTES,
         free=CAPACITY_BYTES - held,
         version="demo",
-        error="it is banned there for a while, as somebody asked" if refused else "",
+        error="it is banned on this node for a while (ban_peer)" if refused else "",
         banned_s=banned_s,
         gateways=[GATEWAY] if other.name == "n1" and liveness in ("self", "up") else [],
         up_s=now - other.up_since if liveness == "up" else 0.0,
-        sent_bytes=int(now * dice.uniform(4000, 5000)),
-        received_bytes=int(now * dice.uniform(4000, 5000)),
+        sent_bytes=int(now * rng.uniform(4000, 5000)),
+        received_bytes=int(now * rng.uniform(4000, 5000)),
     )

@@ -1,7 +1,7 @@
-"""The generated cluster as a source, for tests of the dashboard.
+"""A `Source` and a fake client that connect the dashboard to a `GeneratedCluster`.
 
-Dropped files are only read for their size. A retrieved key is written as a short text that says so. Time comes from the
-clock that is passed in, which a test advances itself.
+An upload uses only the size of a file. A download writes a short placeholder text. Time comes from the clock that is
+passed in, so a test controls it.
 """
 
 import asyncio
@@ -27,12 +27,12 @@ from tests.tui.generated.content import CHUNK_BYTES, COPIES, GATEWAY
 WORDS = " ".join(["demod", "emode", "modem", "odemo"] * 2)
 SHEET = "\n  ".join(["dfs recovery sheet of cluster demo, epoch 1", "dfsr1-", *[WORDS] * 4])
 STEP_S = 0.1
-NO_WORD_S = 5.0  # a node that is silent for this long counts as gone
+SILENCE_S = 5.0  # the connection to a node that is silent for this long counts as lost
 PAGE = 2000
 
 
 def drains(cluster):
-    """The draining nodes."""
+    """Return a `DrainReport` for each running node that is being drained."""
     return tuple(
         DrainReport(node.node, sum(size // CHUNK_BYTES + 1 for size in held(cluster, node.name)))
         for node in cluster.nodes.values()
@@ -41,7 +41,7 @@ def drains(cluster):
 
 
 class GeneratedSource(Source):
-    """Advances a `GeneratedCluster` with a clock."""
+    """A source that advances a `GeneratedCluster` as the clock runs, and emits its events."""
 
     started_here: tuple[str, ...] = ()
 
@@ -67,24 +67,24 @@ class GeneratedSource(Source):
             await asyncio.sleep(0)
         emit(KeysListed((), complete=True))
         emit(Noted(Level.INFO, "This is a demo: the nodes and keys are generated, nothing is stored"))
-        told = ()
+        reported = ()
         while True:
             await self._clock.sleep(STEP_S)
             for event in self.cluster.advance(STEP_S):
                 emit(event)
-            if told != (found := drains(self.cluster)):
-                told = found
+            if reported != (found := drains(self.cluster)):
+                reported = found
                 emit(DrainsReported(found))
 
     def client(self, link):
         return GeneratedClient(self, self._clock, link)
 
     async def call(self, use, link="", *, wait_s=0.0):
-        match getattr(use, "__self__", None):  # what would go through many requests of a client is pretended here
-            case UploadTracker() as tally:
-                return await self._store(tally)
-            case FolderDownloadTracker() as tally:
-                return await self._retrieve_folder(tally)
+        match getattr(use, "__self__", None):  # simulate whole operations that would take many client requests
+            case UploadTracker() as tracker:
+                return await self._store(tracker)
+            case FolderDownloadTracker() as tracker:
+                return await self._retrieve_folder(tracker)
         if use is read_recovery_sheet:
             code = f"DFSR1-{WORDS * 4}".replace(" ", "").upper()
             return SimpleNamespace(text=lambda: SHEET, qr_text=lambda: code)
@@ -93,50 +93,52 @@ class GeneratedSource(Source):
         except api.DfsError as error:
             raise to_source_error(error, str(error)) from error
 
-    async def _store(self, tally):
-        """Files are not stored here, so only the size can be compared."""
+    async def _store(self, tracker):
+        """Simulate the uploads of an `UploadTracker`. Contents are not kept, so a file of equal size counts as
+        unchanged.
+        """
 
         async def one(file):
             found = api.Found(file.path, file.key, None)
-            known = self.cluster.keys.get(file.key) if tally.compare else None
+            known = self.cluster.keys.get(file.key) if tracker.compare else None
             if known is not None and known.entry.size == file.size_bytes:
-                tally.moved(file.size_bytes)
-                tally.unchanged(found, known.entry)
+                tracker.moved(file.size_bytes)
+                tracker.unchanged(found, known.entry)
                 return
             before = 0
 
             def moved(so_far):
                 nonlocal before
-                tally.moved(so_far - before)
+                tracker.moved(so_far - before)
                 before = so_far
 
             try:
-                async with tally.turn(file.size_bytes):
+                async with tracker.turn(file.size_bytes):
                     await self.store_one(file, moved)
             except SourceError as error:
-                tally.failed(api.Problem(file.path, api.DfsError(str(error)), file.key))
+                tracker.failed(api.Problem(file.path, api.DfsError(str(error)), file.key))
             else:
                 moved(file.size_bytes)
                 version = max((entry.version for entry in self.cluster.past.of(file.key)), default=0)
-                tally.stored(found, with_defaults(api.FileStored, key=file.key, version=version))
+                tracker.stored(found, with_defaults(api.FileStored, key=file.key, version=version))
 
         async with asyncio.TaskGroup() as group:
-            for file in tally.remaining():
+            for file in tracker.remaining():
                 group.create_task(one(file))
 
     async def store_one(self, file, moved):
-        """Store one file. SourceError: it cannot be stored."""
+        """Simulate the upload of one file. Raises SourceError if it fails."""
         await self.transfer(lambda ended: self.cluster.store(file.key, file.size_bytes, moved, ended))
 
-    async def _retrieve_folder(self, tally):
-        wanted, client = tally.request, self.client("")
+    async def _retrieve_folder(self, tracker):
+        wanted, client = tracker.request, self.client("")
         if_exists = api.IfExists.SKIP if wanted.if_exists is api.IfExists.SKIP else api.IfExists.REPLACE
         for entry in [each for each in client.at(wanted.at_s or self._clock.wall()) if each.key.startswith(wanted.key)]:
-            target = Path(tally.path, entry.key.removeprefix(wanted.key))
+            target = Path(tracker.path, entry.key.removeprefix(wanted.key))
             await asyncio.to_thread(target.parent.mkdir, parents=True, exist_ok=True)
             await client.retrieve_path(entry.key, str(target), version=entry.version, if_exists=if_exists)
-            tally.files += 1
-            tally.moved(entry.size)
+            tracker.files += 1
+            tracker.moved(entry.size)
 
     async def transfer(self, begin):
         over: asyncio.Future[str] = asyncio.get_running_loop().create_future()
@@ -172,9 +174,9 @@ class GeneratedSource(Source):
         try:
             while self.cluster.now - began < for_s and node.state is ProcessState.RUNNING:
                 await self._clock.sleep(STEP_S)
-                if not lost and self.cluster.now - began >= NO_WORD_S:
+                if not lost and self.cluster.now - began >= SILENCE_S:
                     lost = True
-                    self._emit(LinkLost(name, f"silent for {NO_WORD_S:.0f} s", self._clock.now() + 1.0))
+                    self._emit(LinkLost(name, f"silent for {SILENCE_S:.0f} s", self._clock.now() + 1.0))
         finally:
             node.frozen_at = -1.0
             if lost and node.state is ProcessState.RUNNING:
@@ -192,8 +194,8 @@ class GeneratedSource(Source):
     async def log(self, name, lines):
         node = self.cluster.nodes[name]
         began = time.strftime("%H:%M:%S", time.localtime(self.cluster.wall_s))
-        said = (f"listening at {node.listen}", "joined the cluster demo", f"{node.state} now, process {node.pid}")
-        return tuple(f"{began} INFO {text}" for text in said)[-lines:]
+        messages = (f"listening at {node.listen}", "joined the cluster demo", f"{node.state} now, process {node.pid}")
+        return tuple(f"{began} INFO {text}" for text in messages)[-lines:]
 
     async def propose(self, new):
         return proposal(self.cluster, new)
@@ -206,7 +208,10 @@ class GeneratedSource(Source):
 
 
 class GeneratedClient:
-    """Answers like the client of a node, as far as the dashboard asks. `node`: the name of that node; empty: any."""
+    """A fake `Client` with the methods that the dashboard calls. Any other method raises SourceError.
+
+    `node` is the name of the node to respond as. If it is empty or unknown, the first node is used.
+    """
 
     def __init__(self, source, clock, node):
         self._source, self._cluster, self._clock = source, source.cluster, clock
@@ -225,7 +230,7 @@ class GeneratedClient:
         return found
 
     async def stat(self, key, version=0, chunk_list=False, holders=True):
-        """A node of the demo holds all chunks of a key or none."""
+        """Return the `KeyDetail` of a version. A generated node holds either all chunks of a key or none."""
         entry, nodes = self._found(key, version), self._cluster.nodes
         known = self._cluster.keys.get(key)
         placed = {nodes[name].node: entry.chunks for name in sorted(known.holders & nodes.keys())} if known else {}
@@ -262,7 +267,7 @@ class GeneratedClient:
         return api.Retrieved(found, Path(written or path), found.size, 0, False, skipped=not written)
 
     async def retrieve(self, key, *, version=0, start=0, end=-1):
-        """Large files repeat their text."""
+        """Return the placeholder text of a version. For a byte range, the text is repeated as often as needed."""
         data = content(key, version).encode()
         return data if end < 0 else (data * (end // len(data) + 1))[start:end]
 
@@ -288,7 +293,7 @@ class GeneratedClient:
         self._cluster.remove(key)
 
     async def compose(self, key, parts, *, expects=-1, **_):
-        """Make a version of one other version."""
+        """Create a version of `key` from `parts`, which must be a single existing version."""
         self._expect(key, expects)
         made = self._cluster.restore(parts.key, parts.version)
         return with_defaults(api.FileStored, key=key, version=made)
@@ -311,7 +316,7 @@ class GeneratedClient:
         )
 
     def at(self, wall_s):
-        """The keys as they were at a moment."""
+        """Yield the entries of the keys that existed at the time `wall_s`."""
         for key in sorted(self._cluster.past.versions):
             then = next((one for one in self._cluster.past.of(key) if one.stored_ms <= wall_s * 1000), None)
             if then is not None and not then.removed:
@@ -356,7 +361,7 @@ class GeneratedClient:
             self._node.paused.discard(name)
 
     async def start_scrub(self):
-        """The demo has no damaged chunks."""
+        """Do nothing: a generated cluster has no damaged chunks."""
 
     async def collect(self):
         return with_defaults(api.CollectReported, pending=api.PendingFree())
@@ -368,7 +373,9 @@ class GeneratedClient:
         return api.FreeableFound(left, [])
 
     async def copies(self, path="", *, sizes=True):
-        """Of one folder, or of those with a number."""
+        """Return the number of copies of the folder `path`, or by default of the root and all folders with their own
+        setting.
+        """
         wanted = TargetCopies(COPIES, self._cluster.copies_chosen)
         found = []
         for folder in [path] if path else ["", *wanted.chosen]:
@@ -382,15 +389,15 @@ class GeneratedClient:
         self._cluster.copies_chosen = others | ({path: copies} if copies else {})
 
     async def disconnect_peer(self, node):
-        """The links are dialled again before anybody sees it."""
+        """Do nothing: a real node would reconnect before the dashboard noticed."""
 
     async def ban_peer(self, node, for_s):
-        nodes, told = self._cluster.nodes.values(), self._node
-        left = [n for n in nodes if n.state is ProcessState.RUNNING and n.node not in {*told.bans, node}]
+        nodes, this_node = self._cluster.nodes.values(), self._node
+        left = [n for n in nodes if n.state is ProcessState.RUNNING and n.node not in {*this_node.bans, node}]
         needed = len(nodes) // 2 + 1
         if len(left) < needed:
             raise SourceError(f"without it this node reaches {len(left)} of {len(nodes)} voters, and it takes {needed}")
-        told.bans[node] = self._cluster.now + for_s
+        this_node.bans[node] = self._cluster.now + for_s
 
     async def allow_peer(self, node):
         self._node.bans.pop(node, None)
