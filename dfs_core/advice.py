@@ -32,7 +32,7 @@ START = Advice("start {it}, or check the network between the machines")
 REPLACE = Advice("if you cannot bring {it} back, add another node: 'dfs-core invite'")
 AWAIT_LEADER = Advice("wait a moment, then try again: a leader is being elected")
 # Do not reword: this is part of `errors.MAYBE_STALE`, which clients of other releases look for in errors.
-SEE_HEALTH = Advice("'dfs-core health' says why; try again, or ask another full node")
+SEE_HEALTH = Advice("'dfs-core health' shows why; try again, or use another full node")
 FORCE_NOW = Advice("stop a remaining full node and run 'dfs-core recovery force-quorum' there")
 FORCE = Advice(f"if you cannot bring {{it}} back, {FORCE_NOW.template}")
 RESTORE = Advice("if no full node is left, run 'dfs-core recovery restore' on a new machine to restore from the vaults")
@@ -84,7 +84,7 @@ RESTORE_LOST = Advice(
     " --version N --from FILE' restores an older version from a copy; if there is none, 'dfs-core lost --give-up'"
     " deletes what cannot be read"
 )
-LIFT = Advice("if all files are there, 'dfs-core recovery lift' ends this")
+LIFT = Advice("if no files are missing, 'dfs-core recovery lift' ends the pause")
 RESUME = Advice("'dfs-core workers resume {name}' resumes it")
 ALLOW = Advice("'dfs-core peers allow {node}' lifts the ban")
 KEEP_SHEET = Advice("print it ('dfs-core recovery show'), then run 'dfs-core recovery confirm'")

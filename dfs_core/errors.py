@@ -243,7 +243,7 @@ class NotEnoughCopies(DfsError):
     def __init__(self, needed: int, reached: int, failures: Mapping[str, str]) -> None:
         why = "; ".join(f"{node[:12]}: {reason}" for node, reason in failures.items()) or "no other node is known"
         step = FREE_SPACE() if NO_ROOM in failures.values() else FOLLOW_HEALTH() if failures else ADD()
-        super().__init__(with_advice(f"{reached} of {needed} needed copies could be made: {why}", step))
+        super().__init__(with_advice(f"only {reached} of {needed} required copies could be made: {why}", step))
         self.needed, self.reached, self.failures = needed, reached, dict(failures)
 
     @property
@@ -264,7 +264,7 @@ class NoMajority(DfsError):
 
     def __init__(self, missing: Sequence[str], detail: str = "", *, lost: bool = False, why: str = "") -> None:
         names, they = ", ".join(node[:12] for node in missing), it(len(missing))
-        fact = f"no majority of the voters answers{detail}" + (f"; unreachable: {names}" if names else "")
+        fact = f"no majority of the voters responds{detail}" + (f"; unreachable: {names}" if names else "")
         steps = [START(it=they), *([FORCE(it=they)] if lost else [])] if names else [AWAIT_LEADER()]
         super().__init__(with_advice(strip_advice(why) + detail, advice_in(why)) if why else with_advice(fact, *steps))
         self.missing = list(missing)
@@ -277,7 +277,7 @@ class NotLeader(DfsError):
     fields = ("leader",)
 
     def __init__(self, leader: str = "") -> None:
-        super().__init__(f"not the leader{'; ask ' + leader[:12] if leader else ''}")
+        super().__init__(f"not the leader{'; the leader is ' + leader[:12] if leader else ''}")
         self.leader = leader
 
 
@@ -382,7 +382,7 @@ class FileThere(FileUnusable):
     code = "file_there"
 
     def __init__(self, path: str, detail: str = "") -> None:
-        super().__init__(path, f"is there already and was left as it is{detail and f'; {detail}'}")
+        super().__init__(path, f"already exists and was not overwritten{detail and f'; {detail}'}")
 
 
 class FileDamaged(StoreError):
@@ -406,7 +406,7 @@ class Unconfirmed(FileUnusable):
     code = "unconfirmed"
     fields: ClassVar[tuple[str, ...]] = ("path", "count")
 
-    wish = "go on as with --yes"
+    wish = "continue as with --yes"
 
     def __init__(self, path: str, reason: str, count: int, wish: str = wish, fact: str = "", about: str = "") -> None:
         super().__init__(path, reason)

@@ -211,7 +211,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
             return super().open(path, mode, block_size, cache_options, compression, **options)
         compress = compr[get_compression(path, compression)]
         file = super().open(path, mode, block_size, cache_options, **options)
-        return _Compressed(compress(file, mode=mode[0]), file)
+        return _CompressingWriter(compress(file, mode=mode[0]), file)
 
     def _open(
         self,
@@ -403,7 +403,7 @@ class _Text(io.TextIOWrapper):
         self.close()
 
 
-class _Compressed(io.BufferedWriter):
+class _CompressingWriter(io.BufferedWriter):
     """A writer that compresses into `file` and also closes it, which most compressors do not."""
 
     def __init__(self, compressor: Any, file: DfsFile) -> None:

@@ -29,7 +29,7 @@ from typing import Any
 from dfs_core.catalog import apply_cluster, apply_files, apply_gc, apply_object_lock, content_index, folder_copies
 from dfs_core.catalog import apply_cluster as apply_objects
 from dfs_core.catalog import apply_cluster as apply_recovery
-from dfs_core.catalog.apply_context import VOID, Applied, ApplyContext, Outcomes
+from dfs_core.catalog.apply_context import VOID, ApplyContext, ApplyResult, Outcomes
 from dfs_core.catalog.schema import (
     CHECKPOINT_PAGES,
     CLUSTER,
@@ -85,7 +85,7 @@ from dfs_core.limits import MIB
 from dfs_core.model.ids import PARTITION_COUNT
 from dfs_core.model.raft_types import COMMAND, CONFIGURATION, NOOP, Configuration, LogEntry, SnapshotPlace
 
-__all__ = ["Applied", "Applier"]
+__all__ = ["Applier", "ApplyResult"]
 
 ELAPSED_MS_MAX = 60_000
 CONDEMNED_REASONS = ("condemned", "stale")
@@ -142,7 +142,7 @@ class Applier:
         self._touched: set[int] = set()
         self._digests: dict[int, bytes] = {}
         self._wal_pages = 0
-        self._results: list[Applied] = []  # not returned yet
+        self._results: list[ApplyResult] = []  # not returned yet
         self.last_compared = (0, b"")  # the newest (index, digest) at a multiple of COMPARED_EVERY
         self._connection = open_writable(
             self._path,
@@ -220,7 +220,7 @@ class Applier:
                 self._connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
             self._wal_pages = 0  # if a reader blocked the checkpoint, the next commit reports the real size
 
-    def apply(self, entries: Sequence[LogEntry]) -> list[Applied]:
+    def apply(self, entries: Sequence[LogEntry]) -> list[ApplyResult]:
         """Apply committed entries, and return their commands with the outcomes, in order.
 
         Entries up to `applied_index` are skipped; the others must follow it without a gap. Raises CatalogHalted if an
@@ -237,15 +237,15 @@ class Applier:
         results, self._results = self._results, []
         return results
 
-    def _apply_run(self, entries: Sequence[LogEntry]) -> list[Applied]:
-        results: list[Applied] = []
+    def _apply_run(self, entries: Sequence[LogEntry]) -> list[ApplyResult]:
+        results: list[ApplyResult] = []
         with self._applying:
             self._checkpoint()
             self._apply_in_run(entries, results)
         self._publish_state()
         return results
 
-    def _apply_in_run(self, entries: Sequence[LogEntry], results: list[Applied]) -> None:
+    def _apply_in_run(self, entries: Sequence[LogEntry], results: list[ApplyResult]) -> None:
         with self._run():
             index, term = self.applied_index, self.applied_term
             for entry in entries:
@@ -273,17 +273,18 @@ class Applier:
     def _check_known(self, entry: LogEntry) -> None:
         if entry.index == self.applied_index and entry.term != self.applied_term:
             raise CatalogHalted(
-                entry.index, f"it was applied with term {self.applied_term} and comes again with term {entry.term}"
+                entry.index,
+                f"it was applied with term {self.applied_term}, but was received again with term {entry.term}",
             )
 
-    def _apply_entry(self, entry: LogEntry, results: list[Applied]) -> None:
+    def _apply_entry(self, entry: LogEntry, results: list[ApplyResult]) -> None:
         if entry.kind == NOOP:
             return
         if entry.kind == CONFIGURATION:  # stored so that a snapshot contains the voters
             self._rows.put(VOTING, (1, entry.data, entry.index))
             return
         if entry.kind != COMMAND:
-            raise CatalogHalted(entry.index, f"entries of kind {entry.kind} are not known")
+            raise CatalogHalted(entry.index, f"unknown entry kind {entry.kind}")
         try:
             batch = decode_batch(entry.data)
             commands = [decode_command(data) for data in batch.commands]
@@ -297,7 +298,7 @@ class Applier:
                 outcome = self._execute(context, command)
                 if self._needs_outcome_row(command, outcome):
                     self._outcomes.add(command.id, outcome, log_ms)
-            results.append(Applied(entry.index, command.id, outcome, tuple(context.changes)))
+            results.append(ApplyResult(entry.index, command.id, outcome, tuple(context.changes)))
         self._outcomes.delete_expired(log_ms)
 
     @staticmethod
@@ -322,10 +323,10 @@ class Applier:
             if not self._cluster_exists and not isinstance(command, Found):
                 self._cluster_exists = self._rows.get(CLUSTER, 1) is not None
                 if not self._cluster_exists:
-                    raise Refused("unfounded", "this log has not founded a cluster yet")
+                    raise Refused("unfounded", "the cluster has not been created yet")
             return _HANDLERS[type(command)](context, command)
         except Refused as refused:
-            assert self._rows.writes == writes and not context.changes, "a refused command has changed something"
+            assert self._rows.writes == writes and not context.changes, "a refused command must not change the catalog"
             addresses = refused.addresses if isinstance(refused, ChunksCondemned) else []
             return Outcome(refused.reason, str(refused), 0, context.index, bytes.fromhex("".join(addresses)))
 

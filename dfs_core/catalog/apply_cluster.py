@@ -101,10 +101,10 @@ _CERTIFICATE, _JOINED_AT = MEMBER.names.index("certificate"), MEMBER.names.index
 def create_cluster(context: ApplyContext, command: Found) -> Outcome:
     """Create the cluster, with `command.founder` as its first member."""
     if context.rows.get(CLUSTER, 1) is not None:
-        raise Refused("founded", "this log has founded a cluster already")
-    require(len(command.cluster) == ClusterId.size, "a cluster id is 16 bytes")
+        raise Refused("founded", "the cluster has already been created")
+    require(len(command.cluster) == ClusterId.size, "a cluster id must be 16 bytes")
     _check_member(command.founder)
-    require(command.founder.role == "full", "the founder is a full node")
+    require(command.founder.role == "full", "the first node must be a full node")
     for name, value in (("copies", command.copies), ("chunk_bytes", command.chunk_bytes)):
         require(not (why := refusal(name, value)), why)
     context.rows.insert(CLUSTER, (1, command.cluster, command.founder.node, context.index))
@@ -118,28 +118,26 @@ def admit(context: ApplyContext, command: Admit) -> Outcome:
     """Add a member and mark its invitation as used. Idempotent."""
     record = command.member
     _check_member(record)
-    require(16 <= len(command.secret_hash) <= 64, "an invitation's secret hash is 16 to 64 bytes")
+    require(16 <= len(command.secret_hash) <= 64, "an invitation's secret hash must be 16 to 64 bytes")
     spent = context.rows.get(SPENT, command.secret_hash)
     if spent is not None and spent[1] != record.node:
-        raise Refused("spent", "this invitation was redeemed by another node; ask for a new one")
+        raise Refused("spent", "this invitation was already used by another node; ask for a new one")
     member = context.rows.get(MEMBER, record.node)
     if member is not None:
         if member[_STATE] == REMOVED:
-            raise Refused(
-                "removed", "this node was removed from the cluster; its id never returns, join with a new key"
-            )
+            raise Refused("removed", "this node was removed from the cluster; join again with an empty data directory")
         if member[_CERTIFICATE] != record.certificate:
             why = "spent" if spent is not None else "member"
-            raise Refused(why, "this node is a member already, with another certificate")
+            raise Refused(why, "this node is already a member, with a different certificate")
     inviter = context.rows.get(MEMBER, command.invited_by)
     if spent is None and (inviter is None or inviter[_STATE] == REMOVED):
-        raise Refused("inviter", "who sent the invitation is not a member; ask a member for a new one")
+        raise Refused("inviter", "the inviter is not a member of the cluster; ask a member for a new invitation")
     level = context.rows.counter("level")
     runs_no_node = record.role == "operator" and level >= LEVEL_PERMISSIONS  # so it may run an older release
     if command.level < level and not runs_no_node:  # above level 0, all full nodes know this field
-        raise Refused("level", "this cluster needs a newer dfs than the one that wants to join: upgrade that one first")
+        raise Refused("level", "the joining machine's dfs is too old for this cluster: upgrade it first")
     if level >= LEVEL_PERMISSIONS:  # older releases ignore this field
-        require(record.can in ("", *PERMISSIONS), f"an operator can {', '.join(PERMISSIONS)}")
+        require(record.can in ("", *PERMISSIONS), f"an operator's permission must be one of {', '.join(PERMISSIONS)}")
     if spent is None:
         context.rows.insert(SPENT, (command.secret_hash, record.node, context.index))
     if member is not None:
@@ -156,8 +154,8 @@ def _record_grant(context: ApplyContext, subject: bytes, can: str, prefix: str, 
 
 def set_member(context: ApplyContext, command: SetMember) -> Outcome:
     """Change a member's zone, capacity or state."""
-    require(0 <= command.capacity <= CAPACITY_BYTES_MAX, f"a capacity is 0 to {CAPACITY_BYTES_MAX} bytes")
-    require({command.state, command.expects} <= {"", *STATES}, f"a member is {', '.join(STATES)}")
+    require(0 <= command.capacity <= CAPACITY_BYTES_MAX, f"a capacity must be 0 to {CAPACITY_BYTES_MAX} bytes")
+    require({command.state, command.expects} <= {"", *STATES}, f"a member's state must be one of {', '.join(STATES)}")
     _check_zone(command.zone)
     member = context.rows.get(MEMBER, command.node)
     if member is None:
@@ -165,15 +163,15 @@ def set_member(context: ApplyContext, command: SetMember) -> Outcome:
     if member[_STATE] == REMOVED:
         if command.state == REMOVED:
             return context.applied()
-        raise Refused("removed", "this node was removed from the cluster; its id never returns")
+        raise Refused("removed", "this node was removed from the cluster; its id cannot be used again")
     if command.expects not in ("", member[_STATE]):
-        raise Refused("state", f"this node is {member[_STATE]} by now, not {command.expects}")
+        raise Refused("state", f"this node's state is now {member[_STATE]}, not {command.expects}")
     if command.state == REMOVED and member[_ROLE] == "full":
         (others,) = context.rows.execute(
             "SELECT count(*) FROM member WHERE role = 'full' AND state <> 'removed' AND node <> ?", (command.node,)
         ).fetchone()
         if others == 0:
-            raise Refused("last_full", "this is the last full node: without it nobody could read or decide anything")
+            raise Refused("last_full", "this is the last full node: without it, no file could be read or stored")
     columns = dict(zip(MEMBER.names, member, strict=True))
     requested = {"zone": command.zone, "capacity": command.capacity, "state": command.state}
     columns.update({name: value for name, value in requested.items() if value})
@@ -246,12 +244,13 @@ def layout_changed(context: ApplyContext, node: bytes) -> None:
 
 
 def _check_member(record: MemberRecord) -> None:
-    require(len(record.node) == NodeId.size, "a node id is 32 bytes")
+    require(len(record.node) == NodeId.size, "a node id must be 32 bytes")
     require(
-        0 < len(record.certificate) <= CERTIFICATE_BYTES_MAX, f"a certificate has 1 to {CERTIFICATE_BYTES_MAX} bytes"
+        0 < len(record.certificate) <= CERTIFICATE_BYTES_MAX,
+        f"a certificate must have 1 to {CERTIFICATE_BYTES_MAX} bytes",
     )
-    require(record.role in ROLES, f"a role is {', '.join(ROLES)}")
-    require(0 <= record.capacity <= CAPACITY_BYTES_MAX, f"a capacity is 0 to {CAPACITY_BYTES_MAX} bytes")
+    require(record.role in ROLES, f"a role must be one of {', '.join(ROLES)}")
+    require(0 <= record.capacity <= CAPACITY_BYTES_MAX, f"a capacity must be 0 to {CAPACITY_BYTES_MAX} bytes")
     _check_zone(record.zone)
     require_valid(lambda: check_addresses(tuple(record.addresses)))
 
@@ -261,7 +260,7 @@ def _check_zone(zone: str) -> None:
     fits = len(zone.encode()) <= ZONE_BYTES_MAX and not any(
         ord(character) < 0x20 or 0x7F <= ord(character) < 0xA0 for character in zone
     )
-    require(fits, f"a zone is at most {ZONE_BYTES_MAX} bytes of text without control characters")
+    require(fits, f"a zone must be at most {ZONE_BYTES_MAX} bytes of text without control characters")
 
 
 def raise_level(context: ApplyContext, command: RaiseLevel) -> Outcome:
@@ -272,13 +271,13 @@ def raise_level(context: ApplyContext, command: RaiseLevel) -> Outcome:
     """
     if command.level > FEATURE_LEVEL:
         raise CatalogHalted(
-            context.index, f"the cluster is at level {command.level} from here on, this dfs knows {FEATURE_LEVEL}"
+            context.index, f"it raises the feature level to {command.level}, but this dfs supports only {FEATURE_LEVEL}"
         )
     level = context.rows.counter("level")
     if command.level <= level:
-        raise Refused("level", f"the cluster is at level {level} already")
+        raise Refused("level", f"the cluster is already at feature level {level}")
     if command.revision != context.rows.counter("layout"):
-        raise Refused("state", "the member list is another by now: not every member may know the level")
+        raise Refused("state", "the member list has changed, and a new member may not support this feature level")
     context.rows.set_counter("level", command.level)
     for added_at, tables in ADDED_TABLES.items():
         if level < added_at <= command.level:
@@ -291,7 +290,7 @@ def raise_level(context: ApplyContext, command: RaiseLevel) -> Outcome:
 def place_on_vaults(context: ApplyContext, command: PlaceOnVaults) -> Outcome:
     """Set how many copies of each chunk belong on vaults. This creates a new revision of the layout."""
     require_level(context, LEVEL_VAULT_COPIES)
-    require(0 <= command.copies <= COPIES_MAX, f"copies on vaults are 0 to {COPIES_MAX}")
+    require(0 <= command.copies <= COPIES_MAX, f"the number of copies on vaults must be 0 to {COPIES_MAX}")
     if command.copies != context.rows.counter("vault_copies"):
         context.rows.set_counter("vault_copies", command.copies)
         layout_changed(context, b"")
@@ -301,7 +300,9 @@ def place_on_vaults(context: ApplyContext, command: PlaceOnVaults) -> Outcome:
 def set_presence(context: ApplyContext, command: SetPresence) -> Outcome:
     """Set how long an intermittent node may be offline, and whether a vault is a witness. This changes the layout."""
     require_level(context, LEVEL_INTERMITTENT_NODES)
-    require(0 <= command.away_ms <= AWAY_S_MAX * 1000, f"a node may be away for up to {AWAY_S_MAX / 86400:.0f} days")
+    require(
+        0 <= command.away_ms <= AWAY_S_MAX * 1000, f"a node may be offline for at most {AWAY_S_MAX / 86400:.0f} days"
+    )
     member = context.rows.get(MEMBER, command.node)
     if member is None or member[_ROLE] == "operator" or member[_STATE] == REMOVED:
         raise Refused("unknown_node", "no node has this id; 'dfs-core peers' lists them")
@@ -326,21 +327,21 @@ def grant_access(context: ApplyContext, command: GrantAccess) -> Outcome:
     require_level(context, LEVEL_S3)
     _check_text(command.access_key_id, "an access key's id")
     _check_text(command.name, "an access key's name")
-    require(0 <= command.wall_ms <= INTEGER_MAX, "a time is not negative")
+    require(0 <= command.wall_ms <= INTEGER_MAX, "a timestamp must not be negative")
     if command.bucket:
         require_valid(lambda: check_key(command.bucket))
-        require("/" not in command.bucket, "a bucket is the first part of a key")
+        require("/" not in command.bucket, "a bucket name must not contain '/'")
     if context.rows.get(SECRET_EPOCH, command.epoch) is None:
         raise Refused("epoch", f"there is no secret epoch {command.epoch}")
     taken = context.rows.execute(
         "SELECT 1 FROM access WHERE access_key_id = ? OR name = ?", (command.access_key_id, command.name)
     ).fetchone()
     if taken is not None:
-        raise Refused("taken", f"there is an access key with the name '{command.name}' or the same id already")
+        raise Refused("taken", f"an access key with the name '{command.name}' or the same id already exists")
     limits_rights = context.rows.counter("level") >= LEVEL_PERMISSIONS
     if limits_rights:
-        require(command.can in ("", "add"), "an access key can do everything, or 'add'")
-        require(len(command.prefix.encode()) <= KEY_BYTES_MAX, f"a prefix has at most {KEY_BYTES_MAX} bytes")
+        require(command.can in ("", "add"), "an access key's permission must be 'add' or empty (unrestricted)")
+        require(len(command.prefix.encode()) <= KEY_BYTES_MAX, f"a prefix can have at most {KEY_BYTES_MAX} bytes")
     row = (command.access_key_id, command.name, int(command.read_only), command.bucket, command.epoch, command.wall_ms)
     context.rows.insert(ACCESS, row)
     if limits_rights:
@@ -380,7 +381,7 @@ def end_one_version(context: ApplyContext, command: EndVersion) -> Outcome:
     require_level(context, LEVEL_S3)
     check_gc_not_paused(context)
     require_valid(lambda: check_key(command.key))
-    require(0 < command.number <= INTEGER_MAX, "a version number is 1 or more")
+    require(0 < command.number <= INTEGER_MAX, "a version number must be at least 1")
     version = context.rows.get(VERSION, command.key, command.number)
     if version is None:
         raise Refused("missing", f"'{command.key}' has no version {command.number}")
@@ -403,7 +404,7 @@ def _check_text(text: str, what: str) -> None:
     fits = 0 < len(text.encode()) <= ACCESS_NAME_BYTES_MAX and not any(
         ord(character) < 0x20 or 0x7F <= ord(character) < 0xA0 for character in text
     )
-    require(fits, f"{what} is 1 to {ACCESS_NAME_BYTES_MAX} bytes of text without control characters")
+    require(fits, f"{what} must be 1 to {ACCESS_NAME_BYTES_MAX} bytes of text without control characters")
 
 
 HASH_BYTES = 32
@@ -413,13 +414,14 @@ _CONFIRMED = SECRET_EPOCH.names.index("confirmed")
 
 def secret_epoch(context: ApplyContext, command: SecretEpoch) -> Outcome:
     """Start a new secret epoch, whose recovery sheet is not confirmed yet."""
-    require(len(command.hash) == HASH_BYTES, f"a secret's hash is {HASH_BYTES} bytes")
+    require(len(command.hash) == HASH_BYTES, f"a secret's hash must be {HASH_BYTES} bytes")
     require(
-        0 < len(command.authority) <= CERTIFICATE_BYTES_MAX, f"a certificate has 1 to {CERTIFICATE_BYTES_MAX} bytes"
+        0 < len(command.authority) <= CERTIFICATE_BYTES_MAX,
+        f"a certificate must have 1 to {CERTIFICATE_BYTES_MAX} bytes",
     )
     (newest,) = context.rows.execute("SELECT coalesce(max(number), 0) FROM secret_epoch").fetchone()
     if command.number != newest + 1:
-        raise Refused("epoch", f"the newest secret epoch is {newest}, so the next one is {newest + 1}")
+        raise Refused("epoch", f"the newest secret epoch is {newest}, so the next one must be {newest + 1}")
     context.rows.insert(SECRET_EPOCH, (command.number, command.hash, command.authority, 0, context.index))
     context.changes.append(RecoveryChanged())
     return context.applied()
@@ -442,28 +444,29 @@ def keep_snapshot(context: ApplyContext, command: KeepSnapshot) -> Outcome:
     The chunks are listed in manifest pages like those of a version, so they are placed, repaired, scrubbed and garbage
     collected like all others. A snapshot has a number instead of a key.
     """
-    require(len(command.snapshot_id) == VersionId.size, "a snapshot's id is 16 bytes")
-    require(0 < command.taken_at < context.index, "a snapshot is of a log index before this one")
-    require(0 < command.size <= INTEGER_MAX, "a snapshot is not empty")
-    require(0 < command.page_count <= PAGES_MAX, f"a snapshot has 1 to {PAGES_MAX} pages")
-    require(bool(command.pages), "the page that names the root travels with the command")
+    require(len(command.snapshot_id) == VersionId.size, "a snapshot's id must be 16 bytes")
+    require(0 < command.taken_at < context.index, "a snapshot's log index must precede this entry")
+    require(0 < command.size <= INTEGER_MAX, "a snapshot must not be empty")
+    require(0 < command.page_count <= PAGES_MAX, f"a snapshot must have 1 to {PAGES_MAX} pages")
+    require(bool(command.pages), "the command must include the page that lists the root chunk")
     numbers = [page.number for page in command.pages]
-    require(numbers == sorted(set(numbers)), "pages come in order, each once")
+    require(numbers == sorted(set(numbers)), "pages must be in order, without duplicates")
     for page in command.pages:
         check_page(page)
     root = command.pages[-1]
     require(
         root.number == command.page_count and len(root.addresses) == ADDRESS_BYTES,
-        "the last page names the root alone",
+        "the last page must list only the root chunk",
     )
     require(
-        context.rows.get(SECRET_EPOCH, command.epoch) is not None, "a snapshot is sealed under a known secret epoch"
+        context.rows.get(SECRET_EPOCH, command.epoch) is not None,
+        "a snapshot must be encrypted with the secret of a known epoch",
     )
     if is_committed(context, command.snapshot_id):
-        raise Refused("committed", "this store is a version already")
+        raise Refused("committed", "this upload is already committed")
     newest = context.rows.counter("snapshot")
     if command.number != newest + 1:
-        raise Refused("snapshot", f"the newest snapshot is {newest}, so the next one is {newest + 1}")
+        raise Refused("snapshot", f"the newest snapshot is {newest}, so the next one must be {newest + 1}")
     adopt_pages(context, command.snapshot_id, command.pages, command.page_count, command.as_of)
     context.rows.set_counter("snapshot", command.number)
     context.rows.insert(
@@ -491,10 +494,10 @@ def drop_snapshot(context: ApplyContext, command: DropSnapshot) -> Outcome:
     """
     row = context.rows.get(SNAPSHOT, command.number)
     if row is None:
-        raise Refused("missing", f"snapshot {command.number} is not kept")
+        raise Refused("missing", f"there is no snapshot {command.number}")
     (newer,) = context.rows.execute("SELECT count(*) FROM snapshot WHERE number > ?", (command.number,)).fetchone()
     if newer < SNAPSHOTS_KEPT:
-        raise Refused("kept", f"snapshot {command.number} is among the newest {SNAPSHOTS_KEPT}")
+        raise Refused("kept", f"snapshot {command.number} is one of the newest {SNAPSHOTS_KEPT} and must be kept")
     context.rows.delete(SNAPSHOT, row)
     report_unreferenced(context, delete_pages(context, row[SNAPSHOT.names.index("snapshot_id")]))
     context.changes.append(RecoveryChanged())

@@ -44,7 +44,9 @@ def require(condition: bool, text: str) -> None:
 def require_level(context: ApplyContext, level: int) -> None:
     """Refuse the command if the cluster's feature level is below `level`."""
     if context.rows.counter("level") < level:
-        raise Refused("level", f"the cluster is at level {context.rows.counter('level')}, and this needs {level}")
+        raise Refused(
+            "level", f"this needs feature level {level}, but the cluster is at {context.rows.counter('level')}"
+        )
 
 
 def require_valid(check: Callable[[], object]) -> None:
@@ -55,7 +57,7 @@ def require_valid(check: Callable[[], object]) -> None:
     try:
         check()
     except InvalidInput:
-        raise Refused("invalid", "the command holds a value that cannot be") from None
+        raise Refused("invalid", "the command contains an invalid value") from None
 
 
 # -- Changes
@@ -127,7 +129,7 @@ Change = (
 
 
 @dataclass(frozen=True, slots=True)
-class Applied:
+class ApplyResult:
     """The result of applying one command. A repeated command has its original outcome and no changes."""
 
     index: int

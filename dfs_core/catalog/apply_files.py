@@ -59,12 +59,12 @@ GOVERNANCE, COMPLIANCE = "governance", "compliance"  # the retention modes of S3
 def refer(context: ApplyContext, command: Refer) -> Outcome:
     """Store a manifest page of an upload in progress. Repeating a page only keeps the upload from timing out."""
     rows = context.rows
-    require(len(command.upload) == VersionId.size, "an upload's id is 16 bytes")
+    require(len(command.upload) == VersionId.size, "an upload's id must be 16 bytes")
     check_page(command.page)
     if is_committed(context, command.upload):
-        raise Refused("committed", "this store is a version already")
+        raise Refused("committed", "this upload is already committed")
     copies = command.copies if rows.counter("level") >= LEVEL_FOLDER_COPIES else 0  # older releases ignore this field
-    require(0 <= copies <= COPIES_MAX, f"copies are 0 to {COPIES_MAX}")
+    require(0 <= copies <= COPIES_MAX, f"the number of copies must be 0 to {COPIES_MAX}")
     fresh = new_pages(context, command.upload, [command.page], command.as_of, copies)
     chunks = store_pages(context, command.upload, fresh, copies)
     before = rows.get(UPLOAD, command.upload)
@@ -84,8 +84,8 @@ def abandon(context: ApplyContext, command: Abandon) -> Outcome:
     upload = context.rows.get(UPLOAD, command.upload)
     if upload is None:
         if is_committed(context, command.upload):
-            raise Refused("committed", "this store is a version already")
-        raise Refused("missing", "no store under way has this id")
+            raise Refused("committed", "this upload is already committed")
+        raise Refused("missing", "no upload in progress has this id")
     report_unreferenced(context, delete_pages(context, command.upload))
     _end_upload(context, command.upload, committed=False)
     return context.applied()
@@ -96,7 +96,7 @@ def commit(context: ApplyContext, command: Commit) -> Outcome:
     _check_commit(command, context.rows.counter("level"))
     # If a version had the command's own id, it would have been found as its outcome, and this would not run.
     if is_committed(context, command.version_id, as_version=command.version_id != command.id):
-        raise Refused("committed", "this store is a version already")
+        raise Refused("committed", "this upload is already committed")
     replaced = current_of(context, command.key)
     _check_expected(context, command, replaced)
     copies = effective_copies(context, command.key)
@@ -158,7 +158,7 @@ def set_current(context: ApplyContext, key: str, before: tuple[int, int] | None,
 def remove(context: ApplyContext, command: Remove) -> Outcome:
     """Remove a key by adding a tombstone or, if `command.purge` is set, permanently delete all its versions."""
     require_valid(lambda: check_key(command.key))
-    require(0 <= command.wall_ms <= INTEGER_MAX, "a time is not negative")
+    require(0 <= command.wall_ms <= INTEGER_MAX, "a timestamp must not be negative")
     current = current_of(context, command.key)
     if command.purge:
         return _purge(context, command.key, current)
@@ -183,7 +183,7 @@ def _purge(context: ApplyContext, key: str, current: tuple[int, int] | None) -> 
     if not versions:
         raise Refused("missing", f"no such key: '{key}'")
     if any(is_locked(context, version[1]) for version in versions):
-        raise Refused("locked", f"'{key}' has a version that is locked: it cannot be deleted yet")
+        raise Refused("locked", f"'{key}' has a locked version, so it cannot be deleted yet")
     unreferenced: list[bytes] = []
     for version in versions:
         unreferenced += end_version(context, version)
@@ -262,30 +262,33 @@ def _check_expected(context: ApplyContext, command: Commit, current: tuple[int, 
     if command.moves:
         source_current = current_of(context, command.source_key)
         if source_current is None or source_current[0] != command.source_version:
-            raise Refused("moved", f"'{command.source_key}' was changed or removed meanwhile")
+            raise Refused("moved", f"'{command.source_key}' was changed or removed in the meantime")
 
 
 def _check_commit(command: Commit, level: int) -> None:
     head_bytes_max = HEAD_BYTES_MAX if level < LEVEL_S3 else LARGE_HEAD_BYTES_MAX
-    require(len(command.version_id) == VersionId.size, "a version id is 16 bytes")
+    require(len(command.version_id) == VersionId.size, "a version id must be 16 bytes")
     require_valid(lambda: check_key(command.key))
-    require(0 <= command.size <= FILE_BYTES_MAX, f"a file has 0 to {FILE_BYTES_MAX} bytes")
-    require(-INTEGER_MAX <= command.mtime_ns <= INTEGER_MAX, "a time fits 64 bits")
-    require(0 <= command.mode < 2**32, "a mode fits 32 bits")
-    require(0 <= command.wall_ms <= INTEGER_MAX, "a time is not negative")
-    require(0 < len(command.content_token) <= 64, "a content token is 1 to 64 bytes")
-    require(0 < len(command.head) <= head_bytes_max, f"a sealed head is 1 to {head_bytes_max} bytes")
-    require(len(command.stored_by) in (0, NodeId.size), "a node id is 32 bytes")
-    require(0 <= command.page_count <= PAGES_MAX, f"a manifest has 0 to {PAGES_MAX} pages")
-    require(-1 <= command.expects <= INTEGER_MAX, "an expected version is -1 or more")
+    require(0 <= command.size <= FILE_BYTES_MAX, f"a file must have 0 to {FILE_BYTES_MAX} bytes")
+    require(-INTEGER_MAX <= command.mtime_ns <= INTEGER_MAX, "a modification time must fit in 64 bits")
+    require(0 <= command.mode < 2**32, "a file mode must fit in 32 bits")
+    require(0 <= command.wall_ms <= INTEGER_MAX, "a timestamp must not be negative")
+    require(0 < len(command.content_token) <= 64, "a content token must be 1 to 64 bytes")
+    require(0 < len(command.head) <= head_bytes_max, f"an encrypted manifest head must be 1 to {head_bytes_max} bytes")
+    require(len(command.stored_by) in (0, NodeId.size), "a node id must be 32 bytes")
+    require(0 <= command.page_count <= PAGES_MAX, f"a manifest must have 0 to {PAGES_MAX} pages")
+    require(-1 <= command.expects <= INTEGER_MAX, "an expected version must be at least -1")
     numbers = [page.number for page in command.pages]
-    require(len(set(numbers)) == len(numbers), "a page is given once")
+    require(len(set(numbers)) == len(numbers), "page numbers must be unique")
     for page in command.pages:
         check_page(page)
     if command.source_key:
         require_valid(lambda: check_key(command.source_key))
-        require(0 < command.source_version <= INTEGER_MAX, "a version number is 1 or more")
-    require(not command.moves or command.source_key not in ("", command.key), "what moves comes from another key")
+        require(0 < command.source_version <= INTEGER_MAX, "a version number must be at least 1")
+    require(
+        not command.moves or command.source_key not in ("", command.key),
+        "a move needs a source key that differs from its target",
+    )
 
 
 # -- Expire
@@ -302,12 +305,12 @@ def expire(context: ApplyContext, command: Expire) -> Outcome:
     check_gc_not_paused(context)
     require_valid(lambda: check_key(command.key))
     numbers = command.numbers
-    require(0 < len(numbers) <= EXPIRE_VERSIONS_MAX, f"1 to {EXPIRE_VERSIONS_MAX} versions expire at once")
-    require(all(0 < number <= INTEGER_MAX for number in numbers), "a version number is 1 or more")
+    require(0 < len(numbers) <= EXPIRE_VERSIONS_MAX, f"a command can expire 1 to {EXPIRE_VERSIONS_MAX} versions")
+    require(all(0 < number <= INTEGER_MAX for number in numbers), "a version number must be at least 1")
     expirable = set(expired(_history(context, command.key), _policy(context), context.log_ms))
     ending = [number for number in sorted(expirable.intersection(numbers)) if not is_locked(context, number)]
     if not ending:
-        raise Refused("kept", "the policy keeps these versions, or they are gone already")
+        raise Refused("kept", "these versions must still be kept, or were already deleted")
     unreferenced: list[bytes] = []
     for number in ending:
         version = context.rows.get(VERSION, command.key, number)
@@ -348,11 +351,17 @@ def is_committed(context: ApplyContext, version_id: bytes, *, as_version: bool =
 
 def check_page(page: ManifestPage) -> None:
     """Refuse the command if the manifest page is invalid."""
-    require(0 < page.number <= PAGES_MAX, f"a page's number is 1 to {PAGES_MAX}")
+    require(0 < page.number <= PAGES_MAX, f"a page's number must be 1 to {PAGES_MAX}")
     count, rest = divmod(len(page.addresses), ADDRESS_BYTES)
-    require(rest == 0 and 0 < count <= PAGE_CHUNKS_MAX, f"a page names 1 to {PAGE_CHUNKS_MAX} addresses of 32 bytes")
-    require(0 < page.tail_bytes <= page.chunk_bytes <= SEALED_BYTES_MAX, f"a chunk has 1 to {SEALED_BYTES_MAX} bytes")
-    require(0 < len(page.sealed) <= PAGE_SEALED_BYTES_MAX, f"a sealed page is 1 to {PAGE_SEALED_BYTES_MAX} bytes")
+    require(
+        rest == 0 and 0 < count <= PAGE_CHUNKS_MAX, f"a page must list 1 to {PAGE_CHUNKS_MAX} addresses of 32 bytes"
+    )
+    require(
+        0 < page.tail_bytes <= page.chunk_bytes <= SEALED_BYTES_MAX, f"a chunk must have 1 to {SEALED_BYTES_MAX} bytes"
+    )
+    require(
+        0 < len(page.sealed) <= PAGE_SEALED_BYTES_MAX, f"an encrypted page must be 1 to {PAGE_SEALED_BYTES_MAX} bytes"
+    )
 
 
 def new_pages(
@@ -368,7 +377,7 @@ def new_pages(
         if stored is None:
             fresh.append(page)
         elif stored != _row(version_id, page):
-            raise Refused("page_differs", f"page {page.number} of this store is here already, with other contents")
+            raise Refused("page_differs", f"page {page.number} of this upload already exists with different content")
     if fresh:
         _check_as_of(context, fresh, as_of, copies)
     return fresh
@@ -382,18 +391,20 @@ def _check_as_of(context: ApplyContext, pages: Sequence[ManifestPage], as_of: in
     has new copies and no deletion record. But those copies are not enough if that upload had a smaller write quorum; in
     that case `as_of` must not be older than the newest deletion record.
     """
-    require(0 <= as_of < context.index, "as_of is a log index before this one")
+    require(0 <= as_of < context.index, "as_of must be a log index before this entry")
     if as_of < context.rows.counter("horizon"):
-        raise ChunksCondemned("stale", "too old an answer of the holders to count; ask them again")
+        raise ChunksCondemned("stale", "the confirmations of the chunks' holders are too old; query them again")
     if as_of < context.rows.counter("condemned_at") and had_smaller_quorum(context, pages, copies):
-        raise ChunksCondemned("stale", "others have waited for fewer copies of a chunk; ask its holders again")
+        raise ChunksCondemned(
+            "stale", "another upload stored a chunk with a smaller write quorum; query its holders again"
+        )
     if not context.rows.counter("condemned"):
         return
     condemned = [
         row[0] for page in pages for row in deletion_records(context, split_addresses(page.addresses)) if row[1] > as_of
     ]
     if condemned:
-        text = f"{len(condemned)} chunks were condemned meanwhile; send them again"
+        text = f"{len(condemned)} chunks were garbage-collected during the upload; send them again"
         raise ChunksCondemned("condemned", text, [address.hex() for address in condemned])
 
 
@@ -420,7 +431,7 @@ def adopt_pages(
         highest = max(highest, stored_highest)
     # Page numbers are distinct and start at 1: if their count equals the highest number, none is missing.
     if known_pages + len(fresh) != page_count or highest != page_count:
-        raise Refused("pages", f"a manifest of {page_count} pages, but {known_pages + len(fresh)} of them are here")
+        raise Refused("pages", f"the manifest has {page_count} pages, but {known_pages + len(fresh)} were received")
     chunks = known_chunks + store_pages(context, version_id, fresh, copies)
     if upload is not None:
         _end_upload(context, version_id, committed=True)

@@ -36,15 +36,17 @@ def condemn(context: ApplyContext, command: Condemn) -> Outcome:
     """
     check_gc_not_paused(context)
     count, rest = divmod(len(command.addresses), Address.size)
-    require(rest == 0 and 0 < count <= CONDEMN_CHUNKS_MAX, f"1 to {CONDEMN_CHUNKS_MAX} addresses are condemned at once")
+    require(rest == 0 and 0 < count <= CONDEMN_CHUNKS_MAX, f"a command can condemn 1 to {CONDEMN_CHUNKS_MAX} chunks")
     addresses = split_addresses(command.addresses)
-    require(all(one < other for one, other in pairwise(addresses)), "addresses ascend")
-    require(len(command.sizes) == count, "every address has a size")
-    require(all(0 < size <= SEALED_BYTES_MAX for size in command.sizes), f"a chunk has 1 to {SEALED_BYTES_MAX} bytes")
+    require(all(one < other for one, other in pairwise(addresses)), "addresses must be in ascending order")
+    require(len(command.sizes) == count, "every address must have a size")
+    require(
+        all(0 < size <= SEALED_BYTES_MAX for size in command.sizes), f"a chunk must have 1 to {SEALED_BYTES_MAX} bytes"
+    )
     proposed_sizes = dict(zip(addresses, command.sizes, strict=True))
     taken = take_unreferenced(context, addresses)
     if not taken:
-        raise Refused("referenced", "something refers to all of these chunks")
+        raise Refused("referenced", "all of these chunks are still referenced")
     sizes = {address: proposed_sizes[address] if known is None else known for address, known in taken.items()}
     clear_deletion_records(context, list(sizes))  # the new record replaces an older one
     for address, size in sizes.items():
@@ -67,9 +69,12 @@ def take_unreferenced(context: ApplyContext, addresses: Sequence[bytes]) -> dict
 def forget(context: ApplyContext, command: Forget) -> Outcome:
     """Drop the deletion records up to `command.horizon`. From then on, uploads with an older `as_of` are refused."""
     rows = context.rows
-    require(0 < command.horizon <= rows.counter("condemned_at"), "the horizon is at or before the newest verdict")
+    require(
+        0 < command.horizon <= rows.counter("condemned_at"),
+        "the horizon must not be later than the newest deletion record",
+    )
     if command.horizon <= rows.counter("horizon"):
-        raise Refused("forgotten", "all up to there is forgotten already")
+        raise Refused("forgotten", "the deletion records up to this horizon were already dropped")
     rows.set_counter("horizon", command.horizon)
     query = f"SELECT * FROM condemned WHERE log_index <= ? ORDER BY log_index, address LIMIT {_QUERY_ROWS}"
     while found := rows.execute(query, (command.horizon,)).fetchall():
@@ -109,10 +114,10 @@ def _drop(context: ApplyContext, found: Sequence[Row]) -> None:
 
 def begin_generation(context: ApplyContext, command: BeginGeneration) -> Outcome:
     """Start a new generation of the log after a forced recovery, with garbage collection paused."""
-    require(len(command.generation_id) == ID_BYTES, f"a generation's id is {ID_BYTES} bytes")
+    require(len(command.generation_id) == ID_BYTES, f"a generation's id must be {ID_BYTES} bytes")
     newest = _newest_generation(context)
     if command.number != newest + 1:
-        raise Refused("generation", f"this log is of generation {newest}, so the next one is {newest + 1}")
+        raise Refused("generation", f"the log's generation is {newest}, so the next one must be {newest + 1}")
     context.rows.insert(GENERATION, (command.number, command.generation_id, 0, context.index))
     context.changes.append(RecoveryChanged())
     return context.applied()
@@ -122,7 +127,7 @@ def lift_hold(context: ApplyContext, command: LiftHold) -> Outcome:
     """End the GC pause of the newest generation, so that deletions can resume. Idempotent."""
     row = context.rows.get(GENERATION, command.number)
     if row is None or command.number != _newest_generation(context):
-        raise Refused("generation", f"this log is of generation {_newest_generation(context)}, not {command.number}")
+        raise Refused("generation", f"the log's generation is {_newest_generation(context)}, not {command.number}")
     if not row[_LIFTED]:
         context.rows.replace(GENERATION, row, (*row[:_LIFTED], 1, *row[_LIFTED + 1 :]))
         context.changes.append(RecoveryChanged())
@@ -133,7 +138,7 @@ def check_gc_not_paused(context: ApplyContext) -> None:
     """Raise Refused("held") if garbage collection is still paused after a forced recovery."""
     row = context.rows.get(GENERATION, _newest_generation(context))
     if row is not None and not row[_LIFTED]:
-        raise Refused("held", "nothing is deleted after a forced recovery, until 'dfs-core recovery lift'")
+        raise Refused("held", "deletions are paused after a forced recovery; 'dfs-core recovery lift' resumes them")
 
 
 def _newest_generation(context: ApplyContext) -> int:

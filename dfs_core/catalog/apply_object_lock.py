@@ -23,8 +23,8 @@ def mark_removed(context: ApplyContext, command: MarkRemoved) -> Outcome:
     """Add a tombstone (an S3 delete marker), even if the key does not exist or is already removed."""
     require_level(context, LEVEL_OBJECT_LOCK)
     require_valid(lambda: check_key(command.key))
-    require(0 <= command.wall_ms <= INTEGER_MAX, "a time is not negative")
-    require(-1 <= command.expects <= INTEGER_MAX, "an expected version is -1 or more")
+    require(0 <= command.wall_ms <= INTEGER_MAX, "a timestamp must not be negative")
+    require(-1 <= command.expects <= INTEGER_MAX, "an expected version must be at least -1")
     current = current_of(context, command.key)
     number = current[0] if current is not None else 0
     if command.expects >= 0 and command.expects != number:
@@ -36,19 +36,21 @@ def lock_version(context: ApplyContext, command: LockVersion) -> Outcome:
     """Set or change the Object Lock of a version. Raises Refused("locked") if that would weaken an active lock."""
     require_level(context, LEVEL_OBJECT_LOCK)
     require_valid(lambda: check_key(command.key))
-    require(0 < command.number <= INTEGER_MAX, "a version number is 1 or more")
-    require(command.mode in ("", GOVERNANCE, COMPLIANCE, UNCHANGED), "a lock is in governance or compliance mode")
-    require(0 <= command.until_ms <= INTEGER_MAX and 0 <= command.for_ms <= FOR_MS_MAX, "a lock ends within 1000 years")
-    require(command.hold in (-1, 0, 1), "a hold is 0 or 1")
+    require(0 < command.number <= INTEGER_MAX, "a version number must be at least 1")
+    require(command.mode in ("", GOVERNANCE, COMPLIANCE, UNCHANGED), "a lock's mode must be governance or compliance")
+    require(
+        0 <= command.until_ms <= INTEGER_MAX and 0 <= command.for_ms <= FOR_MS_MAX, "a lock must end within 1000 years"
+    )
+    require(command.hold in (-1, 0, 1), "a legal hold must be 0 (off), 1 (on) or -1 (unchanged)")
     version = context.rows.get(VERSION, command.key, command.number)
     if version is None or version[_REMOVED]:
-        raise Refused("missing", f"'{command.key}' has no version {command.number} with a content")
+        raise Refused("missing", f"version {command.number} of '{command.key}' does not exist or is a delete marker")
     before = context.rows.get(LOCKED, command.number)
     _, mode, until_ms, ends_ms, hold = before or (command.number, "", 0, 0, 0)
     if command.mode != UNCHANGED:
         shorter = command.mode != mode or command.until_ms < until_ms
         if ends_ms > context.log_ms and shorter and not (mode == GOVERNANCE and command.bypass):
-            raise Refused("locked", f"this version is locked in {mode} mode; the lock can only be made longer")
+            raise Refused("locked", f"this version is locked in {mode} mode; the lock can only be extended")
         new_ends_ms = context.log_ms + command.for_ms if command.mode else 0
         ends_ms = new_ends_ms if shorter else max(ends_ms, new_ends_ms)
         mode, until_ms = command.mode, command.until_ms if command.mode else 0

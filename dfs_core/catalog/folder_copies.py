@@ -43,7 +43,7 @@ def set_copies(context: ApplyContext, command: SetCopies) -> Outcome:
     """Set the number of copies for a folder or key. 0 removes the override."""
     require_level(context, LEVEL_FOLDER_COPIES)
     require_valid(lambda: check_key(command.path))
-    require(0 <= command.copies <= COPIES_MAX, f"copies are 0 to {COPIES_MAX}")
+    require(0 <= command.copies <= COPIES_MAX, f"the number of copies must be 0 to {COPIES_MAX}")
     before = context.rows.get(FOLDER_COPIES, command.path)
     after = (command.path, command.copies) if command.copies else None
     if before != after:

@@ -206,7 +206,7 @@ class LogStore:
             self._reload()
             self._write_end_markers(self.reached)
 
-    def doubt(self, voters: Collection[bytes], term: int) -> None:
+    def mark_possibly_incomplete(self, voters: Collection[bytes], term: int) -> None:
         """Record that this log may be missing votes and entries, and skip ahead to a term in which it cannot have any.
 
         `term` is a term that this node is known to have reached. `voters` are all nodes that may have the missing

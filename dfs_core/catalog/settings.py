@@ -40,30 +40,32 @@ class Setting:
 
 
 SETTINGS: Mapping[str, Setting] = {
-    "copies": Setting(COPIES_DEFAULT, 1, COPIES_MAX, "copies of each chunk"),
+    "copies": Setting(COPIES_DEFAULT, 1, COPIES_MAX, "target number of copies of each chunk"),
     "chunk_bytes": Setting(CHUNK_BYTES_DEFAULT, CHUNK_BYTES_MIN, CHUNK_BYTES_MAX, "chunk size of new versions"),
     "out_ms": Setting(
-        10 * _MINUTE_MS, 1_000, _DAY_MS, "how long a node may be away until its copies are made elsewhere"
+        10 * _MINUTE_MS, 1_000, _DAY_MS, "how long a node may be unreachable before its copies are rebuilt elsewhere"
     ),
-    "grace_ms": Setting(_DAY_MS, 0, _YEARS_MS, "time until a chunk without references is deleted, in log time", 1_000),
-    "history_versions": Setting(10, 1, 100, "newest versions of a key that are kept whatever their age"),
+    "grace_ms": Setting(
+        _DAY_MS, 0, _YEARS_MS, "how long an unreferenced chunk is kept before it is deleted, in log time", 1_000
+    ),
+    "history_versions": Setting(10, 1, 100, "number of a key's newest versions that are kept regardless of age"),
     "history_ms": Setting(
         30 * _DAY_MS,
         0,
         _YEARS_MS,
-        "time for which a replaced version is kept, in log time; above 100 versions of a key, only 100",
+        "how long a replaced version is kept, in log time; a key's history is thinned out above 100 versions",
         1_000,
     ),
-    "removed_ms": Setting(30 * _DAY_MS, 1_000, _YEARS_MS, "time for which a removed key can be restored, in log time"),
+    "removed_ms": Setting(30 * _DAY_MS, 1_000, _YEARS_MS, "how long a removed key can be restored, in log time"),
     "repair_bytes_s": Setting(
         0,
         0,
         1 << 50,
-        "limit of each node for repair and rebalancing, in bytes per second; 0: none",
+        "rate limit of each node for repair and rebalancing, in bytes per second; 0 means no limit",
         16 * KIB,
     ),
     "scrub_ms": Setting(
-        30 * _DAY_MS, 1_000, _YEARS_MS, "time in which each node checks all of its chunks once", _MINUTE_MS
+        30 * _DAY_MS, 1_000, _YEARS_MS, "duration of a scrub pass, in which a node checks all its chunks", _MINUTE_MS
     ),
     "snapshot_ms": Setting(
         _DAY_MS,
@@ -72,7 +74,9 @@ SETTINGS: Mapping[str, Setting] = {
         "longest time between two catalog snapshots, in log time",
         _MINUTE_MS,
     ),
-    "upload_silence_ms": Setting(_DAY_MS, _MINUTE_MS, _YEARS_MS, "time until an interrupted store is given up"),
+    "upload_silence_ms": Setting(
+        _DAY_MS, _MINUTE_MS, _YEARS_MS, "how long an interrupted upload is kept before it is abandoned"
+    ),
 }
 
 
@@ -83,9 +87,9 @@ def refusal(name: str, value: int) -> str:
     """
     setting = SETTINGS.get(name)
     if setting is None:
-        return f"there is no setting '{name[:40]}'; there are {', '.join(sorted(SETTINGS))}"
+        return f"unknown setting '{name[:40]}'; the settings are {', '.join(sorted(SETTINGS))}"
     if not setting.least <= value <= setting.most:
-        return f"{name} is {setting.least} to {setting.most} ({setting.means}), not {value}"
+        return f"{name} must be {setting.least} to {setting.most} ({setting.means}), not {value}"
     return ""
 
 
@@ -94,7 +98,7 @@ def user_refusal(name: str, value: int) -> str:
     setting = SETTINGS.get(name)
     if setting is None or (not refusal(name, value) and (value >= setting.sensible or value == 0)):
         return refusal(name, value)
-    return f"{name} is {_range(name)}, not {value:,}{_unit(name)}"
+    return f"{name} must be {_range(name)}, not {value:,}{_unit(name)}"
 
 
 def user_minimums(setting: Setting) -> tuple[int, ...]:
@@ -124,4 +128,4 @@ def _range(name: str) -> str:
 
 def _unit(name: str) -> str:
     """Return the unit of a duration setting with examples of its syntax, or "" for other settings."""
-    return " milliseconds; days are written 3d, seconds 90s" if name.endswith("_ms") else ""
+    return " milliseconds; add a unit, like 3d or 90s" if name.endswith("_ms") else ""

@@ -95,8 +95,9 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
         "serve": CommandEntry("commands.serve", "serve", "Run the S3 gateway."),
     },
 }
+# All commands by name. Tests import this table under earlier releases too, so it keeps its name.
 VERBS: dict[str, CommandEntry] = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
-ALIASES = {"put": "store", "get": "retrieve"}
+ALIASES = {"put": "store", "get": "retrieve", "gc": "collect"}
 SUGGESTIONS = {  # command names from other programs → the command to suggest
     "add": "store",
     "add-node": "invite",

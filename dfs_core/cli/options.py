@@ -123,7 +123,7 @@ DURATION = _ParsedType("duration", parse_duration)
 
 ABSENCE = _ParsedType("duration", lambda text: 0.0 if text == "no" else parse_duration(text))
 
-MOMENT = _ParsedType("moment", parse_moment)
+POINT_IN_TIME = _ParsedType("moment", parse_moment)
 
 RANGE = _ParsedType("range", parse_range)
 
@@ -199,7 +199,7 @@ with_local_node = functools.partial(with_node, operators=False)
 at_option = click.option(
     "--at",
     metavar="TIME",
-    type=MOMENT,
+    type=POINT_IN_TIME,
     help="Use the files as of this time: '2026-12-01 18:00:00' (local time), 2026-12-01, or 2d for two days ago.",
 )
 

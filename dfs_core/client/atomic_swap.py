@@ -34,7 +34,7 @@ def exchange(one: Path, other: Path) -> bool:
     return call is not None and call(os.fsencode(one), os.fsencode(other)) == 0
 
 
-def looks_untouched(path: Path, before: os.stat_result) -> bool:
+def seems_unchanged(path: Path, before: os.stat_result) -> bool:
     """Return whether a renamed file still has the size and mtime in `before`.
 
     The ctime and inode are not compared: a rename changes the ctime, and on some file systems the inode.

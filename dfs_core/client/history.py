@@ -157,6 +157,6 @@ def _is_file(change: KeyChange) -> bool:
     return entry is None or not is_folder_key(entry.key)
 
 
-def wall_ms(moment: datetime | None) -> int:
+def wall_ms(when: datetime | None) -> int:
     """Convert a time to Unix milliseconds as in `KeyEntry.stored_ms`. Returns 0 for None, otherwise at least 1."""
-    return 0 if moment is None else max(1, round(moment.timestamp() * 1000))
+    return 0 if when is None else max(1, round(when.timestamp() * 1000))

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from blake3 import blake3
 
-from dfs_core.client.atomic_swap import exchange, looks_untouched
+from dfs_core.client.atomic_swap import exchange, seems_unchanged
 from dfs_core.client.destination import IfExists, Place
 from dfs_core.client.filenames import to_nfc
 from dfs_core.client.tree import Found, has_mtime
@@ -453,7 +453,7 @@ class FinalName:
                 raise FileThere(str(self.path), "it was modified during the download")
             if not exchange(source, self.path):
                 return source.replace(self.path)
-            if not looks_untouched(source, self.replaces):  # another program saved the file just before the swap
+            if not seems_unchanged(source, self.replaces):  # another program saved the file just before the swap
                 exchange(source, self.path)
                 raise FileThere(str(self.path), "it was modified during the download")
             source.unlink()
@@ -512,9 +512,9 @@ def _open_to_read(path: Path, mode: int) -> FileIO:
 def has_metadata(path: Path, entry: KeyEntry) -> bool:
     """Return whether the file has the version's permissions and mtime."""
     with contextlib.suppress(OSError):
-        facts = path.stat()
-        same_mode = not entry.mode or stat.S_IMODE(facts.st_mode) == permissions(entry.mode)
-        return same_mode and has_mtime(Found(str(path), entry.key, facts), entry)
+        file_stat = path.stat()
+        same_mode = not entry.mode or stat.S_IMODE(file_stat.st_mode) == permissions(entry.mode)
+        return same_mode and has_mtime(Found(str(path), entry.key, file_stat), entry)
     return False
 
 

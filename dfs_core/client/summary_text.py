@@ -81,7 +81,7 @@ def survival(copies: int) -> str:
 
 def few_nodes(nodes: int) -> str:
     """Return the phrase "only N nodes keep copies", which explains why more copies are not possible."""
-    return f"only {counted(nodes, 'node')} {'keeps' if nodes == 1 else 'keep'} copies"
+    return f"only {counted(nodes, 'node')} {'stores' if nodes == 1 else 'store'} chunks"
 
 
 async def change_of_copies(client: Client, path: str, copies: int) -> str:
@@ -109,8 +109,8 @@ def effect_of_copies(now: FolderCopies, copies: int, possible: int) -> str:
     actual = now.disk_bytes // now.bytes if now.bytes else now.copies
     have = f"{now.path} ({format_size(now.bytes)}) has {f'{actual} of ' if actual < now.copies else ''}"
     have += counted(now.copies, "copy")
-    few = f" it gets {achievable}, as {few_nodes(achievable)}:" if achievable < copies else ""
-    return f"{have}. With {copies},{few} {survival(achievable)}. {space}."
+    few = f" ({achievable} for now, as {few_nodes(achievable)})" if achievable < copies else ""
+    return f"{have}. With {counted(copies, 'copy')}{few}, {survival(achievable)}. {space}."
 
 
 # For each `Freeable.kind`: the noun to count it in, and what the user loses by deleting it.
@@ -123,12 +123,13 @@ FREEABLE = {
 }
 HARMLESS = ("deleted", "unfinished", "copies")  # deleting these loses no file and no version
 
-SYNC_ACTION_WORDS = {  # for each `SyncOutcome.act`: the wording for a real run and for a dry run
-    "store": ("stored", "store"),
-    "retrieve": ("retrieved", "retrieve"),
-    "rename": ("renamed", "rename"),
-    "touch": ("set the time and permissions of", "set the time and permissions of"),
-    "remove": ("removed from the cluster", "remove from the cluster"),
-    "delete": ("deleted", "delete"),
-    "conflict": ("kept both versions of", "keep both versions of"),
+# For each `SyncOutcome.act`: the wording for a real run and for a dry run. `{}` stands for the file or files.
+SYNC_ACTION_WORDS = {
+    "store": ("stored {}", "store {}"),
+    "retrieve": ("retrieved {}", "retrieve {}"),
+    "rename": ("renamed {}", "rename {}"),
+    "touch": ("set the time and permissions of {}", "set the time and permissions of {}"),
+    "remove": ("removed {} from the cluster", "remove {} from the cluster"),
+    "delete": ("deleted {}", "delete {}"),
+    "conflict": ("kept both versions of {}", "keep both versions of {}"),
 }

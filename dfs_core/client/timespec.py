@@ -18,7 +18,7 @@ def parse_moment(text: str) -> datetime:
     """
     now = datetime.now().astimezone()
     try:
-        moment = datetime.fromisoformat(text.strip()).astimezone()
+        parsed = datetime.fromisoformat(text.strip()).astimezone()
     except (ValueError, OverflowError):
         try:
             return now - timedelta(seconds=parse_duration(text.strip()))
@@ -26,6 +26,6 @@ def parse_moment(text: str) -> datetime:
             raise InvalidInput(
                 f"invalid time {text!r}: write for example '2026-12-01 18:00:00', 2026-12-01, or 2d for two days ago"
             ) from None
-    if moment > now:
+    if parsed > now:
         raise InvalidInput(f"{text!r} is in the future; it is {now:%Y-%m-%d %H:%M:%S} now")
-    return moment
+    return parsed

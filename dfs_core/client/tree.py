@@ -160,12 +160,12 @@ def is_unchanged(found: Found, entry: KeyEntry) -> bool:
     Size, mtime and permissions must be equal, and the ctime must be older than the version. On FAT, exFAT and sshfs
     this proves nothing, because programs can set the ctime there (see `disk.mounts`).
     """
-    facts = found.facts
+    file_stat = found.facts
     return (entry.size, entry.mtime_ns, entry.mode) == (
-        facts.st_size,
-        facts.st_mtime_ns,
-        stat.S_IMODE(facts.st_mode),
-    ) and facts.st_ctime_ns + _CLOCK_TICK_NS < entry.stored_ms * 1_000_000
+        file_stat.st_size,
+        file_stat.st_mtime_ns,
+        stat.S_IMODE(file_stat.st_mode),
+    ) and file_stat.st_ctime_ns + _CLOCK_TICK_NS < entry.stored_ms * 1_000_000
 
 
 class Problem(NamedTuple):
@@ -355,18 +355,18 @@ def stat_path(path: str, key: str, how: Walked = Walked()) -> Found | Problem:  
     """Stat one path and return it as a Found, or as a Problem if it cannot be stored. Does blocking I/O."""
     entry_of_folder = how.folders and is_folder_key(key)
     try:
-        facts = os.stat(path, follow_symlinks=not how.keep_links)
+        file_stat = os.stat(path, follow_symlinks=not how.keep_links)
     except OSError as error:
         reason = "a symlink to nothing" if os.path.islink(path) else error.strerror or str(error)
         return Problem(path, FileUnusable(path, reason), key)
-    kind = stat.S_IFMT(facts.st_mode)
+    kind = stat.S_IFMT(file_stat.st_mode)
     if kind == stat.S_IFDIR and not entry_of_folder:
         text = "a symlink to a directory, which is not followed; '--links keep' stores the symlink"
         return Problem(path, FileUnusable(path, text), key)
     if kind not in _STORED_KINDS and not entry_of_folder:
-        return Problem(path, FileUnusable(path, f"{_kind(facts.st_mode)}, not a regular file"), key)
+        return Problem(path, FileUnusable(path, f"{_kind(file_stat.st_mode)}, not a regular file"), key)
     try:
-        return Found(path, check_key(key), facts)
+        return Found(path, check_key(key), file_stat)
     except InvalidInput as error:
         return Problem(path, error, key)
 

@@ -50,7 +50,7 @@ PART_OVERHEAD_BYTES = _PREFIX.size + SEED_BYTES + SEAL_OVERHEAD_BYTES
 
 
 @dataclass(frozen=True, slots=True)
-class Sealed:
+class SealedChunk:
     """An encrypted chunk: its address, its secret and the encrypted bytes."""
 
     address: Address
@@ -58,7 +58,7 @@ class Sealed:
     data: bytes | memoryview
 
     def __repr__(self) -> str:
-        return f"Sealed({self.address.short}, {len(self.data)} bytes)"
+        return f"SealedChunk({self.address.short}, {len(self.data)} bytes)"
 
 
 def seal(
@@ -68,7 +68,7 @@ def seal(
     epoch: int,
     cluster_id: ClusterId,
     into: memoryview | None = None,
-) -> Sealed:
+) -> SealedChunk:
     """Encrypt a padded chunk. The same content, epoch and cluster always give the same result.
 
     `plain` may be reused once this returns. `into` is a buffer of the right size for the ciphertext; if it is None, a
@@ -82,9 +82,9 @@ def seal(
     secret = hasher.digest()
     if into is None:
         data = AESGCM(secret).encrypt(_NONCE, plain, header)
-        return Sealed(Address.of(data), secret, data)
+        return SealedChunk(Address.of(data), secret, data)
     AESGCM(secret).encrypt_into(_NONCE, plain, header, into)
-    return Sealed(Address.of(into), secret, into)
+    return SealedChunk(Address.of(into), secret, into)
 
 
 def open_chunk(

@@ -66,7 +66,7 @@ _WRITES |= {"restoreobject"}  # a no-op in dfs
 
 # The subresources that an ACL or a simple policy allows anonymously, in addition to requests without one.
 _READING, _WRITING, _DELETING = {"location"}, {"uploadId", "uploads"}, {"delete"}
-_LOCKING = ("x-amz-object-lock-", "x-amz-bypass-governance-retention")
+_OBJECT_LOCK_HEADERS = ("x-amz-object-lock-", "x-amz-bypass-governance-retention")
 
 
 class Permission(NamedTuple):
@@ -149,7 +149,7 @@ class PublicAccess:
             allowed, allowed_subresources = (kinds - {"WRITES"} if key else kinds & {"LIST", "ACL"}), _READING
         else:
             allowed, allowed_subresources = kinds & {"WRITES"}, _WRITING if key else _DELETING
-            if any(name.startswith(_LOCKING) for name in request.headers) or (
+            if any(name.startswith(_OBJECT_LOCK_HEADERS) for name in request.headers) or (
                 not key and "delete" not in request.query
             ):
                 raise access_denied()

@@ -46,7 +46,6 @@ _ACCESS_CACHE_TTL_S = 0.5
 KEEPALIVE_INTERVAL_S = 10.0  # after this long, a slow operation sends spaces as a keep-alive, as S3 does
 _QUERY_FIELDS_MAX = 100
 _BROWSER_HEADERS = ("referer", "user-agent")  # policies can test these headers, but a form has no fields for them
-_MINIO_HEADERS = ("x-minio-force-delete", "x-minio-extract")  # MinIO: recursive delete; read inside zip files
 _LOCAL = "localhost"
 _HEALTH = "/minio/health/"  # polled by load balancers and `mc ready`
 

@@ -162,7 +162,7 @@ class LocalCluster:
         known = state.load(self.root)
         found = await asyncio.to_thread(problems, with_defaults(wish, self.root, known), self.root, known)
         if wish.invitation and "invitation" not in found and not await self._is_own_invitation(wish.invitation):
-            found["invitation"] = "the invitation is for another cluster; use 'dfs-core join LINE --start' for that one"
+            found["invitation"] = "the invitation is for another cluster; use 'dfs-core join INVITATION --start'"
         return found
 
     async def _is_own_invitation(self, line: str) -> bool:

@@ -17,7 +17,7 @@ SYNC_BYTES = 4096
 _NETWORK = ("it is on another machine: locks and fsync may be unreliable there", "use a disk of this machine")
 _MEMORY = ("it is in memory: everything is gone after a restart", "use a disk")
 _NO_PERMISSIONS = (
-    "it has no permissions: every user of this machine can read the keys",
+    "it has no file permissions: every user of this machine can read the node's secrets",
     "use ext4, xfs, btrfs or APFS",
 )
 _LAYER = ("it is a container's own layer, which is deleted with the container", "mount a volume for the directory")

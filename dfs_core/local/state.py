@@ -335,10 +335,10 @@ def free_bytes(folder: Path) -> int:
 
 def _name_problem(name: str, root: Path, nodes: Collection[NodeRecord]) -> str:
     if not _NAME.fullmatch(name) or len(name) > NAME_LENGTH_MAX:
-        return f"a name has up to {NAME_LENGTH_MAX} letters, digits, '.', '_' or '-', and begins with a letter or digit"
+        return f"use up to {NAME_LENGTH_MAX} letters, digits, '.', '_' or '-', and begin with a letter or digit"
     # Some file systems are case-insensitive, so N1 and n1 would collide.
     if any(node.name.casefold() == name.casefold() for node in nodes):
-        return f"a node {name} exists already; choose another name"
+        return f"a node named {name} already exists; choose another name"
     if (root / name).is_file() or name in (LOCK_NAME, STATE_NAME):
         return f"{name} is used by a file of the cluster; choose another name"
     return ""
@@ -383,7 +383,7 @@ def _creation_problem(directory: Path) -> str:
 
 def _port_problem(port: int, nodes: Collection[NodeRecord]) -> str:
     if not PORT_MIN <= port <= PORT_MAX:
-        return f"a port is between {PORT_MIN} and {PORT_MAX}"
+        return f"a port must be between {PORT_MIN} and {PORT_MAX}"
     owner = next((node.name for node in nodes if node.port == port), "")
     if not owner and is_free(port):
         return ""
@@ -417,5 +417,5 @@ def _invitation_problem(line: str, nodes: Collection[NodeRecord]) -> str:
     if invitation.role != "full":
         return f"this invitation is for the role {invitation.role!r}; use one from 'dfs-core invite' without --role"
     if not nodes:
-        return "this cluster has no nodes yet, so the invitation is for another one: use 'dfs-core join LINE --start'"
+        return "this cluster has no nodes yet, so the invitation is for another: use 'dfs-core join INVITATION --start'"
     return ""

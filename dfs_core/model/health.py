@@ -328,7 +328,7 @@ def cluster_health(
         reasons.append(f"copies are being counted: {counted:,} of {PARTITION_COUNT:,} partitions are done")
     elif silent:
         state = _worse(state, DEGRADED)
-        reasons.append(f"have not reported their chunks yet: {_names(silent)}")
+        reasons.append(f"no chunk report yet from {_names(silent)}")
     if totals.lost:
         state = LOST
         lost = f"{_chunks(totals.lost)} no copy anywhere: lost, unless a removed disk comes back"

@@ -60,8 +60,8 @@ class Layout:
     @cached_property
     def intermittent(self) -> frozenset[NodeId]:
         """The intermittent nodes that store chunks, as additional copies. Empty if no other node stores chunks."""
-        guests = frozenset(each.node for each in self._storing if each.is_intermittent)
-        return guests if len(guests) < len(self._storing) else frozenset()
+        nodes = frozenset(each.node for each in self._storing if each.is_intermittent)
+        return nodes if len(nodes) < len(self._storing) else frozenset()
 
     @cached_property
     def without_intermittent(self) -> Layout:

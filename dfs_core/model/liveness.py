@@ -93,20 +93,20 @@ class BrokenLink:
     mutual: bool
 
     def __str__(self) -> str:
-        deaf, unheard = self.receiver.short, self.sender.short
+        receiver, sender = self.receiver.short, self.sender.short
         if self.mutual:
-            return f"{deaf} and {unheard} cannot reach each other, though both are up"
-        return f"{deaf} receives nothing from {unheard}, though the other direction works"
+            return f"{receiver} and {sender} cannot reach each other, though both are up"
+        return f"{receiver} receives nothing from {sender}, though the other direction works"
 
 
-def broken_links(unheard: Mapping[NodeId, Set[NodeId]]) -> list[BrokenLink]:
-    """Return all broken links, in node order. `unheard` maps each node that is up to the peers that it cannot reach."""
+def broken_links(unreachable: Mapping[NodeId, Set[NodeId]]) -> list[BrokenLink]:
+    """Return all broken links, in node order. `unreachable` maps each running node to the peers it cannot reach."""
     found = []
-    for deaf in sorted(unheard):
-        for other in sorted(unheard[deaf] & unheard.keys()):
-            mutual = deaf in unheard[other]
-            if not mutual or deaf < other:
-                found.append(BrokenLink(deaf, other, mutual))
+    for receiver in sorted(unreachable):
+        for other in sorted(unreachable[receiver] & unreachable.keys()):
+            mutual = receiver in unreachable[other]
+            if not mutual or receiver < other:
+                found.append(BrokenLink(receiver, other, mutual))
     return found
 
 

@@ -201,7 +201,7 @@ def _by_kind(order: Sequence[_Scored], plan: _Plan) -> tuple[list[NodeId], list[
                     best, least = (node, zone), used[zone]
                     if not least:
                         break
-            assert best is not None, "no kind gets more copies than it has nodes"
+            assert best is not None, "no kind of node gets more copies than there are such nodes"
             chosen.append(best[0])
             used[best[1]] += 1
     return chosen, used

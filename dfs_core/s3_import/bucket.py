@@ -160,7 +160,7 @@ def _summary(stats: ImportStats) -> str:
     if stats.removed:
         parts.append(f"{stats.removed} removed")
     if stats.kept_local:
-        parts.append(f"{stats.kept_local} skipped because of local changes: --replace overwrites them")
+        parts.append(f"{stats.kept_local} skipped because they were changed in the cluster: --replace overwrites them")
     if stats.failed:
         parts.append(f"{stats.failed} failed: repeat the command")
     return ", ".join(parts)

@@ -155,7 +155,7 @@ class BucketConfigImporter:
             if here != setting.document:
                 if _hash(here) != (before[1] if before else _hash("")) and not replace:
                     messages.append(
-                        f"{_LABELS[what]}: changed locally, so not imported; --replace overwrites the change"
+                        f"{_LABELS[what]}: changed in the cluster, so not imported; --replace overwrites the change"
                     )
                     continue
                 if error := await self._set(what, setting.document):
@@ -324,7 +324,7 @@ def _encryption(document: Element) -> ConvertedSetting:
     text = element_to_xml(document)
     if "aws:kms" in text:
         return ConvertedSetting(
-            notes=("encryption with KMS keys: dfs encrypts everything with the cluster's own keys",)
+            notes=("encryption with KMS keys: dfs encrypts everything with the cluster's own secrets",)
         )
     return ConvertedSetting(text)
 

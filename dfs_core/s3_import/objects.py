@@ -21,7 +21,7 @@ from dfs_core.gateway.key_mapping import IMPORTED, SOURCE_VERSION_ID, dfs_key
 from dfs_core.gateway.metadata import ARCHIVES, MODIFIED, imported_attributes, mtime_of
 from dfs_core.gateway.object_lock import ObjectLocks, RequestedLock, imported_lock, requested_lock
 from dfs_core.gateway.tags import TAGGING, tags_of
-from dfs_core.s3_import.source import Content, Gone, SourceBucket, SourceObject
+from dfs_core.s3_import.source import Content, ObjectGone, SourceBucket, SourceObject
 
 CONCURRENCY = 16
 _SHORT_BYTES = 64 * 1024
@@ -126,7 +126,7 @@ class ObjectImporter:
             await self._import_object(found)
         except VersionChanged:
             self._skip_local_change(found, "changed")
-        except Gone:
+        except ObjectGone:
             self._seen.discard(hash(found.key))
         except (DfsError, S3Error, OSError) as error:
             self.fail(found, error)
@@ -137,7 +137,7 @@ class ObjectImporter:
 
     def _skip_local_change(self, found: SourceObject, what: str) -> None:
         self.stats.kept_local += 1
-        self._report(f"{found.key}: was {what} locally, so it is skipped")
+        self._report(f"{found.key}: was {what} in the cluster, so it is skipped")
 
     async def _import_object(self, found: SourceObject) -> None:
         local = await self.newest(self.key_of(found.key))
@@ -280,7 +280,7 @@ class ObjectImporter:
     async def _headers(self, found: SourceObject) -> Mapping[str, str]:
         response = await self._source.head(found)
         if response.status != 200:
-            raise (Gone if response.status == 404 else DfsError)(response.error_message)
+            raise (ObjectGone if response.status == 404 else DfsError)(response.error_message)
         return response.headers
 
     async def _reimport_metadata(self, local: KeyEntry, found: SourceObject) -> None:

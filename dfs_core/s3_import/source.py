@@ -82,7 +82,7 @@ class Response(NamedTuple):
         return match[1][:300] if match else f"HTTP status {self.status}"
 
 
-class Gone(DfsError):
+class ObjectGone(DfsError):
     """A listed object does not exist: it was deleted after the listing, or the service also lists deleted objects."""
 
 
@@ -307,8 +307,8 @@ class SourceBucket:
     async def content(self, found: SourceObject) -> Content:
         """Start downloading an object.
 
-        Raises Gone if it does not exist, and DfsError if it cannot be read. Iterating over its blocks can raise these
-        too.
+        Raises ObjectGone if it does not exist, and DfsError if it cannot be read. Iterating over its blocks can raise
+        these too.
         """
         response = await self._begin("GET", found)
         await _expect_status(response, 200)
@@ -454,11 +454,11 @@ def _document(body: bytes, name: str) -> Element:
 
 
 async def _expect_status(response: ClientResponse, status: int) -> None:
-    """Raise DfsError unless the response has the status `status`. For a 404, the error is Gone."""
+    """Raise DfsError unless the response has the status `status`. For a 404, the error is ObjectGone."""
     if response.status != status:
         async with response:
             why = Response(response.status, {}, await response.content.read(_RESPONSE_BYTES_MAX)).error_message
-        raise (Gone if response.status == 404 else DfsError)(why)
+        raise (ObjectGone if response.status == 404 else DfsError)(why)
 
 
 def _tags_in(data: bytes) -> str | None:

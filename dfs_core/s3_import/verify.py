@@ -37,7 +37,7 @@ class ImportVerifier(VersionImporter):
     async def _import_object(self, found: SourceObject) -> None:
         local = await self.newest(self.key_of(found.key))
         if local is None or local.removed:
-            await self._headers(found)  # raises Gone if the source does not have it either
+            await self._headers(found)  # raises ObjectGone if the source does not have it either
         await self._compare_all([local] if local else [], [found])
 
     async def _import_versions(self, source_versions: Sequence[SourceObject]) -> None:
@@ -50,7 +50,7 @@ class ImportVerifier(VersionImporter):
         key = source_versions[0].key
         if [entry.removed for entry in local] != [found.removed for found in source_versions]:
             what = (
-                "is missing locally"
+                "is missing in the cluster"
                 if not local or local[-1].removed > source_versions[-1].removed
                 else "has different versions"
             )

@@ -199,7 +199,7 @@ def build_full_parts(
         keyring=keyring,
         pointers=pointers,
         writer=writer,
-        facts=info,
+        info=info,
         introduces=is_real,
     )
     replica.observe(apply_listener)
@@ -215,7 +215,7 @@ def build_full_parts(
             state=local.state,
             vault_cover=lambda: health().report.vaults,
         )
-        alerts = Alerts(context, facts=info, state=local.state, health=health, out_s=lambda: settings.out_s)
+        alerts = Alerts(context, info=info, state=local.state, health=health, out_s=lambda: settings.out_s)
     returns, level_worker = (
         ReturnGrace(context, local.state, kept_s=environment.spared_s),
         FeatureLevelWorker(context, levels),

@@ -12,7 +12,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
-from dfs_core.catalog.apply_context import Applied
+from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.encoding.peer_messages import FetchSnapshot
 from dfs_core.model.ids import NodeId
@@ -32,7 +32,7 @@ from dfs_core.transport.exchange import Exchange
 class CatalogObserver(Protocol):
     """A part of the node that caches catalog data and is notified of changes. Both methods run in the event loop."""
 
-    def applied(self, results: Sequence[Applied]) -> None:
+    def applied(self, results: Sequence[ApplyResult]) -> None:
         """Update the cached data after these log entries were applied."""
 
     def reload_soon(self) -> None:
@@ -111,7 +111,7 @@ class LogReplica:
         await exchange.respond(page)
         await exchange.send(data, last=True)
 
-    def _applied(self, results: Sequence[Applied]) -> None:
+    def _applied(self, results: Sequence[ApplyResult]) -> None:
         for observer in self._observers:
             observer.applied(results)
 

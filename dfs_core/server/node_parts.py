@@ -111,7 +111,7 @@ async def build_node_parts(
         stack.push_async_callback(replica.close)
     chunk_service = ChunkService(
         context,
-        facts=info,
+        info=info,
         state=local.state,
         store=local.chunk_store,
         inventory=local.inventory,
@@ -201,7 +201,7 @@ async def build_node_parts(
     operators = await asyncio.to_thread(
         Operators,
         members=members,
-        facts=info,
+        info=info,
         state=local.state,
         clock=clock,
         changes_rules=full.bucket_guard.changes_configuration if full else None,
@@ -314,7 +314,7 @@ async def _rescue_catalog(
     await asyncio.to_thread(path.unlink, missing_ok=True)
     newest_first = sorted(pointers.pointers, key=lambda each: each.rank, reverse=True)
     sheet, spare = RecoverySheet(local.info.cluster, local.keyring.secrets), path.with_suffix(".sealed")
-    return (await rescue_catalog(sheet, newest_first, chunk_service.chunks, spare, path)).facts
+    return (await rescue_catalog(sheet, newest_first, chunk_service.chunks, spare, path)).snapshot
 
 
 def _redirection(local: LocalState, renewal: CatalogRenewal | None) -> str:

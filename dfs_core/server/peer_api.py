@@ -268,7 +268,7 @@ class CopiesApi:
         await exchange.respond(await self._inventory.list_partition(self._store, request))
 
     @answers(OweChunks)
-    async def _owe_chunks(self, exchange: Exchange, request: OweChunks) -> None:
+    async def _queue_repairs(self, exchange: Exchange, request: OweChunks) -> None:
         await self.handle_notice(request)
 
     @answers(ReleaseChunks)

@@ -393,15 +393,15 @@ class ChunkFiles:
                 except ChunkCorrupt:
                     continue
                 return True
-            with contextlib.suppress(_Blocked):
+            with contextlib.suppress(_UnreplaceableFile):
                 self._quarantine_file(address)
         return False
 
     def _quarantine_file(self, address: Address) -> None:
         """Move a chunk's file to quarantine.
 
-        Raises _Blocked if the file may not be read or moved. From then on it counts as missing, and `put` rejects the
-        chunk.
+        Raises _UnreplaceableFile if the file may not be read or moved. From then on it counts as missing, and `put`
+        rejects the chunk.
         """
         path = self._path(address)
         size_bytes = os.lstat(path).st_size
@@ -414,7 +414,7 @@ class ChunkFiles:
             self._skip_damaged(path, error)
             self._blocked.add(address)
             self._add_to_count(-1, -size_bytes)
-            raise _Blocked(*error.args) from error
+            raise _UnreplaceableFile(*error.args) from error
         self._add_to_count(-1, -size_bytes)
         self._fsync_directory(self._quarantined)
         self._fsync_directory(os.path.dirname(path))
@@ -507,7 +507,7 @@ class ChunkFiles:
         )
 
 
-class _Blocked(PermissionError):
+class _UnreplaceableFile(PermissionError):
     """A damaged file can be neither replaced nor quarantined."""
 
 

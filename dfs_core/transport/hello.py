@@ -89,7 +89,7 @@ class Hello(msgspec.Struct, frozen=True):
         )
 
 
-class Terms(msgspec.Struct, frozen=True):
+class LinkTerms(msgspec.Struct, frozen=True):
     """The negotiated protocol version and codec of a link, and the limits that the peer set on what this side sends."""
 
     protocol: int
@@ -120,7 +120,7 @@ def decode_hello(payload: bytes | memoryview) -> Hello:
         raise RemoteProtocolError(f"not a HELLO: {error}") from error
 
 
-def negotiate(dialler: Hello, listener: Hello, *, dialled: bool) -> Terms:
+def negotiate(dialler: Hello, listener: Hello, *, dialled: bool) -> LinkTerms:
     """Negotiate the terms of a link from both HELLOs. `dialled` is true if this side is the dialler.
 
     The codec is the first in the dialler's list that the listener also supports, so both sides choose the same one.
@@ -142,7 +142,7 @@ def negotiate(dialler: Hello, listener: Hello, *, dialled: bool) -> Terms:
         raise HelloRefused("the other side's limits are too small")
     if not 0 < theirs.stream_credit <= _CREDIT_MAX or theirs.requests_max < 1:
         raise HelloRefused("the other side's limits are invalid")
-    return Terms(
+    return LinkTerms(
         protocol=protocol,
         codec=codec,
         send_credit=theirs.stream_credit,

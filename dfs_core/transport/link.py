@@ -427,9 +427,11 @@ async def connect_tls(
     peer = node_of(transport)
     found = None if peer is None else ("full" if role is None else role(peer))
     if peer is None or found is None or (expected is not None and peer != expected):
-        wire.abort("another node answers there")
+        wire.abort("a different node responds at that address")
         transport.abort()
-        raise PeerUnreachable(name, f"another node answers there: {peer.short if peer else 'without a key'}")
+        raise PeerUnreachable(
+            name, f"a different node responds at that address: {peer.short if peer else 'without a key'}"
+        )
     link = Link(
         wire,
         hello,

@@ -275,7 +275,7 @@ class Mesh:
         self._members: dict[NodeId, Member] = {}
         self._peers: dict[NodeId, Peer] = {}
         self._authority: tuple[NodeId, bytes] | None = None
-        self._guests: set[Link] = set()
+        self._client_links: set[Link] = set()
         self._tasks: set[asyncio.Task[None]] = set()
         self._addresses: dict[NodeId, tuple[str, ...]] = {}
         self._bootstraps: set[str] = set()
@@ -318,8 +318,8 @@ class Mesh:
         self._trust()
         for node in changed & self._peers.keys():
             self._remove_peer(self._peers.pop(node))
-        for guest in [link for link in self._guests if link.peer in changed]:
-            guest.drop("it is no longer a member")
+        for client in [link for link in self._client_links if link.peer in changed]:
+            client.drop("it is no longer a member")
         for node, member in listed.items():
             if node == self._here or member.role == "operator":
                 continue
@@ -336,9 +336,9 @@ class Mesh:
         """
         self._authority = (node_id_of_certificate(certificate), certificate) if certificate else None
         self._trust()
-        for guest in [link for link in self._guests if link.role == RECOVERY]:
-            if guest.peer is None or self._role(guest.peer) != RECOVERY:
-                guest.drop("its recovery sheet was replaced by a newer one")
+        for client in [link for link in self._client_links if link.role == RECOVERY]:
+            if client.peer is None or self._role(client.peer) != RECOVERY:
+                client.drop("its recovery sheet was replaced by a newer one")
 
     def _trust(self) -> None:
         # Removed members also pass the TLS handshake, so that the reply to their HELLO can report their removal.
@@ -712,12 +712,12 @@ class Mesh:
         if link.peer is not None and self._role(link.peer) != link.role:
             link.drop("it is no longer a member")
             return
-        self._guests.add(link)
-        self._spawn(self._watch_guest(link), "guest")
+        self._client_links.add(link)
+        self._spawn(self._watch_client_link(link), "guest")
 
-    async def _watch_guest(self, link: Link) -> None:
+    async def _watch_client_link(self, link: Link) -> None:
         await link.wait_closed()
-        self._guests.discard(link)
+        self._client_links.discard(link)
 
     def _adopt(self, link: Link) -> None:
         """Register a new link to a member, and decide whether it or an existing link is used for new requests."""

@@ -45,8 +45,8 @@ from dfs_core.encoding.frame import (
 from dfs_core.errors import HelloRefused, LocalProtocolError, ProtocolError, RemoteProtocolError
 from dfs_core.limits import FRAME_TIMEOUT_S, HELLO_TIMEOUT_S, LINK_SILENT_S, PING_INTERVAL_S, STREAM_STALL_S
 from dfs_core.model.round_trips import RoundTrips, timeout_factor
-from dfs_core.transport.hello import Hello, Terms, decode_hello, encode_hello, negotiate
-from dfs_core.transport.streams import Inbox, Incoming, Outgoing
+from dfs_core.transport.hello import Hello, LinkTerms, decode_hello, encode_hello, negotiate
+from dfs_core.transport.streams import Inbox, ReceiveStream, SendStream
 
 
 class State(Enum):
@@ -98,7 +98,7 @@ class OpenExchange:
 
     __slots__ = ("id", "incoming", "ours", "outgoing", "over", "owner", "replied", "waiting")
 
-    def __init__(self, id_: int, *, ours: bool, incoming: Incoming, outgoing: Outgoing) -> None:
+    def __init__(self, id_: int, *, ours: bool, incoming: ReceiveStream, outgoing: SendStream) -> None:
         self.id, self.ours = id_, ours
         self.incoming, self.outgoing = incoming, outgoing
         self.replied = False
@@ -111,7 +111,7 @@ class HelloReceived(msgspec.Struct, frozen=True):
     """Event: the peer's HELLO was accepted, and the connection is open with the negotiated `terms`."""
 
     hello: Hello
-    terms: Terms
+    terms: LinkTerms
 
 
 class RequestReceived(msgspec.Struct, frozen=True):
@@ -223,14 +223,14 @@ class Exchanges:
         """Whether all request ids are used up (after two billion requests), so that a new link is needed."""
         return self._next_id > ID_MAX
 
-    def open_ours(self, incoming: Incoming, outgoing: Outgoing) -> OpenExchange:
+    def open_ours(self, incoming: ReceiveStream, outgoing: SendStream) -> OpenExchange:
         """Open an exchange for a request from this side, with the next free id."""
         exchange = OpenExchange(self._next_id, ours=True, incoming=incoming, outgoing=outgoing)
         self._next_id += 2
         self._open[exchange.id] = exchange
         return exchange
 
-    def open_theirs(self, id_: int, incoming: Incoming, outgoing: Outgoing) -> OpenExchange:
+    def open_theirs(self, id_: int, incoming: ReceiveStream, outgoing: SendStream) -> OpenExchange:
         """Open an exchange for a request from the peer. Raises RemoteProtocolError if the peer may not use this id."""
         if self._is_ours(id_) or id_ <= self._last_theirs:
             raise RemoteProtocolError(f"it sent a request with the id {id_}, which it may not use")
@@ -486,7 +486,7 @@ class Connection:
         self.hello: Hello | None = None  # the peer's
         self.ours, self._dialled, self._codecs, self._judge = hello, dialled, codecs, judge
         self.deadlines = Deadlines(timing or Timing(), now)
-        self._terms: Terms | None = None
+        self._terms: LinkTerms | None = None
         self._codec: Codec | None = None
         self._events: list[Event] = []
         self._inbox = Inbox(self)
@@ -659,7 +659,7 @@ class Connection:
 
     # -- received frames (`streams.FrameSink`)
 
-    def on_header(self, header: Header) -> Incoming | None:
+    def on_header(self, header: Header) -> ReceiveStream | None:
         """Validate a frame's header. For a DATA frame of an open exchange, return the stream that receives it."""
         kind = header.kind
         next_state(self.state, _INPUTS.get(kind, Input.FRAME))  # only a check; the complete frame changes the state
@@ -774,9 +774,9 @@ class Connection:
 
     # -- exchanges
 
-    def _streams(self, *, ours: bool, last: bool) -> tuple[Incoming, Outgoing]:
+    def _streams(self, *, ours: bool, last: bool) -> tuple[ReceiveStream, SendStream]:
         assert self._terms is not None
-        incoming, outgoing = Incoming(self.ours.stream_credit), Outgoing(self._terms.send_credit)
+        incoming, outgoing = ReceiveStream(self.ours.stream_credit), SendStream(self._terms.send_credit)
         if last and ours:
             outgoing.drop()
         elif last:

@@ -3,8 +3,8 @@
 A sender may send only as many bytes as it has credit for. The receiver's HELLO sets each stream's initial credit, and
 CREDIT frames grant more as data is read. Unread data is therefore bounded, and a slow reader slows only its own sender.
 
-    Outgoing   OPEN ──finish()──► ENDING ──last frame taken──► ENDED        any state ──drop()──► ENDED
-    Incoming   OPEN ──END header──► ENDING ──its payload received──► ENDED
+    SendStream      OPEN ──finish()──► ENDING ──last frame taken──► ENDED        any state ──drop()──► ENDED
+    ReceiveStream   OPEN ──END header──► ENDING ──its payload received──► ENDED
 
 Data is received directly into the buffer that the reader offered. If there is none, it is received into a temporary
 buffer of at most one frame, which is queued when full. Queued pieces are never concatenated.
@@ -19,7 +19,7 @@ from dfs_core.encoding.frame import HEADER_BYTES, Header, Kind, parse_header
 from dfs_core.errors import LocalProtocolError, RemoteProtocolError
 
 
-class Outgoing:
+class SendStream:
     """The sending half of a byte stream. It holds one buffer at a time, and splits it into frames as credit allows."""
 
     def __init__(self, credit: int) -> None:
@@ -88,7 +88,7 @@ class Outgoing:
         self._pending, self.ended = None, True
 
 
-class Incoming:
+class ReceiveStream:
     """The receiving half of a byte stream: data that has not been read yet, and the buffer for the next bytes."""
 
     def __init__(self, credit: int) -> None:
@@ -242,7 +242,7 @@ _SMALL_BYTES_MAX = BUFFER_BYTES - HEADER_BYTES
 class FrameSink(Protocol):
     """The callbacks to which an `Inbox` delivers frames. If one of them raises, the inbox is unusable afterwards."""
 
-    def on_header(self, header: Header) -> Incoming | None:
+    def on_header(self, header: Header) -> ReceiveStream | None:
         """Validate a header before its payload arrives. For DATA, return the target stream, or None to discard it."""
         ...
 
@@ -271,7 +271,7 @@ class Inbox:
         self._view = memoryview(bytearray(BUFFER_BYTES))
         self._start = self._end = 0
         self._header: Header | None = None
-        self._stream: Incoming | None = None  # receives the current DATA frame; None if the frame is discarded
+        self._stream: ReceiveStream | None = None  # receives the current DATA frame; None if the frame is discarded
         self._message: memoryview | None = None  # the large message being received
         self._remaining = 0  # missing bytes of the current payload, if it is not received into the fixed buffer
         self._stopped = False
@@ -361,7 +361,7 @@ class Inbox:
         self._on_stream_data(header, self._stream, size)
         return True
 
-    def _on_stream_data(self, header: Header, stream: Incoming, size: int) -> None:
+    def _on_stream_data(self, header: Header, stream: ReceiveStream, size: int) -> None:
         moved = stream.received(size)
         self._remaining -= size
         if self._remaining == 0:

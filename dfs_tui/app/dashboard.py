@@ -27,11 +27,11 @@ from dfs_tui.app.commands import Commands
 from dfs_tui.app.config import Settings
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.app.home_view import ClusterPane
-from dfs_tui.app.list_actions import Lists
+from dfs_tui.app.list_actions import ListActions
 from dfs_tui.app.preferences import THEMES, Preferences
 from dfs_tui.app.status_bars import Status
 from dfs_tui.app.view_model import ViewModel
-from dfs_tui.app.view_switcher import HOME_VIEW, Views
+from dfs_tui.app.view_switcher import HOME_VIEW, ViewSwitcher
 from dfs_tui.cluster.controller import Controller
 from dfs_tui.cluster.events import SourceFailed
 from dfs_tui.cluster.pane import Pane
@@ -122,8 +122,8 @@ class DfsApp(App[None]):
         self._drawn_second = 0
         self._last_event_at = 0.0  # when the last event arrived (monotonic)
         self.status = Status(self)
-        self.views = Views(self)
-        self.lists = Lists(self)
+        self.views = ViewSwitcher(self)
+        self.lists = ListActions(self)
         self.keys = KeyActions(self)
         self.folders = FolderNavigation(self)
         self.transfers = TransferActions(self)
@@ -372,7 +372,7 @@ class DfsApp(App[None]):
 
             UserCommands(self).begin(user_command)
         else:
-            next(act for part in self.controllers if (act := getattr(part, f"do_{action}", None)) is not None)()
+            next(method for part in self.controllers if (method := getattr(part, f"do_{action}", None)) is not None)()
 
     def is_available(self, action: str) -> bool:
         """Return whether this dashboard can run the action at all, in any view. --read-only disables many actions."""
@@ -415,7 +415,7 @@ class DfsApp(App[None]):
         event.stop()
         self.drops.handle_paste(event.text)
 
-    def on_drop_input_pasted(self, message: DropInput.Pasted) -> None:
+    def on_drop_input_text_pasted(self, message: DropInput.TextPasted) -> None:
         self.drops.handle_text(message.text, message.field)
 
     async def on_delivery_complete(self, event: events.DeliveryComplete) -> None:

@@ -382,7 +382,7 @@ def banner(view_model: ViewModel) -> Cell:
                 return ((f"{view_model.glyphs.attention} No node answers.", "warn"),)
             waits = max(link.retry_at - view_model.now, 0.0)
             when = f"trying again in {fmt.age(waits + 0.999)}" if waits > 0 else "trying again now"
-            when = "given up" if link.retry_at < 0 else when
+            when = "not retrying" if link.retry_at < 0 else when
             key = "r" if view.attached else "ctrl+r"
             key = f" ({key}: now)" if waits > 0 else " (r: try again)" if link.retry_at < 0 else ""
             if link.denied:

@@ -173,8 +173,8 @@ class ClusterPane(Pane):
 
     def _show_incident(self, view_model: ViewModel, incident: Incident) -> None:
         moments = {moment.id: moment for moment in reversed(incident.steps)}
-        end = incident.healed_at or view_model.now
-        duration = f"{'repaired in' if incident.healed_at else 'for'} {fmt.duration(end - incident.begun_at)}"
+        end = incident.repaired_at or view_model.now
+        duration = f"{'repaired in' if incident.repaired_at else 'for'} {fmt.duration(end - incident.begun_at)}"
         self.events.set_columns(TIMELINE_COLUMNS)
         self.events.set_title(f"Recovery: {fmt.printable(incident.title)}", f"{duration}, t shows more")
         self.events.set_rows(

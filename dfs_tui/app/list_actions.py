@@ -38,7 +38,7 @@ _KEY_EXAMPLE = "words   !without   ~fzy   size>1g   copies<3   age<1d   node:n3"
 _DEFAULT_ORDER = "-"  # menu id for the default order; no column has this name
 
 
-class Lists(Controller):
+class ListActions(Controller):
     """The controller for marking, filtering, sorting and copying table rows. Each table has its own marks and
     filter.
     """
@@ -94,10 +94,10 @@ class Lists(Controller):
     def do_invert(self) -> None:
         self._mark(lambda marks, rows, _: marks.invert(rows))
 
-    def _mark(self, act: Callable[[Marks, list[str], str], object]) -> None:
+    def _mark(self, operation: Callable[[Marks, list[str], str], object]) -> None:
         table = self.app.pane.main_table()
         if self._markable():
-            act(self.bridge.row_marks[self.app.list_name], list(table.ids), table.cursor_id)
+            operation(self.bridge.row_marks[self.app.list_name], list(table.ids), table.cursor_id)
             self.app.draw()
 
     # -- filters

@@ -116,7 +116,7 @@ class ViewModel(ClusterData):
     def incident(self) -> Incident | None:
         """The latest incident (a node outage), if it is still open or ended only recently. Otherwise None."""
         last = self.timeline.incidents[-1] if self.timeline.incidents else None
-        return last if last is not None and (last.open or self.now - last.healed_at < INCIDENT_SHOWN_S) else None
+        return last if last is not None and (last.open or self.now - last.repaired_at < INCIDENT_SHOWN_S) else None
 
     def direction(self, count: CounterId) -> int:
         """Return 1 if the counter has just risen, -1 if it has just fallen, and 0 otherwise."""

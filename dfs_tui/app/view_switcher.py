@@ -14,7 +14,7 @@ from dfs_tui.widgets.text_lines import Tabs
 HOME_VIEW = "cluster"
 
 
-class Views(Controller):
+class ViewSwitcher(Controller):
     """The controller for switching views. It keeps a history with back and forward, as a browser does."""
 
     def prepare(self) -> None:

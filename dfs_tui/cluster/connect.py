@@ -45,8 +45,8 @@ class LazySource(Source):
     async def call(self, use: Callable[[Any], Awaitable[R]], link: str = "", *, wait_s: float | None = CALL_S) -> R:
         return await self._source.call(use, link, wait_s=wait_s)
 
-    async def manage(self, act: Callable[[Any], Awaitable[R]]) -> R:
-        return await self._source.manage(act)
+    async def manage(self, operation: Callable[[Any], Awaitable[R]]) -> R:
+        return await self._source.manage(operation)
 
     @property
     def started_here(self) -> tuple[str, ...]:

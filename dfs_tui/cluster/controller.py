@@ -92,7 +92,7 @@ class Controller:
         self, title: str, text: Sequence[str | Cell], *answers: Answer, danger: bool = False, missed: str = ""
     ) -> None:
         """Show a confirmation dialog and run the callback of the answer that the user chooses."""
-        callbacks = {key: act for key, _, act in answers}
+        callbacks = {key: callback for key, _, callback in answers}
         dialog = ConfirmDialog(title, text, [answer[:2] for answer in answers], self.glyphs, danger=danger)
         self.ask(dialog, lambda key: callbacks[key](), missed=missed)
 

@@ -32,9 +32,9 @@ from dfs_tui.cluster.source import (
     CALL_S,
     Clock,
     Emit,
+    NoResponse,
     Source,
     SourceError,
-    Unanswered,
     fetch_folder_copies,
     to_source_error,
     with_names,
@@ -365,10 +365,10 @@ class LiveSource(Source):
         for link in self._links.values():
             link.retry_now()
 
-    async def manage(self, act: Callable[[Supervisor], Awaitable[R]]) -> R:
+    async def manage(self, operation: Callable[[Supervisor], Awaitable[R]]) -> R:
         if self._supervisor is None:
             raise SourceError("this dashboard does not manage the nodes of this cluster")
-        return await act(self._supervisor)
+        return await operation(self._supervisor)
 
     @property
     def started_here(self) -> tuple[str, ...]:
@@ -395,4 +395,4 @@ class LiveSource(Source):
         except DfsError as error:
             raise to_source_error(error, self._resolve_names(str(error))) from error
         except TimeoutError:
-            raise Unanswered(f"no answer within {wait_s:.0f} s") from None
+            raise NoResponse(f"no answer within {wait_s:.0f} s") from None

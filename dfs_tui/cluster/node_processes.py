@@ -104,12 +104,12 @@ class Supervisor:
 
         Raises SourceError, naming the node, if one fails.
         """
-        await self._act(self._cluster.up(nodes, self._record_progress, base_port=base_port))
+        await self._run_action(self._cluster.up(nodes, self._record_progress, base_port=base_port))
 
     async def start(self, name: str) -> None:
         """Start a node and wait until it is ready."""
         self._step(name, "starting")
-        await self._act(self._cluster.start(name, self._record_progress))
+        await self._run_action(self._cluster.start(name, self._record_progress))
 
     async def propose(self, new: NewNode) -> NodeProposal:
         """Return the node that `add` would create from `new`, with defaults filled in and any validation errors."""
@@ -132,7 +132,7 @@ class Supervisor:
         expected = await self._with_timeout(asyncio.to_thread(self._cluster.fill, request))
         known = {node.name for node in await self._with_timeout(asyncio.to_thread(self._cluster.nodes))}
         try:
-            return (await self._act(self._cluster.add(self._record_progress, request))).name
+            return (await self._run_action(self._cluster.add(self._record_progress, request))).name
         except SourceError as error:
             cause = error.__cause__
             name = cause.node if isinstance(cause, NodeFailed) else expected.name
@@ -160,7 +160,7 @@ class Supervisor:
         """Stop a node if it is running, start it, and wait until it is ready."""
         self._before_stop(name)
         self._step(name, "restarting")
-        await self._act(self._cluster.restart(name, self._record_progress))
+        await self._run_action(self._cluster.restart(name, self._record_progress))
 
     async def remove(self, name: str) -> None:
         """Remove a node from the cluster permanently, stop its process and delete its data directory.
@@ -182,7 +182,7 @@ class Supervisor:
         ending.add(name)
         self._changed()
         try:
-            await self._act(action)
+            await self._run_action(action)
         finally:
             ending.discard(name)
         self._started.discard(name)
@@ -215,7 +215,7 @@ class Supervisor:
             self._steps[name] = f"{JOINED}, {step}" if has_joined and step != JOINED else step
         self._changed()
 
-    async def _act(self, action: Awaitable[R]) -> R:
+    async def _run_action(self, action: Awaitable[R]) -> R:
         try:
             return await self._with_timeout(action)
         finally:

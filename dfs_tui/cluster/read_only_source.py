@@ -41,8 +41,8 @@ class ReadOnlySource(LazySource):
     async def call(self, use: Callable[[Any], Awaitable[R]], link: str = "", **how: Any) -> R:
         return await super().call(lambda client: use(ReadOnlyProxy(client)), link, **how)
 
-    async def manage(self, act: Callable[[Any], Awaitable[R]]) -> R:
-        return await super().manage(lambda nodes: act(ReadOnlyProxy(nodes)))
+    async def manage(self, operation: Callable[[Any], Awaitable[R]]) -> R:
+        return await super().manage(lambda nodes: operation(ReadOnlyProxy(nodes)))
 
     async def close(self, *, stop_nodes: bool) -> None:
         await super().close(stop_nodes=False)

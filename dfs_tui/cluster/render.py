@@ -68,7 +68,7 @@ def lost(view: ClusterView, now: float) -> list[Cell]:
     why = [cell(fmt.printable(link.reason), "warn")]
     head = "The node refuses access; " if link.denied else "No node answers; "
     if link.retry_at < 0:
-        first: Cell = ((head, "warn"), ("given up, ", "dim"), *_key_hint("r", " tries again"))
+        first: Cell = ((head, "warn"), ("not retrying, ", "dim"), *_key_hint("r", " tries again"))
     else:
         waits = max(link.retry_at - now, 0.0)
         when = f"again in {fmt.age(waits + 0.999)}, " if waits > 0 else "trying again now, "

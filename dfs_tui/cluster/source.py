@@ -30,7 +30,7 @@ class SourceError(Exception):
     """A call to a source failed. The message is meant for the user and explains why and what to do."""
 
 
-class Unanswered(SourceError):
+class NoResponse(SourceError):
     """No response arrived, so the node may or may not have carried out the request."""
 
 
@@ -46,9 +46,9 @@ def with_names(text: str, names: Mapping[str, str]) -> str:
 
 
 def to_source_error(error: DfsError, text: str) -> SourceError:
-    """Convert a client error to a SourceError with the message `text`, or to Unanswered if the outcome is unknown."""
+    """Convert a client error to a SourceError with the message `text`, or to NoResponse if the outcome is unknown."""
     unknown = isinstance(error, (PeerUnreachable, PeerTimeout, OutcomeUnknown))
-    return Unanswered(text) if unknown else SourceError(text)
+    return NoResponse(text) if unknown else SourceError(text)
 
 
 async def fetch_folder_copies(client: Client) -> dict[str, int]:
@@ -83,10 +83,10 @@ class Source:
         """
         raise SourceError(self.refusal)
 
-    async def manage(self, act: Callable[[Supervisor], Awaitable[R]]) -> R:
-        """Call `act` with the supervisor of the local nodes and return its result.
+    async def manage(self, operation: Callable[[Supervisor], Awaitable[R]]) -> R:
+        """Call `operation` with the supervisor of the local nodes and return its result.
 
-        Raises SourceError if `act` fails or this source does not manage its nodes.
+        Raises SourceError if `operation` fails or this source does not manage its nodes.
         """
         raise SourceError(self.refusal)
 

@@ -344,10 +344,10 @@ class KeyActions(Controller):
 
             self._confirm_overwrite([target for target in targets if target in self.bridge.keys.entries], transfer)
 
-    def _confirm_overwrite(self, taken: Sequence[str], act: Callable[[], None]) -> None:
-        """Call `act`. If `taken` lists keys that it would overwrite, first ask the user to confirm."""
+    def _confirm_overwrite(self, taken: Sequence[str], operation: Callable[[], None]) -> None:
+        """Call `operation`. If `taken` lists keys that it would overwrite, first ask the user to confirm."""
         if not taken:
-            act()
+            operation()
             return
         title = "Replace this file?" if len(taken) == 1 else f"Replace {len(taken)} files?"
         its = (
@@ -356,7 +356,7 @@ class KeyActions(Controller):
             else "The replaced versions stay in the history"
         )
         text = [*self.key_lines(taken), "", f"{its}; z brings {'it' if len(taken) == 1 else 'them'} back."]
-        self.confirm(title, text, ("r", "Replace", act), danger=True)
+        self.confirm(title, text, ("r", "Replace", operation), danger=True)
 
     # -- copies
 

@@ -126,14 +126,14 @@ class FilePreview(msgspec.Struct, frozen=True):
     """The rendered preview of a file.
 
     `what` is a short description, such as "12 lines". `more` is true if the file has more content than `lines` shows,
-    `cut` if its other end can be shown instead, and `picture` if `lines` form an image.
+    `cut` if its other end can be shown instead, and `is_image` if `lines` form an image.
     """
 
     what: str
     lines: Sequence[Cell]
     more: bool = False
     cut: bool = False
-    picture: bool = False
+    is_image: bool = False
 
 
 def render_preview(
@@ -176,47 +176,47 @@ def _render_image(file: PartialFile, start: bytes, width: int, height: int, *, s
     file.seek(0)
     wanted = max(width, 1), max(2 * height, 2)
     try:
-        with Image.open(cast("IO[bytes]", file), formats=_IMAGE_FORMATS) as picture:
-            what = f"{picture.format} {picture.width} x {picture.height}"
-            too_large = picture.width * picture.height > _PIXELS_MAX
+        with Image.open(cast("IO[bytes]", file), formats=_IMAGE_FORMATS) as image:
+            what = f"{image.format} {image.width} x {image.height}"
+            too_large = image.width * image.height > _PIXELS_MAX
             enough = wanted
             if (graphics := fmt.Terminal.graphics()) is not None:
                 wide, high = graphics.cell_size
                 wanted = max(width, 1) * wide, max(height, 1) * high
                 enough = wanted if sharp and file.whole and not too_large else (2 * width, 4 * height)
-            small = _thumbnail(picture, enough)
+            small = _thumbnail(image, enough)
             if small is None and too_large:
                 return FilePreview(what, _TOO_LARGE)
-            picture.draft("RGB", (2 * wanted[0], 2 * wanted[1]))  # decode a JPEG at a reduced size
+            image.draft("RGB", (2 * wanted[0], 2 * wanted[1]))  # decode a JPEG at a reduced size
             try:
-                upright = ImageOps.exif_transpose(small or picture)
+                upright = ImageOps.exif_transpose(small or image)
             except ReadLimitExceeded:
                 return FilePreview(what, _TOO_LARGE)
             if graphics is not None:
                 drawn = graphics.add_image(upright.convert("RGBA"), width, height)
-                return FilePreview(what, [cell(line) for line in drawn], picture=True)
+                return FilePreview(what, [cell(line) for line in drawn], is_image=True)
             scale = min(wanted[0] / upright.width, wanted[1] / upright.height)
             # At least one pixel each way, so that a very thin image stays visible.
             size = max(round(upright.width * scale), 1), max(round(upright.height * scale), 1)
             fitted = upright.convert("RGBA").resize(size)
     except Image.DecompressionBombError:  # Pillow's own size limit, raised before we learn the dimensions
-        return FilePreview("picture", _TOO_LARGE)
+        return FilePreview("image", _TOO_LARGE)
     except _DECODE_ERRORS:
         return None
-    return FilePreview(what, tuple(_half_blocks(fitted)), picture=True)
+    return FilePreview(what, tuple(_half_blocks(fitted)), is_image=True)
 
 
-def _thumbnail(picture: Image, wanted: tuple[int, int]) -> Image | None:
+def _thumbnail(image: Image, wanted: tuple[int, int]) -> Image | None:
     """Return the EXIF thumbnail of a JPEG, or None if there is none or it is too small for `wanted` pixels."""
     from PIL import Image, ImageOps
     from PIL.ExifTags import IFD, Base
 
-    if picture.format != "JPEG":
+    if image.format != "JPEG":
         return None
-    exif = picture.getexif()
+    exif = image.getexif()
     place = exif.get_ifd(IFD.IFD1)
     start, length = place.get(Base.JpegIFOffset), place.get(Base.JpegIFByteCount)
-    whole = picture.info.get("exif", b"")
+    whole = image.info.get("exif", b"")
     if not isinstance(start, int) or not isinstance(length, int) or not length:
         return None
     found = Image.open(io.BytesIO(whole[6 + start : 6 + start + length]), formats=["JPEG"])
@@ -227,9 +227,9 @@ def _thumbnail(picture: Image, wanted: tuple[int, int]) -> Image | None:
     return found
 
 
-def _half_blocks(picture: Image) -> Iterator[Cell]:
-    width, height = picture.size
-    pixels = picture.load()
+def _half_blocks(image: Image) -> Iterator[Cell]:
+    width, height = image.size
+    pixels = image.load()
     assert pixels is not None
 
     def colour(x: int, y: int) -> Color | None:

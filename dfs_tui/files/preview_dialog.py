@@ -81,7 +81,7 @@ class PreviewDialog(ListDialog[None]):
         if isinstance(found, str):
             found = FilePreview("cannot read the file", [cell(found, "bad")])
         self._more = found.more and abs(self._text_bytes) < _TEXT_BYTES_MAX
-        if found.picture:  # images are centred and have no cursor
+        if found.is_image:  # images are centred and have no cursor
             wide = max(sum(cell_len(text) for text, _ in line) for line in found.lines)
             self._lines = [((" " * ((width - wide) // 2), ""), *line) for line in found.lines]
             table.set_rows([], self._cells, empty=self._lines)

@@ -17,7 +17,7 @@ from dfs_core.client.filenames import FOLDER_PART, is_folder_key
 from dfs_core.client.summary_text import change_of_copies, verification_summary
 from dfs_core.util.format import counted, shell_word
 from dfs_tui.cluster.events import CopiesChosen, KeyRemoved, KeysListed
-from dfs_tui.cluster.source import SourceError, Unanswered, fetch_folder_copies
+from dfs_tui.cluster.source import NoResponse, SourceError, fetch_folder_copies
 from dfs_tui.cluster.types import Level
 from dfs_tui.files.state import PastListing
 from dfs_tui.files.undo import CONCURRENCY, Group, made, removed, run_for_each
@@ -222,7 +222,7 @@ class FileOperations:
                     done = await self.bridge.source.call(partial(_remove, keys=group))
                     changes += [{key: removed(seen[key])} for key in done if key in seen]
                     action.advance(start + len(group), len(wanted), "removed")
-            except Unanswered:
+            except NoResponse:
                 changes += [{key: removed(seen[key])} for key in group if key in seen]
                 action.error_prefix = (
                     f"It is not known whether {names} {'was' if one else 'were'} removed; z undoes any removal"
@@ -281,7 +281,7 @@ class FileOperations:
 
             try:
                 await run_for_each(self.bridge, action, did, names, one)
-            except Unanswered:
+            except NoResponse:
                 changes += [{name: removed(version)} for name, version in unanswered.items() if version]
                 if unanswered:
                     then = "z restores the old name and leaves the new one" if moves else "z does not remove the copy"
@@ -317,7 +317,7 @@ class FileOperations:
             replaced = await self.bridge.source.call(partial(_current, key=key))
             try:
                 stored = await self.bridge.source.call(lambda client: client.restore(key, version))
-            except Unanswered:
+            except NoResponse:
                 action.error_prefix = f"It is not known whether {key} was restored; z does not undo that"
                 raise
             changes.append({key: made(stored.version, replaced)})
@@ -349,7 +349,7 @@ class FileOperations:
 
             try:
                 await run_for_each(self.bridge, action, "restored", [*wanted], one)
-            except Unanswered:
+            except NoResponse:
                 action.error_prefix = f"It is not known whether all of {names} was restored; press R again to find out"
                 raise
             finally:

@@ -55,7 +55,7 @@ class _PlacedImage:
     first: int
     columns: int
     rows: int
-    picture: Image
+    image: Image
     number: int
     sent: bool = False
     parts: dict[tuple[int, int, int, int], str] = field(default_factory=dict)  # cache of escape sequences, by rectangle
@@ -92,7 +92,7 @@ class Graphics:
         self._id_prefix = secrets.randbelow(255) + 1  # high byte of our image ids, to avoid those of other programs
         self._number = 15  # ids are sent as colours and start at 16, because colours 0-15 use other escape codes
 
-    def add_image(self, picture: Image, width: int, height: int) -> list[str]:
+    def add_image(self, image: Image, width: int, height: int) -> list[str]:
         """Register an image and return the lines of placeholder characters that display it.
 
         The image is scaled to fit `width` × `height` cells. This is slow, and may be called from any thread.
@@ -101,21 +101,21 @@ class Graphics:
 
         wide, high = self.cell_size
         width, height = min(width, SIDE_MAX), min(height, SIDE_MAX)
-        scale = min(width * wide / picture.width, height * high / picture.height)
-        columns = min(max(round(picture.width * scale / wide), 1), width)
-        rows = min(max(round(picture.height * scale / high), 1), height)
+        scale = min(width * wide / image.width, height * high / image.height)
+        columns = min(max(round(image.width * scale / wide), 1), width)
+        rows = min(max(round(image.height * scale / high), 1), height)
         size = columns * wide, rows * high
         if self.protocol != "sixel":  # the terminal scales the image, so do not enlarge it here
-            share = min(picture.width / size[0], (PIXELS_MAX / (size[0] * size[1])) ** 0.5, 1)
+            share = min(image.width / size[0], (PIXELS_MAX / (size[0] * size[1])) ** 0.5, 1)
             size = max(round(size[0] * share), 1), max(round(size[1] * share), 1)
-        picture = ImageOps.fit(picture if _has_transparency(picture) else picture.convert("RGB"), size)
+        image = ImageOps.fit(image if _has_transparency(image) else image.convert("RGB"), size)
         if self.protocol == "sixel":
-            picture = _indexed(picture)
+            image = _indexed(image)
         with self._lock:
             if self._next + columns * rows > _LAST + 1:
                 self._next = _FIRST
             self._number = self._number + 1 if self._number < 255 else 16
-            placed = _PlacedImage(self._next, columns, rows, picture, self._number)
+            placed = _PlacedImage(self._next, columns, rows, image, self._number)
             self._next = placed.end
         self._encoded(_ImagePart(placed, 0, 0, columns, rows))
         with self._lock:
@@ -213,19 +213,17 @@ class Graphics:
         placed = part.placed
         place = (part.top, part.left, part.width, part.height)
         if place not in placed.parts:
-            picture = placed.picture
+            image = placed.image
             if (part.width, part.height) != (placed.columns, placed.rows):
-                wide, high = picture.width / placed.columns, picture.height / placed.rows
+                wide, high = image.width / placed.columns, image.height / placed.rows
                 box = (
                     part.left * wide,
                     part.top * high,
                     (part.left + part.width) * wide,
                     (part.top + part.height) * high,
                 )
-                picture = picture.crop(tuple(map(round, box)))  # type: ignore[arg-type]
-            placed.parts[place] = {"kitty": self._kitty, "iterm2": _iterm2, "sixel": _sixel}[self.protocol](
-                picture, part
-            )
+                image = image.crop(tuple(map(round, box)))  # type: ignore[arg-type]
+            placed.parts[place] = {"kitty": self._kitty, "iterm2": _iterm2, "sixel": _sixel}[self.protocol](image, part)
         return placed.parts[place]
 
     # -- kitty
@@ -239,9 +237,9 @@ class Graphics:
         shown = "".join(f"{_PLACEHOLDER}{row}{column}{id_prefix}" for column in columns)
         return f"{before}\x1b[38;5;{placed.number}m{shown}\x1b[39m"
 
-    def _kitty(self, picture: Image, part: _ImagePart) -> str:
+    def _kitty(self, image: Image, part: _ImagePart) -> str:
         name = f"i={self._id_prefix << 24 | part.placed.number}"
-        data = base64.b64encode(_file(picture, "PNG", compress_level=2)).decode()
+        data = base64.b64encode(_file(image, "PNG", compress_level=2)).decode()
         parts = [data[at : at + _KITTY_CHUNK_BYTES] for at in range(0, len(data), _KITTY_CHUNK_BYTES)]
         first = f"a=T,U=1,q=2,f=100,{name},c={part.width},r={part.height},m={int(len(parts) > 1)}"
         keys = [first, *("q=2,m=1" for _ in parts[2:]), *(["q=2,m=0"] if len(parts) > 1 else [])]
@@ -257,28 +255,28 @@ class Graphics:
         return f"\x1bPtmux;{command.replace(chr(27), chr(27) * 2)}\x1b\\" if self._in_tmux else command
 
 
-def _file(picture: Image, kind: str, **options: int) -> bytes:
+def _file(image: Image, kind: str, **options: int) -> bytes:
     file = io.BytesIO()
-    picture.save(file, kind, **options)
+    image.save(file, kind, **options)
     return file.getvalue()
 
 
-def _has_transparency(picture: Image) -> bool:
+def _has_transparency(image: Image) -> bool:
     """Return whether the image has any pixel that is not fully opaque."""
-    return picture.mode == "RGBA" and picture.getchannel("A").histogram()[255] < picture.width * picture.height
+    return image.mode == "RGBA" and image.getchannel("A").histogram()[255] < image.width * image.height
 
 
-def _iterm2(picture: Image, part: _ImagePart) -> str:
-    data = _file(picture, "PNG") if _has_transparency(picture) else _file(picture, "JPEG", quality=88)
+def _iterm2(image: Image, part: _ImagePart) -> str:
+    data = _file(image, "PNG") if _has_transparency(image) else _file(image, "JPEG", quality=88)
     size = f"size={len(data)};width={part.width};height={part.height};preserveAspectRatio=0"
     return f"\x1b]1337;File=inline=1;{size}:{base64.b64encode(data).decode()}\x07"
 
 
-def _indexed(picture: Image) -> Image:
+def _indexed(image: Image) -> Image:
     """Reduce an image to a palette of _COLOURS colours. Transparent pixels get the extra index _COLOURS."""
-    indexed = picture.convert("RGB").quantize(_COLOURS)
-    if picture.mode == "RGBA":
-        indexed.paste(_COLOURS, mask=picture.getchannel("A").point([255] * 128 + [0] * 128))
+    indexed = image.convert("RGB").quantize(_COLOURS)
+    if image.mode == "RGBA":
+        indexed.paste(_COLOURS, mask=image.getchannel("A").point([255] * 128 + [0] * 128))
     return indexed
 
 

@@ -11,7 +11,7 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from dfs_core.client import FileVersion, KeyEntry, NotFound, VersionChanged
-from dfs_tui.cluster.source import SourceError, Unanswered
+from dfs_tui.cluster.source import NoResponse, SourceError
 from dfs_tui.cluster.types import Level
 from dfs_tui.widgets import format as fmt
 
@@ -320,7 +320,7 @@ class UndoStack:
             try:
                 await run_for_each(self.bridge, action, did, step.changes, reversal.revert)
             except SourceError as error:
-                if isinstance(error, Unanswered):
+                if isinstance(error, NoResponse):
                     action.error_prefix = (
                         f"It is not known whether the {step.description} was {did}; press the key again to find out"
                     )
@@ -349,11 +349,11 @@ async def run_for_each(
     action: RunningAction,
     did: str,
     items: Sequence[Item],
-    act: Callable[[Client, Item], Awaitable[object]],
+    operation: Callable[[Client, Item], Awaitable[object]],
 ) -> None:
-    """Run `act` concurrently for all `items` and report the progress. `did` is its verb, such as "moved".
+    """Run `operation` concurrently for all `items` and report the progress. `did` is its verb, such as "moved".
 
-    All items are attempted even if some fail. Afterwards, raises Unanswered if the outcome of any is unknown, or else
+    All items are attempted even if some fail. Afterwards, raises NoResponse if the outcome of any is unknown, or else
     SourceError if any has failed.
     """
     from dfs_core.client.folders.common import as_async, run_concurrently  # imported here for a faster start
@@ -364,10 +364,10 @@ async def run_for_each(
     async def one(item: Item) -> None:
         nonlocal done, kind
         try:
-            await bridge.source.call(lambda client: act(client, item))
+            await bridge.source.call(lambda client: operation(client, item))
         except SourceError as error:
             failed.append(str(error))
-            kind = Unanswered if isinstance(error, Unanswered) else kind
+            kind = NoResponse if isinstance(error, NoResponse) else kind
         done += 1
         if done % PROGRESS_EVERY == 0:
             action.advance(done, len(items), did)

@@ -35,9 +35,9 @@ class VersionsDialog(ListDialog[VersionRequest]):
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("space", "mark", show=False),
-        Binding("c", "wish('compare')", show=False),
-        Binding("R", "wish('restore')", show=False),
-        Binding("r", "wish('retrieve')", show=False),
+        Binding("c", "request('compare')", show=False),
+        Binding("R", "request('restore')", show=False),
+        Binding("r", "request('retrieve')", show=False),
         Binding("q", "leave", show=False),
     ]
     kind = "-versions"
@@ -71,9 +71,9 @@ class VersionsDialog(ListDialog[VersionRequest]):
         self.table.refresh_rows()
 
     def choose(self, row: str) -> None:
-        self.action_wish("compare")
+        self.action_request("compare")
 
-    def action_wish(self, what: str) -> None:
+    def action_request(self, what: str) -> None:
         """Close the dialog with a request to compare, restore or retrieve the selected version.
 
         If `what` is not possible for this version, show the reason and stay open.

@@ -30,7 +30,7 @@ from dfs_tui.widgets import format as fmt
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
 
-OVERWRITE_CHOICES = (("r", "replace", "Replace"), ("k", "keep", "Keep the old"), ("b", "both", "Keep both"))
+OVERWRITE_CHOICES = (("r", "replace", "Replace"), ("k", "keep", "Keep existing"), ("b", "both", "Keep both"))
 
 
 class PaneCopy(Controller):
@@ -145,15 +145,17 @@ class PaneCopy(Controller):
         self.app.local_pane.reload()
         self.app.local_pane.compare_again()
 
-    def _confirm_overwrite(self, taken: Sequence[str], where: str, about: str, act: Callable[[str], None]) -> None:
-        """Ask the user what to do about the existing files in `taken`, and call `act` with the answer.
+    def _confirm_overwrite(
+        self, taken: Sequence[str], where: str, about: str, operation: Callable[[str], None]
+    ) -> None:
+        """Ask the user what to do about the existing files in `taken`, and call `operation` with the answer.
 
-        The answer is "replace", "keep" or "both". If `taken` is empty, call `act("")` without asking.
+        The answer is "replace", "keep" or "both". If `taken` is empty, call `operation("")` without asking.
         """
         if not taken:
-            act("")
+            operation("")
             return
         title = f"Replace this file {where}?" if len(taken) == 1 else f"Replace {fmt.count(len(taken))} files {where}?"
         text = [*self.app.keys.key_lines(taken), "", about]
-        answers = [(key, label, partial(act, choice)) for key, choice, label in OVERWRITE_CHOICES]
+        answers = [(key, label, partial(operation, choice)) for key, choice, label in OVERWRITE_CHOICES]
         self.confirm(title, text, *answers, danger=True)

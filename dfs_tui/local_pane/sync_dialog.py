@@ -10,7 +10,6 @@ from textual.binding import Binding, BindingType
 
 from dfs_core.client.filenames import is_folder_key
 from dfs_core.client.folders.sync_run import SyncOutcome
-from dfs_core.client.summary_text import SYNC_ACTION_WORDS
 from dfs_tui.local_pane.tasks import FolderPair, SyncPreview, SyncRequest, describe_steps
 from dfs_tui.transfers.retrieve_dialog import option_line
 from dfs_tui.widgets import format as fmt
@@ -51,7 +50,7 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
     ) -> None:
         self._above, self._below = Lines("sync-above"), Lines("sync-below")
         table = VirtualTable("sync", _COLUMNS)
-        super().__init__(f"Synchronise {pair.shown}", table, glyphs, above=self._above, below=self._below, keys="")
+        super().__init__(f"Sync {pair.shown}", table, glyphs, above=self._above, below=self._below, keys="")
         self._pair, self._dry_run = pair, dry_run
         self._request = SyncRequest(direction)
         self._preview: SyncPreview | str | None = None  # None while the dry run is in progress
@@ -125,7 +124,7 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
             counts = Counter(step.act for step in self._steps.values())
             size = fmt.size(sum(step.size for step in self._transfer_steps()))
             lines.append(cell(f"It will {describe_steps(counts, would=True)}; {size} to move.", "strong"))
-        go = [("enter", "Synchronise")] if self._steps else []
+        go = [("enter", "Sync")] if self._steps else []
         return [(), *lines, self.buttons([*go, ("tab", "Direction"), ("x", "Removing"), ("esc", "Cancel")])]
 
     def _cells(self, row: str) -> Row:
@@ -136,7 +135,7 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
             name = f"{step.other.rpartition('/')[2]} {self.glyphs.into} {name}"
         newer = isinstance(self._preview, SyncPreview) and step.key in self._preview.newer
         return {
-            "act": cell(words.get(step.act, SYNC_ACTION_WORDS[step.act][1]), _TONES.get(step.act, "")),
+            "act": cell(words.get(step.act, step.act), _TONES.get(step.act, "")),
             "name": (("replaces a newer one: " * newer, "warn"), (fmt.printable(name), "")),
             "size": cell(fmt.size(step.size), "dim"),
         }

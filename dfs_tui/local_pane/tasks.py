@@ -349,6 +349,6 @@ def without_advice(warning: str) -> str:
 
 def describe_steps(counts: Counter[str], *, would: bool = False) -> str:
     """Summarise the steps of a sync in one line: as done or, if `would` is set, as planned."""
-    words = {act: forms[would] for act, forms in SYNC_ACTION_WORDS.items()}
-    parts = [f"{words[act]} {fmt.plural(counts[act], 'file')}" for act in words if counts[act]]
-    return ", ".join(parts) or "nothing had to be done"
+    words = {action: forms[would] for action, forms in SYNC_ACTION_WORDS.items()}
+    parts = [words[action].format(fmt.plural(counts[action], "file")) for action in words if counts[action]]
+    return ", ".join(parts) or "no changes were needed"

@@ -27,7 +27,7 @@ SETTLED_S = 3.0  # a count is reported once it has been stable for this long
 
 
 @dataclass(slots=True)
-class _CountsWhileAway:
+class _CountsWhileOffline:
     """The last counts taken while a node was unreachable, as a baseline for what its return brings back.
 
     `under` is the number of under-replicated chunks, `chunks` the total, and `held` the number on each other node.
@@ -60,8 +60,8 @@ class IncidentTotals:
     blind: bool = False  # whether there was a period in which no node reported
     slowest: str = ""  # the last node that still had copies to fetch
     recovered: int = 0
-    _away: dict[str, _CountsWhileAway] = field(default_factory=dict)  # by node id
-    _back: _CountsWhileAway | None = None
+    _away: dict[str, _CountsWhileOffline] = field(default_factory=dict)  # by node id
+    _back: _CountsWhileOffline | None = None
     _back_name: str = ""
     _back_recovered: int = 0
     _recovered_since: float = 0.0
@@ -78,7 +78,7 @@ class IncidentTotals:
         self.unreadable = max(self.unreadable, report.absent_chunks + report.lost_chunks)
         chunks = sum(report.copies_found)
         for node in away:
-            self._away[node] = _CountsWhileAway(report.under_chunks, chunks, dict(held))
+            self._away[node] = _CountsWhileOffline(report.under_chunks, chunks, dict(held))
         if self._back is None:
             return
         self._back.update(held)
@@ -170,14 +170,14 @@ class IncidentStep(msgspec.Struct, frozen=True):
 class Incident:
     """One period in which a node was unreachable or the cluster was unhealthy, with its steps.
 
-    `healed_at` is 0 while the incident is open. Once it has ended, `outcome` holds its summary.
+    `repaired_at` is 0 while the incident is open. Once it has ended, `outcome` holds its summary.
     """
 
     title: str
     begun_at: float
     wall_s: float
     steps: list[IncidentStep] = field(default_factory=list)
-    healed_at: float = 0.0
+    repaired_at: float = 0.0
     outcome: str = ""
     totals: IncidentTotals = field(default_factory=IncidentTotals)
     changed_at: float = 0.0  # when a node last became unreachable or came back
@@ -186,7 +186,7 @@ class Incident:
 
     @property
     def open(self) -> bool:
-        return not self.healed_at
+        return not self.repaired_at
 
 
 class Timeline:
@@ -218,9 +218,9 @@ class Timeline:
     def _recall_incident(self, opened_s: float) -> None:
         first_s = next(note.wall_s for note, matched in self._past if matched["state"]) - LEAD_S
         past = [*itertools.dropwhile(lambda each: each[1]["back"] or each[0].wall_s < first_s, self._past)]
-        begun_s, healed_s = past[0][0].wall_s, past[-1][0].wall_s
+        begun_s, repaired_s = past[0][0].wall_s, past[-1][0].wall_s
         title = next((matched["lost"] for _, matched in past if matched["lost"]), "the cluster")
-        incident = Incident(title, begun_s - opened_s, begun_s, healed_at=healed_s - opened_s)
+        incident = Incident(title, begun_s - opened_s, begun_s, repaired_at=repaired_s - opened_s)
         incident.steps = [
             IncidentStep(next(self._ids), note.wall_s - opened_s, note.wall_s, *_SIGNS[note.level], note.text)
             for note, _ in past
@@ -275,13 +275,13 @@ class Timeline:
         """Add steps for what the other nodes report about the node `row`: that it is suspected, down or marked out."""
         names, others = node_names(view), [live.report for live in view.live if live.report.node != row.node]
         seen = [(each.node, p.liveness, p.member_state) for each in others for p in each.peers if p.node == row.node]
-        doubts = sorted(names.get(node, fmt.short_id(node)) for node, liveness, _ in seen if liveness == "suspect")
-        if doubts:
-            text = f"{row.name} is suspected by {fmt.names_or_count(doubts, 'nodes')}"
+        suspecting = sorted(names.get(node, fmt.short_id(node)) for node, liveness, _ in seen if liveness == "suspect")
+        if suspecting:
+            text = f"{row.name} is suspected by {fmt.names_or_count(suspecting, 'nodes')}"
             self._add_step("suspect", "warn", text, once=f"suspect {row.node}")
         down = sum(liveness == "down" for _, liveness, _ in seen)
         if down and 2 * down > len(seen):
-            text = f"{row.name} is seen as down by {down} of {len(seen)} nodes"
+            text = f"{down} of {len(seen)} nodes see {row.name} as down"
             self._add_step("down", "bad", text, once=f"down {row.node}")
         if any(state == "out" for _, _, state in seen):
             newest = view.freshest
@@ -337,7 +337,7 @@ class Timeline:
         if over:
             incident.outcome = incident.totals.summary(self._now - incident.begun_at)
             self._add_step("done", "good", incident.outcome)
-            incident.healed_at = self._now
+            incident.repaired_at = self._now
             self._ended.append(incident)
 
     # -- steps

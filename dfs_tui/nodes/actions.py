@@ -332,7 +332,7 @@ class NodeActions(Controller):
         """
         left, wanted = self._left_without(chosen), self.bridge.view_model(self.glyphs).copies_wanted
         if left >= wanted:
-            return [cell("Each figure is for one node alone; together they move more.", "dim")]
+            return [cell("Each estimate is for one node; draining all of them moves more.", "dim")]
         return [cell(f"Only {fmt.plural(left, 'node')} would be left to hold {wanted} copies: too few.", "bad")]
 
     def _left_without(self, chosen: Sequence[NodeRow]) -> int:
@@ -450,30 +450,30 @@ async def run_node(bridge: Bridge, what: str, name: str) -> None:
         "forget": (lambda nodes: nodes.remove(name), f"Discarded {name}: it was never created", f"{name} was kept"),
     }
     operation, done, error_prefix = operations[what]
-    with bridge.track_action(f":node {'remove' if what == 'forget' else what} {name}", error_prefix) as doing:
+    with bridge.track_action(f":node {'remove' if what == 'forget' else what} {name}", error_prefix) as action:
         if what == "remove" and len(name) == NODE_ID_LENGTH:
             await bridge.source.call(lambda client: client.remove_member(name))
         else:
             await bridge.source.manage(operation)
-        doing.message = done
+        action.message = done
 
 
 async def freeze_node(bridge: Bridge, name: str, pid: int, for_s: float) -> None:
     """Suspend a local node's process for `for_s` seconds. It resumes immediately if this task is cancelled."""
     bridge.note(Level.WARNING, f"{name} is frozen for {for_s:.0f} s (SIGSTOP)")
     line = f"kill -STOP {pid}; sleep {for_s:.0f}; kill -CONT {pid}  # {name}"
-    with bridge.track_action(line, f"{name} was not frozen") as doing:
+    with bridge.track_action(line, f"{name} was not frozen") as action:
         await bridge.source.manage(lambda nodes: nodes.freeze(name, for_s))
-        doing.message = f"{name} has resumed"
+        action.message = f"{name} has resumed"
 
 
 async def drain_node(bridge: Bridge, node: str, name: str, *, undo: bool) -> None:
     """Start draining a local or remote node, or cancel its drain if `undo` is true."""
     change = MemberChange(node, state="joined" if undo else "draining")
     error_prefix = f"{name} is {'still draining' if undo else 'not draining'}"
-    with bridge.track_action(f":node {'undrain' if undo else 'drain'} {name}", error_prefix) as doing:
+    with bridge.track_action(f":node {'undrain' if undo else 'drain'} {name}", error_prefix) as action:
         await bridge.source.call(lambda client: client.change_layout(change))
-        doing.message = f"{name} {'is no longer draining' if undo else 'is draining: its chunks move to the others'}"
+        action.message = f"{name} {'is no longer draining' if undo else 'is draining: its chunks move to the others'}"
 
 
 async def propose_node(bridge: Bridge, new: NewNode) -> NodeProposal | str:
@@ -484,9 +484,9 @@ async def propose_node(bridge: Bridge, new: NewNode) -> NodeProposal | str:
 async def add_node(bridge: Bridge, wanted: AddRequested) -> None:
     """Create a local node, join it to the cluster and start it. Its row shows the progress, or the error."""
     bridge.note(Level.INFO, f"Adding {wanted.new.name or 'a node'} ...")
-    with bridge.track_action(wanted.line, "no node was added") as doing:
-        doing.outcome = await bridge.source.manage(lambda nodes: nodes.add(wanted.new))
-        doing.message = f"Added {doing.outcome}"
+    with bridge.track_action(wanted.line, "no node was added") as action:
+        action.outcome = await bridge.source.manage(lambda nodes: nodes.add(wanted.new))
+        action.message = f"Added {action.outcome}"
 
 
 async def bring_up(bridge: Bridge, stopped: Sequence[str], new: int) -> None:
@@ -503,12 +503,12 @@ async def bring_up(bridge: Bridge, stopped: Sequence[str], new: int) -> None:
             bridge.note(Level.INFO, f"Added {done[-1]}")
 
     advice = "Give the number of nodes to run, such as :up 3"
-    with bridge.track_action(f":up, {_describe_bring_up(stopped, new)}", "not all nodes are up", advice) as doing:
+    with bridge.track_action(f":up, {_describe_bring_up(stopped, new)}", "not all nodes are up", advice) as action:
         try:
             await bridge.source.manage(start)
         except SourceError as error:
             raise SourceError(f"{', '.join(done)} up, then: {error}" if done else str(error)) from error
-        doing.message = f"{', '.join(done)} {'is' if len(done) == 1 else 'are'} now running"
+        action.message = f"{', '.join(done)} {'is' if len(done) == 1 else 'are'} now running"
 
 
 async def node_log(bridge: Bridge, name: str) -> tuple[str, ...] | str:

@@ -117,7 +117,7 @@ class AddNodeDialog(Dialog[AddRequested]):
         self._choices = message.choices
         self._draw()
 
-    def on_drop_input_pasted(self, message: DropInput.Pasted) -> None:
+    def on_drop_input_text_pasted(self, message: DropInput.TextPasted) -> None:
         message.stop()
         is_invitation = message.field is self._fields["invitation"]  # an email client may have wrapped it
         message.field.insert_pasted("".join(message.text.split()) if is_invitation else message.text)

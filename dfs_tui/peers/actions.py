@@ -56,9 +56,9 @@ class PeerActions(Controller):
             self.bridge.row_marks["peers"].reset()
             self.app.perform("disconnect" if action == "disconnect" else "ban")
 
-    def _for_each(self, links: Sequence[PeerLink], act: LinkAction) -> None:
+    def _for_each(self, links: Sequence[PeerLink], operation: LinkAction) -> None:
         for link in links:
-            self.run(act(self.bridge, link), "link")
+            self.run(operation(self.bridge, link), "link")
         self.app.lists.unmark()
 
     def do_disconnect(self) -> None:
@@ -93,9 +93,9 @@ class PeerActions(Controller):
 
 async def disconnect(bridge: Bridge, link: PeerLink) -> None:
     """Make the reporting node drop its connection to the peer. Both nodes then reconnect."""
-    with _track_action(bridge, link, "disconnect") as doing:
+    with _track_action(bridge, link, "disconnect") as action:
         await bridge.source.call(lambda client: client.disconnect_peer(link.nodes[1]), link.via)
-        doing.message = f"{link.seen_by} dropped its connection to {link.name}; they will reconnect"
+        action.message = f"{link.seen_by} dropped its connection to {link.name}; they will reconnect"
 
 
 async def ban(bridge: Bridge, link: PeerLink, length: tuple[float, str]) -> None:
@@ -104,16 +104,16 @@ async def ban(bridge: Bridge, link: PeerLink, length: tuple[float, str]) -> None
     `length` is the duration, both in seconds and in the syntax of the command line.
     """
     for_s, duration = length
-    with _track_action(bridge, link, "ban", f" --for {duration}") as doing:
+    with _track_action(bridge, link, "ban", f" --for {duration}") as action:
         await bridge.source.call(lambda client: client.ban_peer(link.nodes[1], for_s), link.via)
-        doing.message, doing.level = f"{link.seen_by} refuses {link.name} for {duration}; B lifts it", Level.WARNING
+        action.message, action.level = f"{link.seen_by} refuses {link.name} for {duration}; B lifts it", Level.WARNING
 
 
 async def allow(bridge: Bridge, link: PeerLink) -> None:
     """Lift the reporting node's ban on the peer."""
-    with _track_action(bridge, link, "allow") as doing:
+    with _track_action(bridge, link, "allow") as action:
         await bridge.source.call(lambda client: client.allow_peer(link.nodes[1]), link.via)
-        doing.message = f"{link.seen_by} accepts {link.name} again"
+        action.message = f"{link.seen_by} accepts {link.name} again"
 
 
 def _track_action(bridge: Bridge, link: PeerLink, what: str, more: str = "") -> AbstractContextManager[RunningAction]:

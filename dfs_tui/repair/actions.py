@@ -136,7 +136,7 @@ class RepairActions(Controller):
             kinds, size = [each.kind for each in chosen], sum(each.bytes for each in chosen)
             self.run(free(self.bridge, kinds, size), "free")
 
-        answers = [("F", "Free what loses no file", partial(delete, harmless))] if harmless else []
+        answers = [("F", "Free without losing files", partial(delete, harmless))] if harmless else []
         answers += [("A", "Free all", partial(delete, available))] if len(harmless) < len(available) else []
         self.confirm("Free up space?", lines, *answers, danger=True)
 
@@ -241,18 +241,18 @@ def _worker_at(row: str, entry: tuple[str, WorkerStatus]) -> WorkerAt:
 
 async def repair_now(bridge: Bridge) -> None:
     """Make the nodes start all pending repairs now, without waiting for their retry delays."""
-    with bridge.track_action("dfs-core repair", "nothing was started", ":repair") as doing:
+    with bridge.track_action("dfs-core repair", "nothing was started", ":repair") as action:
         started = await bridge.source.call(lambda client: client.repair())
-        doing.message = f"Repair started on {fmt.plural(len(started.hurried), 'node')}, skipping retry delays"
+        action.message = f"Repair started on {fmt.plural(len(started.hurried), 'node')}, skipping retry delays"
 
 
 async def limit_repair(bridge: Bridge, bytes_s: int) -> None:
     """Set the cluster's repair rate limit to `bytes_s` per node. 0 means no limit."""
     line, again = f"dfs-core settings {LIMIT_SETTING} {bytes_s}", f":repair rate {bytes_s}"
-    with bridge.track_action(line, "the repair limit was not changed", again) as doing:
+    with bridge.track_action(line, "the repair limit was not changed", again) as action:
         await bridge.source.call(lambda client: client.change_setting(LIMIT_SETTING, bytes_s))
-        doing.message = f"Repair is limited to {fmt.rate(bytes_s)} on each node" if bytes_s else "Repair has no limit"
-    if doing.failed:
+        action.message = f"Repair is limited to {fmt.rate(bytes_s)} on each node" if bytes_s else "Repair has no limit"
+    if action.failed:
         bridge.receive(RepairLimitAsked(-1))
 
 
@@ -273,10 +273,12 @@ async def recovery_sheet(bridge: Bridge, location: str) -> Sheet | str:
 
 async def confirm_recovery(bridge: Bridge) -> None:
     """Record in the cluster that the user has put the recovery sheet in a safe place."""
-    with bridge.track_action("dfs-core recovery confirm", "the recovery sheet was not confirmed", ":recovery") as doing:
+    with bridge.track_action(
+        "dfs-core recovery confirm", "the recovery sheet was not confirmed", ":recovery"
+    ) as action:
         await bridge.source.call(lambda client: client.confirm_recovery())
-        doing.outcome = "confirmed: the recovery sheet is in a safe place"
-        doing.message = doing.outcome.capitalize()
+        action.outcome = "confirmed: the recovery sheet is in a safe place"
+        action.message = action.outcome.capitalize()
 
 
 async def set_workers(bridge: Bridge, request: WorkerRequest, chosen: Sequence[WorkerAt]) -> None:
@@ -308,19 +310,19 @@ async def scrub(bridge: Bridge, nodes: Sequence[tuple[str, str]], *, everywhere:
 
 async def collect(bridge: Bridge) -> None:
     """Run garbage collection now, freeing the unreferenced chunks whose grace period has ended."""
-    with bridge.track_action("dfs-core collect", "garbage collection did not run", ":collect") as doing:
+    with bridge.track_action("dfs-core collect", "garbage collection did not run", ":collect") as action:
         found = await bridge.source.call(lambda client: client.collect())
         amount = f"{fmt.plural(found.chunks, 'chunk')} of {fmt.size(found.bytes)}"
         waiting = found.pending.chunks - found.pending.condemned_chunks
         waits = f"; {fmt.plural(waiting, 'more')} still in the grace period" if waiting else ""
-        doing.message = f"Cannot collect garbage now: {found.off}" if found.off else f"{amount} are being freed{waits}"
+        action.message = f"Cannot collect garbage now: {found.off}" if found.off else f"{amount} are being freed{waits}"
 
 
 async def free(bridge: Bridge, kinds: Sequence[str], size: int) -> None:
     """Delete the given kinds of `Freeable` data. `size` is their total in bytes, for the message."""
-    with bridge.track_action(f"dfs-core free {' '.join(kinds)}", "no space was freed", ":free") as doing:
+    with bridge.track_action(f"dfs-core free {' '.join(kinds)}", "no space was freed", ":free") as action:
         await bridge.source.call(lambda client: client.free(kinds))
-        doing.message = f"{fmt.size(size)} will be freed within a minute"
+        action.message = f"{fmt.size(size)} will be freed within a minute"
 
 
 async def _collect_failures(calls: Sequence[tuple[str, Awaitable[object]]]) -> dict[str, str]:

@@ -36,7 +36,7 @@ def list_under_replicated(
 ) -> bool:
     """Fill `table` with the under-replicated keys, fewest copies first. Returns False if there are none."""
     rows, wanted, width = weak.rows(view_model), view_model.wanted, table.column_width("key")
-    title = "Keys with too few copies" if wanted.chosen else f"Keys below {wanted.usual} copies"
+    title = "Keys with too few copies" if wanted.chosen else f"Keys with fewer than {wanted.usual} copies"
     table.set_title(title, fmt.plural(weak.count, "key") if weak.count else "")
     entries = view_model.keys.entries
     table.set_rows(

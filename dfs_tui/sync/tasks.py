@@ -85,38 +85,38 @@ async def add(bridge: Bridge, found: CheckedFolder) -> None:
     from dfs_core.client.sync_service.add import add as add_to_list
 
     path = found.folder.path
-    with bridge.track_action(f"dfs-core folder add {shell_word(path)}", path) as doing:
+    with bridge.track_action(f"dfs-core folder add {shell_word(path)}", path) as action:
         await _run_blocking(lambda: add_to_list(found.folder))
         message = found.note or f"{tilde(path)} is now synced with {found.folder.key}/"
-        doing.message = await _keep_running() or message
+        action.message = await _keep_running() or message
 
 
 async def pause(bridge: Bridge, one: FolderWithState) -> None:
     """Pause syncing a folder, or resume it if it is paused."""
     paused = one.state.state != "paused"
     line = f"dfs-core folder {'pause' if paused else 'resume'} {shell_word(one.folder.key)}"
-    with bridge.track_action(line, one.folder.path) as doing:
+    with bridge.track_action(line, one.folder.path) as action:
         await _change(one, lambda known: [msgspec.structs.replace(known, paused=paused)])
         hint = "" if paused else await _keep_running()
-        doing.message = hint or f"{tilde(one.folder.path)} {'is paused; P resumes it' if paused else 'has resumed'}"
+        action.message = hint or f"{tilde(one.folder.path)} {'is paused; P resumes it' if paused else 'has resumed'}"
 
 
-async def send_request(bridge: Bridge, one: FolderWithState, act: str) -> None:
+async def send_request(bridge: Bridge, one: FolderWithState, request: str) -> None:
     """Send a request for one folder to the sync service.
 
-    `act` is "run" to compare it now, "remove" to confirm a mass deletion, or "keep" to bring the files back.
+    `request` is "run" to compare it now, "remove" to confirm a mass deletion, or "keep" to bring the files back.
     """
-    option = {"remove": " --delete", "keep": " --bring-back"}.get(act, "")
-    with bridge.track_action(f"dfs-core folder resume {shell_word(one.folder.key)}{option}", one.folder.path) as doing:
-        await _change(one, lambda known: [with_request(known, act, question_digests(one.state.questions))])
-        doing.message = await _keep_running() or f"{tilde(one.folder.path)} is being compared"
+    option = {"remove": " --delete", "keep": " --bring-back"}.get(request, "")
+    with bridge.track_action(f"dfs-core folder resume {shell_word(one.folder.key)}{option}", one.folder.path) as action:
+        await _change(one, lambda known: [with_request(known, request, question_digests(one.state.questions))])
+        action.message = await _keep_running() or f"{tilde(one.folder.path)} is being compared"
 
 
 async def remove(bridge: Bridge, one: FolderWithState) -> None:
     """Stop syncing a folder. Its files are kept on both sides."""
-    with bridge.track_action(f"dfs-core folder remove {shell_word(one.folder.key)}", one.folder.path) as doing:
+    with bridge.track_action(f"dfs-core folder remove {shell_word(one.folder.key)}", one.folder.path) as action:
         await _change(one, lambda _: [])
-        doing.message = f"{tilde(one.folder.path)} is no longer synced; all files are kept"
+        action.message = f"{tilde(one.folder.path)} is no longer synced; all files are kept"
 
 
 async def _keep_running() -> str:
@@ -167,6 +167,6 @@ async def resolve(bridge: Bridge, copy: str, kept: ConflictChoice) -> None:
     """Resolve the conflict whose conflict copy is at the path `copy`, keeping the version or versions `kept`."""
     from dfs_core.client.sync_service.conflicts import resolve_conflict
 
-    with bridge.track_action(f"{CHOICES[kept]} of {copy}", copy) as doing:
+    with bridge.track_action(f"{CHOICES[kept]} of {copy}", copy) as action:
         name = (await _run_blocking(lambda: resolve_conflict(Path(copy), kept))).name
-        doing.message = f"The other version is kept as {name}" if kept == "both" else f"{name} is the only version now"
+        action.message = f"The other version is kept as {name}" if kept == "both" else f"{name} is the only version now"

@@ -360,16 +360,16 @@ class TransferActions(Controller):
         known = self.bridge.transfers
         return [known[row] for row in rows if row in known]
 
-    def _apply_to_own(self, transfers: list[Transfer], what: str, act: Callable[[str], bool]) -> list[Transfer]:
-        """Call `act` with the id of each transfer, and return the transfers for which it returned True.
+    def _apply_to_own(self, transfers: list[Transfer], what: str, operation: Callable[[str], bool]) -> list[Transfer]:
+        """Call `operation` with the id of each transfer, and return the transfers for which it returned True.
 
-        `act` returns False for a transfer that this dashboard did not start. If no transfer is affected, show a
+        `operation` returns False for a transfer that this dashboard did not start. If no transfer is affected, show a
         warning; `what` is its ending, such as "nothing is paused".
         """
         if not transfers:
             self.show_message("No running transfer is selected.", Level.WARNING)
             return []
-        affected = [transfer for transfer in transfers if act(transfer.id)]
+        affected = [transfer for transfer in transfers if operation(transfer.id)]
         if not affected:
             whose = "This transfer was" if len(transfers) == 1 else "These transfers were"
             self.show_message(f"{whose} not started by this dashboard, so {what}.", Level.WARNING)

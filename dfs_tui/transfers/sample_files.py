@@ -20,10 +20,10 @@ def make_pictures(directory: Path) -> Path:
     rng = random.SystemRandom()
     for number in range(1, PICTURES + 1):
         above, below = (rng.choices(range(30, 226), k=3) for _ in range(2))
-        with (made / f"evening-{number:02}.ppm").open("wb") as picture:
-            picture.write(f"P6 {WIDTH} {HEIGHT} 255\n".encode())
+        with (made / f"evening-{number:02}.ppm").open("wb") as image:
+            image.write(f"P6 {WIDTH} {HEIGHT} 255\n".encode())
             for line in range(SKY):
                 colour = ((a * (SKY - line) + b * line) // SKY for a, b in zip(above, below, strict=True))
-                picture.write(bytes(colour) * WIDTH)
-            picture.truncate(picture.tell() + (HEIGHT - SKY) * WIDTH * 3)
+                image.write(bytes(colour) * WIDTH)
+            image.truncate(image.tell() + (HEIGHT - SKY) * WIDTH * 3)
     return made

@@ -53,7 +53,7 @@ def _scan(paths: Sequence[str], excluded: Excluded) -> Scan:
         name = key_part(root.name) or "files"
         how = Walked(
             folders=True,
-            left_out=lambda path: skipped.append(SkippedPath(path, "holds dfs's own data")),
+            left_out=lambda path: skipped.append(SkippedPath(path, "belongs to dfs itself")),
             excluded=excluded,
         )
         for found in walk(Root(str(root), name, root.is_dir()), how):

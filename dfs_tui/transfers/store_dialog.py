@@ -301,7 +301,7 @@ class StoreDialog(Dialog[UploadRequest]):
         await asyncio.sleep(DEBOUNCE_S)
         self._show(await asyncio.to_thread(self._plan))
 
-    def on_drop_input_pasted(self, message: DropInput.Pasted) -> None:
+    def on_drop_input_text_pasted(self, message: DropInput.TextPasted) -> None:
         message.stop()
         self.run_worker(self._offer(message.field, message.text), group="drop", exit_on_error=False)
 

@@ -66,16 +66,16 @@ class PauseGate:
         """Let the tasks that `pause` cancelled start again."""
         self._open.set()
 
-    async def run_unpaused(self, act: Callable[[], Coroutine[Any, Any, R]]) -> R:
-        """Run `act` and return its result. If a pause interrupts it, run it again after the resume.
+    async def run_unpaused(self, operation: Callable[[], Coroutine[Any, Any, R]]) -> R:
+        """Run `operation` and return its result. If a pause interrupts it, run it again after the resume.
 
-        Exceptions from `act` propagate, and so does cancellation of the calling task.
+        Exceptions from `operation` propagate, and so does cancellation of the calling task.
         """
         own = asyncio.current_task()
         assert own is not None
         while True:
             await self._open.wait()
-            task = asyncio.create_task(act())
+            task = asyncio.create_task(operation())
             self._tasks.add(task)
             try:
                 return await task

@@ -217,7 +217,7 @@ def space_lines(made: Plan, copies: int, free_bytes: int, glyphs: Glyphs) -> lis
     free = f" of {fmt.size(free_bytes)} free" if free_bytes >= 0 else ""
     files = fmt.plural(len(made.files), "file")
     counted = f"{files}, {fmt.size(made.size_bytes)} x {fmt.plural(copies, 'copy', 'copies')} = {fmt.size(need)}"
-    warn = ((f"  {glyphs.attention} tight", "warn"),) if tight else ()
+    warn = ((f"  {glyphs.attention} barely fits", "warn"),) if tight else ()
     lines: list[Cell] = [(("size    ", "dim"), (counted, ""), (free, "warn" if tight or too_much else "dim"), *warn)]
     if too_much:
         lines.append(cell(f"        {glyphs.attention} this will not fit: free up space or add a node", "warn"))

@@ -112,7 +112,7 @@ class AskDialog(Dialog[Result]):
 
 def ask_text(title: str, prompt: str, glyphs: Glyphs) -> AskDialog[str]:
     """Return a dialog that prompts for arbitrary text."""
-    buttons = Dialog.buttons([("enter", "Go on"), ("esc", "Cancel")])
+    buttons = Dialog.buttons([("enter", "Continue"), ("esc", "Cancel")])
     return AskDialog(title, "", str, lambda _: [buttons], glyphs, above=[prompt])
 
 

@@ -39,13 +39,13 @@ class Field(LazyStyles, Input):  # type: ignore[misc]  # a class method of Textu
 
 
 class DropInput(Field):
-    """A text field that posts a `Pasted` message instead of inserting pasted text, which may be dropped file paths.
+    """A text field that posts a `TextPasted` message instead of inserting pasted text, which may be dropped file paths.
 
     The message's handler either processes the files or passes the text back with `insert_pasted`.
     """
 
     @dataclass
-    class Pasted(Message):
+    class TextPasted(Message):
         """Text was pasted, or files were dropped, while this field had the focus."""
 
         field: DropInput
@@ -55,7 +55,7 @@ class DropInput(Field):
         event.stop()
         event.prevent_default()
         if event.text:
-            self.post_message(self.Pasted(self, event.text))
+            self.post_message(self.TextPasted(self, event.text))
 
     def insert_pasted(self, text: str) -> None:
         """Insert the first line of pasted text at the cursor.

@@ -68,7 +68,7 @@ class PathDialog(AskDialog[Result]):
             at = field.cursor_position - len(self._directory)
             field.value, field.cursor_position = field.value.removeprefix(self._directory), at
 
-    def on_drop_input_pasted(self, message: DropInput.Pasted) -> None:
+    def on_drop_input_text_pasted(self, message: DropInput.TextPasted) -> None:
         message.stop()
         words = split(message.text)
         message.field.insert_pasted(words[0] if len(words) == 1 else message.text)  # a dropped path may be quoted
@@ -131,8 +131,8 @@ class BrowseDialog(ListDialog[tuple[str, ...]]):
         shown = [name for name in names if self._show_hidden or not name.startswith(".")]
         self._names = sorted(shown, key=lambda name: (not name.endswith("/"), name.casefold(), name))
         hidden = len(names) - len(shown)
-        nothing = f"Only {fmt.plural(hidden, 'hidden name')}: . shows them." if hidden else "Nothing is here, "
-        nothing += "" if hidden else "or it cannot be read. Press left to go up."
+        nothing = f"Only {fmt.plural(hidden, 'hidden name')}: . shows them." if hidden else "This directory is empty "
+        nothing += "" if hidden else "or unreadable. Press left to go up."
         self.table.set_rows(self._names, self._cells, empty=[(), cell(nothing, "dim")])
         if not self.table.select(at) and self._names:
             self.table.select(self._names[0])

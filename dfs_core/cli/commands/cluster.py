@@ -79,7 +79,7 @@ def _show_status(found: NodeStatus) -> None:
         [
             ("health", "; ".join((found.health, *found.reasons))),
             *_repair_fields(found),
-            *([("vaults alone", found.vaults.text)] if found.vaults.text else []),
+            *([("vault backup", found.vaults.text)] if found.vaults.text else []),
             *(("this node", alarm) for alarm in found.alarms),
             ("node", f"{_node_label(found)}, {found.role}, {found.state}"),
             ("listening", f"{found.listen}, for {format_duration(found.up_s)}"),

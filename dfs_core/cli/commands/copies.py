@@ -60,4 +60,4 @@ async def copies(client: Client, folder: str, number: int | None, default: bool,
 
 
 def _row(one: FolderCopies) -> tuple[str, str, str, str]:
-    return one.path or "(all else)", str(one.copies), format_size(one.bytes), format_size(one.disk_bytes)
+    return one.path or "(all other files)", str(one.copies), format_size(one.bytes), format_size(one.disk_bytes)

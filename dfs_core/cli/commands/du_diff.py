@@ -10,7 +10,7 @@ from typing import NamedTuple
 import click
 
 from dfs_core.cli.advice import empty_at_time_error, report_no_keys, warn_if_expired
-from dfs_core.cli.options import KEY, MOMENT, WholeNumber, at_option, json_option, node_options, with_node
+from dfs_core.cli.options import KEY, POINT_IN_TIME, WholeNumber, at_option, json_option, node_options, with_node
 from dfs_core.cli.output import STALE, out_json, out_table
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable, say
@@ -115,9 +115,9 @@ class Difference(NamedTuple):
 @click.command()
 @click.argument("key", type=KEY)
 @click.option(
-    "--from", "since", metavar="TIME", type=MOMENT, required=True, help="Start time, as for 'dfs-core ls --at'."
+    "--from", "since", metavar="TIME", type=POINT_IN_TIME, required=True, help="Start time, as for 'dfs-core ls --at'."
 )
-@click.option("--to", "until", metavar="TIME", type=MOMENT, help="End time. Default: now.")
+@click.option("--to", "until", metavar="TIME", type=POINT_IN_TIME, help="End time. Default: now.")
 @json_option
 @node_options
 def diff(key: str, since: datetime, until: datetime | None, as_json: bool, where: NodeSelector) -> int:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from dfs_core.cli.options import MOMENT, json_option, with_local_node, yes_option
+from dfs_core.cli.options import POINT_IN_TIME, json_option, with_local_node, yes_option
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.terminal import confirm_with_yes, out
 from dfs_core.client.history import wall_ms
@@ -19,9 +19,14 @@ if TYPE_CHECKING:
 
 @click.command()
 @click.option("--release", is_flag=True, help="Delete the chunks now. This vault can then no longer restore them.")
-@click.option("--deleted-after", type=MOMENT, metavar="TIME", help="Only chunks that the cluster deleted after TIME.")
 @click.option(
-    "--arrived-after", type=MOMENT, metavar="TIME", help="Only chunks received after TIME, such as an attacker's junk."
+    "--deleted-after", type=POINT_IN_TIME, metavar="TIME", help="Only chunks that the cluster deleted after TIME."
+)
+@click.option(
+    "--arrived-after",
+    type=POINT_IN_TIME,
+    metavar="TIME",
+    help="Only chunks received after TIME, such as an attacker's junk.",
 )
 @yes_option
 @json_option
@@ -61,7 +66,7 @@ def _amount(found: HeldFound) -> str:
 
 
 def _show(found: HeldFound, *, chosen: bool) -> None:
-    hold = format_duration(found.hold_s) if found.hold_s else "no time"
+    hold = format_duration(found.hold_s) if found.hold_s else "0 s"
     out(f"{_amount(found)} held, each for {hold} after the cluster deleted it")
     if found.days and not chosen:
         rows = [

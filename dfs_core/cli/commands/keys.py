@@ -11,7 +11,7 @@ import click
 import msgspec
 
 from dfs_core.cli.advice import empty_at_time_error, refuse_folders, report_no_keys, warn_if_expired, with_advice
-from dfs_core.cli.options import KEY, MOMENT, WholeNumber, at_option, json_option, node_options
+from dfs_core.cli.options import KEY, POINT_IN_TIME, WholeNumber, at_option, json_option, node_options
 from dfs_core.cli.output import STALE, names_of, out_fields, out_json, out_table
 from dfs_core.cli.progress import Report, with_wait_notice
 from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
@@ -282,7 +282,7 @@ def _version_row(entry: KeyEntry, named: Callable[[str], str]) -> tuple[str, str
 @click.option(
     "--since",
     metavar="TIME",
-    type=MOMENT,
+    type=POINT_IN_TIME,
     help="With -r: only keys removed since TIME, like 2026-12-01T18:00, or 10m, 2h or 3d (ago).",
 )
 @click.option("--delete", is_flag=True, help="With -r and --at: also remove the keys that did not exist then.")

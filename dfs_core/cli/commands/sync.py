@@ -199,10 +199,9 @@ class SyncReport(Report):
         name = done.path if done.act in ("retrieve", "delete", "touch", "conflict") else done.key
         if done.act == "rename":
             name = f"{done.other} to {done.key if done.other.startswith(f'{self.key}/') else done.path}"
-        kept = f": the local one as {done.other}" if done.act == "conflict" else ""
-        return (
-            f"{'would ' if self._dry_run else ''}{words} {printable(name)} ({format_size(done.size)}){printable(kept)}"
-        )
+        kept = f": the local one is named {done.other}" if done.act == "conflict" else ""
+        what = words.format(f"{printable(name)} ({format_size(done.size)})")
+        return f"{'would ' if self._dry_run else ''}{what}{printable(kept)}"
 
     def failed(self, problem: Problem) -> None:
         self.errors.append(problem.error)
@@ -240,7 +239,7 @@ class SyncReport(Report):
             if count := self._counts[action]:
                 size = f", {format_size(self._bytes[action])}" if action in ("store", "retrieve") else ""
                 sent = f", {format_size(self._sent)} sent" if action == "store" else ""
-                parts.append(f"{words[0]} {counted(count, 'file')}{size}{sent}")
+                parts.append(f"{words[0].format(counted(count, 'file'))}{size}{sent}")
         parts.append(f"{counted(result.same, 'file')} unchanged")
         if self.errors:
             parts.append(f"{counted(len(self.errors), 'file')} not synced")

@@ -166,9 +166,9 @@ class DeleteGuard:
             if self._confirmation.covers(_keys(gone)):
                 known = known - before | after
                 continue
-            state = "was mounted after" if mount in after else "is not mounted, but was at"
+            state = "was mounted after" if mount in after else "is not mounted, but was mounted during"
             if before == after:
-                state = "may be a different disk than at"
+                state = "may be a different disk than in"
             text = f"{state} the last run, and lacks {_format_count(gone)}. Nothing was changed there"
             error = self._build_error(mount, text, gone, "--yes")
             if self._folder.is_relative_to(mount):

@@ -13,7 +13,7 @@ import secrets
 from collections.abc import Sequence
 from pathlib import Path
 
-from dfs_core.client.atomic_swap import looks_untouched
+from dfs_core.client.atomic_swap import seems_unchanged
 from dfs_core.client.client import Client
 from dfs_core.client.filenames import file_name, folder_key, is_folder_key, key_part
 from dfs_core.client.folders.common import PER_FILE_ERRORS, as_async, run_concurrently
@@ -196,7 +196,7 @@ def _unlink(path: Path, before: os.stat_result) -> bool:
         return False
     taken = path.with_name(random_partial_name(path.name))
     path.rename(taken)
-    if looks_untouched(taken, before):
+    if seems_unchanged(taken, before):
         taken.unlink()
         return True
     while not rename_no_replace(taken, path):  # it was saved just before the rename; if saved again since, keep both

@@ -284,7 +284,7 @@ async def _entries(page_after: _Pages, first: KeyPage) -> AsyncIterator[KeyEntry
         page = await with_reconnect(functools.partial(page_after, page.after))
 
 
-class _Existing(Enum):
+class _ExistingKind(Enum):
     """The kind of thing that already exists at the destination path of a download."""
 
     NOTHING = auto()
@@ -300,7 +300,7 @@ class _Destination(NamedTuple):
     """
 
     path: Path
-    existing: _Existing
+    existing: _ExistingKind
     renamed: bool
 
 
@@ -429,7 +429,7 @@ class _TreeDownloader:
                     continue
                 with contextlib.suppress(*PER_FILE_ERRORS, OSError, ValueError):  # reported when it is downloaded alone
                     destination = self._destination_of(entry)
-                    if destination.existing is _Existing.NOTHING and not destination.renamed:
+                    if destination.existing is _ExistingKind.NOTHING and not destination.renamed:
                         free.append((entry, destination.path))
                         folder = destination.path.parent
                         taken = self._names_in(folder)
@@ -468,14 +468,14 @@ class _TreeDownloader:
             return
         with self._per_file_errors(entry):
             destination = await asyncio.to_thread(self._destination_of, entry)
-            if destination.existing is _Existing.LINK and not last:
+            if destination.existing is _ExistingKind.LINK and not last:
                 self._at_symlinks.append(entry)
                 return
             try:
                 outcome = await self._retrieve(entry, destination)
             except FileThere:
                 # Another file was created in the meantime, perhaps one whose name differs only in case.
-                if destination.existing is not _Existing.NOTHING:
+                if destination.existing is not _ExistingKind.NOTHING:
                     raise
                 destination = await asyncio.to_thread(self._destination_of, entry)
                 outcome = await self._retrieve(entry, destination)
@@ -488,7 +488,11 @@ class _TreeDownloader:
         if entry.key in self._may_rename and os.path.isdir(path) and not os.path.islink(path):
             path = path.with_name(substitute_name(path.name))
         existing = (
-            _Existing.LINK if os.path.islink(path) else _Existing.OTHER if os.path.lexists(path) else _Existing.NOTHING
+            _ExistingKind.LINK
+            if os.path.islink(path)
+            else _ExistingKind.OTHER
+            if os.path.lexists(path)
+            else _ExistingKind.NOTHING
         )
         return _Destination(path, existing, renamed=to_nfc(str(path)) != to_nfc(str(wanted)))
 
@@ -496,15 +500,15 @@ class _TreeDownloader:
         path = destination.path
         replaces = self._local_files.replaced.get(entry.key)
         same = self._local_files.same.get(entry.key)
-        if destination.existing is _Existing.NOTHING and same is not None:
+        if destination.existing is _ExistingKind.NOTHING and same is not None:
             if await asyncio.to_thread(reuse_local_file, same, path, entry, self._afterwards):
                 return Retrieved(entry, path, 0, 0, False)
-        elif destination.existing is not _Existing.NOTHING and self._compares and replaces is None:
+        elif destination.existing is not _ExistingKind.NOTHING and self._compares and replaces is None:
             found = await self._compare(entry, path, destination.existing)
             if found is not None:
                 return found
         numbers = self._if_exists is IfExists.NUMBER
-        if_exists = IfExists.FAIL if destination.existing is _Existing.NOTHING and not numbers else self._if_exists
+        if_exists = IfExists.FAIL if destination.existing is _ExistingKind.NOTHING and not numbers else self._if_exists
         if replaces is not None:
             if_exists = IfExists.REPLACE
         moved = ProgressDelta(self._watcher.moved)
@@ -521,7 +525,7 @@ class _TreeDownloader:
             )
         )
 
-    async def _compare(self, entry: KeyEntry, path: Path, existing: _Existing) -> Retrieved | None:
+    async def _compare(self, entry: KeyEntry, path: Path, existing: _ExistingKind) -> Retrieved | None:
         """Compare an existing file with the stored version. Return the result of skipping it, or None to replace it.
 
         Raises FileThere if its content differs and it must not be replaced.
@@ -533,7 +537,7 @@ class _TreeDownloader:
             if self._if_exists is IfExists.FAIL:
                 raise
             return None
-        if found.differs and self._if_exists is IfExists.REPLACE and existing is _Existing.OTHER:
+        if found.differs and self._if_exists is IfExists.REPLACE and existing is _ExistingKind.OTHER:
             await asyncio.to_thread(set_metadata, path, mode=entry.mode, mtime_ns=entry.mtime_ns)
             return found._replace(differs=not await asyncio.to_thread(has_metadata, path, entry))
         return found

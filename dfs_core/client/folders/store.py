@@ -213,7 +213,7 @@ class ChangeScanner:
             async for candidate in files:
                 yield candidate
             if root.path in left_out:
-                text = "contains dfs's own data; not stored"
+                text = "belongs to dfs itself and was not stored"
                 self._watcher.failed(Problem(root.path, FileUnusable(root.path, text)))
                 left_out.remove(root.path)
             for path in left_out:

@@ -13,8 +13,8 @@ from dfs_core.util.format import counted, format_size, shell_word
 STOPPED = "the sync service is not running: 'dfs-core folder resume' starts it"
 _NAMES_SHOWN = 3
 _STATE_TEXTS = {
-    "starting": "is being compared",
-    "waits": "waits for your answer",
+    "starting": "comparing",
+    "waits": "needs your confirmation",
     "trouble": "error; will retry",
     "paused": "paused",
     "stopped": "not being synced",
@@ -31,7 +31,7 @@ def summary(state: FolderState) -> str:
         return _STATE_TEXTS[state.state]
     exceptions = [counted(len(state.problems), "file")] * bool(state.problems)
     exceptions += [counted(len(state.conflicts), "conflict")] * bool(state.conflicts)
-    return f"in sync, except {' and '.join(exceptions)}" if exceptions else "both sides the same"
+    return f"in sync, except {' and '.join(exceptions)}" if exceptions else "both sides are the same"
 
 
 def details(folder: SyncedFolder, state: FolderState) -> Iterator[str]:

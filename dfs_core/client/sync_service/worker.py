@@ -322,7 +322,7 @@ class FolderWorker:
         self._conflict_copies.update(path for path in (done.path, done.other) if original_name(Path(path).name))
         name = self._name(done.key)
         if done.act == "conflict":
-            self._log(f"{done.path}: conflicts with the stored version; this one was renamed to {done.other}")
+            self._log(f"{done.path}: conflicts with the stored version; the local file was renamed to {done.other}")
         recent = (RecentAction(now_ms(), done.act, name), *self.state.recent)[:_RECENT_MAX]
         self._set(recent=recent)
         if self._registration is not None:

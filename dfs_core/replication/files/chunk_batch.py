@@ -12,7 +12,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import Protocol
 
-from dfs_core.crypto.seal import Sealed
+from dfs_core.crypto.seal import SealedChunk
 from dfs_core.errors import DfsError
 from dfs_core.limits import SEAL_OVERHEAD_BYTES
 from dfs_core.model.chunking import padded_size
@@ -37,7 +37,7 @@ class ChunkWriter(Protocol):
     chunks: ChunkManager
     buffers: BufferPool
 
-    def seal_chunk(self, buffer: bytearray | memoryview, length: int, epoch: int, into: memoryview) -> Sealed: ...
+    def seal_chunk(self, buffer: bytearray | memoryview, length: int, epoch: int, into: memoryview) -> SealedChunk: ...
     def finish_in_background(self, task: asyncio.Task[None]) -> None: ...
 
 

@@ -31,7 +31,7 @@ import msgspec
 from blake3 import blake3
 
 from dfs_core.catalog.apply import CONDEMNED_REASONS
-from dfs_core.crypto.seal import Sealed, content_token, seal, seal_manifest_part
+from dfs_core.crypto.seal import SealedChunk, content_token, seal, seal_manifest_part
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.commands import Abandon, AnyCommand, Commit, KeepSnapshot, ManifestPage, Outcome, Refer, Settle
 from dfs_core.encoding.control_messages import FileStored
@@ -197,11 +197,11 @@ class Upload:
         spare: bytearray | memoryview = lazy_buffer(self._chunk_bytes)
         while length:
             batch = await self._next_batch(length)
-            sealing = asyncio.create_task(finish_in_thread(self._seal, batch, buffer, length))
+            seal_task = asyncio.create_task(finish_in_thread(self._seal, batch, buffer, length))
             try:
                 next_length = await source.read_into(memoryview(spare)) if length == self._chunk_bytes else 0
             finally:
-                await finish_future(sealing)  # the thread uses `buffer` and the batch's memory until it finishes
+                await finish_future(seal_task)  # the thread uses `buffer` and the batch's memory until it finishes
             self.size += length
             if not batch.can_fit(self._chunk_bytes):
                 self._send()
@@ -647,7 +647,7 @@ class FileWriter:
 
     def seal_chunk(
         self, buffer: bytearray | memoryview, length: int, epoch: int, into: memoryview | None = None
-    ) -> Sealed:
+    ) -> SealedChunk:
         """Pad and encrypt the first `length` bytes of `buffer` as one chunk, writing the result to `into` if given.
 
         Padding may overwrite the bytes of `buffer` after `length`. This is CPU-bound, so call it in a thread.

@@ -24,7 +24,7 @@ from random import Random
 from typing import Protocol, TypeVar
 
 from dfs_core.advice import AWAIT_LEADER, FORCE, FORCE_NOW, FREE_DISK, START, it, with_advice
-from dfs_core.catalog.apply_context import Applied
+from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.catalog.log import LogStore
 from dfs_core.clock import Clock
 from dfs_core.encoding.commands import (
@@ -75,7 +75,7 @@ from dfs_core.model.raft_types import (
 )
 from dfs_core.model.raft_witness import committed_here, shared_position
 from dfs_core.model.round_trips import FAR_S
-from dfs_core.replication.log.forwarding import EntryForwarder, Seals
+from dfs_core.replication.log.forwarding import EntryCipher, EntryForwarder
 from dfs_core.replication.log.outbox import RaftOutbox
 from dfs_core.replication.log.proposals import EXTRA_SUBMITTERS, Proposals
 from dfs_core.replication.log.read_index import ReadConfirmer
@@ -136,7 +136,7 @@ class Catalog(Protocol):
     @property
     def applied_index(self) -> int: ...
     def is_short(self, entries: Sequence[LogEntry]) -> bool: ...
-    def apply(self, entries: Sequence[LogEntry]) -> list[Applied]: ...
+    def apply(self, entries: Sequence[LogEntry]) -> list[ApplyResult]: ...
 
 
 class Snapshots(Protocol):
@@ -163,10 +163,10 @@ class Consensus:
         clock: Clock,
         random: Random,
         settings: RaftSettings,
-        applied: Callable[[Sequence[Applied]], None],
+        applied: Callable[[Sequence[ApplyResult]], None],
         snapshots: Snapshots,
         on_disk_full: Callable[[], object] = lambda: None,
-        seals: Seals | None = None,
+        seals: EntryCipher | None = None,
     ) -> None:
         """Load the Raft state from `log`. Nothing happens until `run` is called.
 
@@ -723,7 +723,7 @@ class Consensus:
         async with self._progress:
             self._progress.notify_all()
 
-    async def _apply_now(self, entries: Sequence[LogEntry]) -> list[Applied]:
+    async def _apply_now(self, entries: Sequence[LogEntry]) -> list[ApplyResult]:
         work = partial(self._applier.apply, entries)
         if self._inline.may_run_inline and self._applier.is_short(entries):
             with suppress(StoreFull):  # fall through to the thread, which waits for free space

@@ -33,7 +33,7 @@ QUEUE_POLL_S = 0.005
 WAITING_MAX = 64
 
 
-class Seals(Protocol):
+class EntryCipher(Protocol):
     """Encrypts log entries sent to a witness and decrypts those received from one (`witness.EntrySealer`)."""
 
     def is_vault(self, node: bytes) -> bool: ...
@@ -59,7 +59,7 @@ class EntryForwarder:
     it.
     """
 
-    def __init__(self, node: NodeId, peers: Mesh, seals: Seals | None, durable_index: Callable[[], int]) -> None:
+    def __init__(self, node: NodeId, peers: Mesh, seals: EntryCipher | None, durable_index: Callable[[], int]) -> None:
         self._node, self._peers, self._seals, self._durable_index = node, peers, seals, durable_index
         self._waiting: deque[_QueuedMessage] = deque(maxlen=WAITING_MAX)
         self._wake = asyncio.Event()

@@ -12,7 +12,7 @@ from contextlib import suppress
 from math import inf
 from typing import Protocol
 
-from dfs_core.catalog.apply_context import Applied
+from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.clock import Clock, awake_timeout
 from dfs_core.encoding.commands import AnyCommand, Outcome, encode_command
 from dfs_core.encoding.peer_messages import Propose, Proposed
@@ -105,7 +105,7 @@ class Proposals:
             if self._consensus.leader not in (None, leader) and not timeout.expired():
                 timeout.reschedule(0.0)
 
-    def applied(self, results: Sequence[Applied]) -> None:
+    def applied(self, results: Sequence[ApplyResult]) -> None:
         """Pass the outcomes of newly applied commands to the callers that are waiting for them."""
         for applied in results:
             proposal = self._waiting.get(applied.command_id)

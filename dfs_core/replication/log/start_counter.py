@@ -130,10 +130,10 @@ class StartCounter:
         consequence = "This node helps to elect a leader once it has reached all other voters"
         if why := self.why_rolled_back(log):
             _log.warning("%s. %s", why, consequence)
-            log.doubt([node.digest for node in full_nodes], self._log_end.term)
+            log.mark_possibly_incomplete([node.digest for node in full_nodes], self._log_end.term)
         elif log.start == self.last and log.is_whole() and self._was_copied():
             _log.warning("the data directory was copied, and may be an outdated backup. %s", consequence)
-            log.doubt((), self._log_end.term)
+            log.mark_possibly_incomplete((), self._log_end.term)
 
     def begin(self, log: LogStore | None = None) -> None:
         """Record the current incarnation number in the log, `node.start` and state.sqlite.

@@ -23,7 +23,7 @@ from random import Random
 import msgspec
 
 from dfs_core.advice import LET_ANOTHER_VOTE, START, with_advice
-from dfs_core.catalog.apply_context import Applied
+from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.catalog.log import LogStore
 from dfs_core.crypto.seal import open_log_entry, seal_log_entry
 from dfs_core.crypto.secrets import ClusterSecrets
@@ -143,7 +143,7 @@ class _NoCatalog:
     def is_short(self, entries: Sequence[LogEntry]) -> bool:
         return True
 
-    def apply(self, entries: Sequence[LogEntry]) -> list[Applied]:
+    def apply(self, entries: Sequence[LogEntry]) -> list[ApplyResult]:
         self.applied_index = entries[-1].index
         return []
 

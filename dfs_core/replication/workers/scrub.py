@@ -145,7 +145,7 @@ class Scrub:
         if scrub_pass is not None and self._is_late(scrub_pass):
             days = self._elapsed_s(scrub_pass) / 86400
             alarms.append(
-                f"the scrub is late: {scrub_pass.checked:,} of {self._total:,} chunks checked in {days:.1f} days"
+                f"the scrub is overdue: {scrub_pass.checked:,} of {self._total:,} chunks checked in {days:.1f} days"
             )
         return alarms
 

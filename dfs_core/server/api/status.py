@@ -237,10 +237,10 @@ class StatusSource:
         """Return the broken connections between nodes that this node can reach, according to their reports."""
         info, alive = self._info, self._mesh.alive()
         reports = {node: report for node, report in info.reports.items() if node in alive}
-        unheard: dict[NodeId, set[NodeId]] = {info.node: set()}
+        unreachable: dict[NodeId, set[NodeId]] = {info.node: set()}
         for node, report in reports.items():
-            unheard[node] = {NodeId(silence.node) for silence in report.silences}
-        return broken_links(unheard)
+            unreachable[node] = {NodeId(silence.node) for silence in report.silences}
+        return broken_links(unreachable)
 
     async def status(self) -> NodeStatus:
         """Return the current status of this node, and of the cluster as this node sees it."""
@@ -336,10 +336,10 @@ class StatusSource:
             banned_s=0.0 if own else link.banned_s,
             gateways=info.gateways[:GATEWAYS_MAX] if own else report.gateways if report else [],
             unheard_by=[
-                str(deaf)
+                str(receiver)
                 for gap in missing
-                for deaf, unheard in ((gap.receiver, gap.sender), (gap.sender, gap.receiver))
-                if unheard == member.node and (gap.mutual or deaf == gap.receiver)
+                for receiver, sender in ((gap.receiver, gap.sender), (gap.sender, gap.receiver))
+                if sender == member.node and (gap.mutual or receiver == gap.receiver)
             ],
             name=info.names.label(member.node),
             invited_by=str(member.invited_by or ""),

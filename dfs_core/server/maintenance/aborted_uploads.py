@@ -57,7 +57,7 @@ class AbortedUploads:
         return sum(self._leftover_bytes.values())
 
     @answers(MakeRoom)
-    async def _make_room_for_peer(self, exchange: Exchange, _: MakeRoom) -> None:
+    async def _free_space_for_peer(self, exchange: Exchange, _: MakeRoom) -> None:
         assert exchange.link.peer is not None, "only full nodes send this request"
         await self.free_up_space(exchange.link.peer)
         await exchange.respond(Done())

@@ -99,7 +99,7 @@ class Alerts:
         self,
         context: FullContext,
         *,
-        facts: NodeInfo,
+        info: NodeInfo,
         state: NodeState,
         health: Callable[[], HealthFound],
         out_s: Callable[[], float],
@@ -109,7 +109,7 @@ class Alerts:
         `out_s()` returns the seconds after which an unreachable node is marked out.
         """
         self._consensus, self._members, self._peers = context.consensus, context.members, context.peers
-        self._events, self._clock, self._facts, self._state = context.events, context.clock, facts, state
+        self._events, self._clock, self._info, self._state = context.events, context.clock, info, state
         self._health, self._out_s = health, out_s
         kept, commands, pending = state.get(BOOK), state.get(COMMANDS), state.get(PENDING)
         self._book = msgspec.msgpack.decode(kept, type=AlertBook) if kept else AlertBook()
@@ -120,7 +120,7 @@ class Alerts:
         self._evaluator, self._checked_at = AlertEvaluator(), context.clock.now()
         self._in_sync_at = context.clock.now() - ALERT_AGE_MAX_S  # when a peer last had the same book
         self._sending: dict[str, asyncio.Task[None]] = {}  # by the receiver's id
-        facts.alerts = book_digest(self._book)
+        info.alerts = book_digest(self._book)
 
     # -- watching
 
@@ -153,7 +153,7 @@ class Alerts:
         number = self._book.sent[-1].number + 1 if self._book.sent else 1
         known = {name: Known(each.level, each.resolved_text) for name, each in notification.reported.items()}
         text, wall_ms = "\n".join(notification.lines)[:TEXT_CHARS_MAX], int(self._clock.wall() * 1000)
-        message = AlertSent(number, self._facts.node.digest, wall_ms, text, notification.is_good, known)
+        message = AlertSent(number, self._info.node.digest, wall_ms, text, notification.is_good, known)
         _log.info("%s", message.line)
         await self._try_merge_book(AlertBook([], [message]))
 
@@ -167,7 +167,7 @@ class Alerts:
 
     def _problems(self, reported: Mapping[str, ReportedProblem]) -> dict[str, Problem]:
         found: dict[str, Problem] = {}
-        out_s, seen, label = self._out_s(), self._health(), self._facts.names.label
+        out_s, seen, label = self._out_s(), self._health(), self._info.names.label
         if level := STATES.index(seen.state):
             delay_s = min(out_s, AT_RISK_S) if level > 1 else out_s
             text = f"{seen.state}: {'; '.join(seen.reasons)}"
@@ -181,7 +181,7 @@ class Alerts:
                 found[f"away {node}"] = Problem(
                     with_advice(f"{name} is offline", START(it="it")), delay_s, f"{name} is back", part_of=known_by
                 )
-        reports = (*self._facts.reports.values(), *filter(None, [self._facts.own_report]))
+        reports = (*self._info.reports.values(), *filter(None, [self._info.own_report]))
         with_report = {report.node for report in reports}
         for report in reports:
             node = NodeId(report.node)
@@ -211,12 +211,12 @@ class Alerts:
         """Return this node and the reachable full nodes that support alerts."""
         alive = self._peers.alive()
         return frozenset(
-            {self._facts.node, *(node for node, each in self._facts.reports.items() if each.alerts and node in alive)}
+            {self._info.node, *(node for node, each in self._info.reports.items() if each.alerts and node in alive)}
         )
 
     def _is_sender(self) -> bool:
         capable, leader = self._capable_nodes(), self._consensus.leader
-        return self._facts.node == (leader if leader in capable else min(capable))
+        return self._info.node == (leader if leader in capable else min(capable))
 
     # -- the alert book
 
@@ -225,8 +225,8 @@ class Alerts:
 
     async def _compare_books(self) -> None:
         """Merge alert books with each full node whose book differs from this node's."""
-        for node in sorted(self._capable_nodes() - {self._facts.node}):
-            if self._facts.reports[node].alerts == self._facts.alerts:
+        for node in sorted(self._capable_nodes() - {self._info.node}):
+            if self._info.reports[node].alerts == self._info.alerts:
                 self._in_sync_at = self._clock.now()
                 continue
             try:
@@ -255,13 +255,13 @@ class Alerts:
         before, self._book = self._book, merged(self._book, incoming)
         if self._book == before:
             return
-        self._facts.alerts = book_digest(self._book)
+        self._info.alerts = book_digest(self._book)
         was_offline = self._clock.now() - self._in_sync_at >= ALERT_AGE_MAX_S  # or has just started
         now_ms = self._clock.wall() * 1000
         for message in [each for each in self._book.sent if each not in before.sent]:
             # Timestamps alone are unreliable: clocks differ
             is_old = was_offline and abs(now_ms - message.at_ms) >= ALERT_AGE_MAX_S * 1000
-            if not is_old or message.node == self._facts.node.digest:
+            if not is_old or message.node == self._info.node.digest:
                 self._events.publish(EventRecorded(message.at_ms, "info", message.line))
                 for receiver in self._own_receivers(message):
                     self._pending.setdefault(receiver.id, []).append(PendingAlert(message.text, message.is_good))
@@ -284,9 +284,9 @@ class Alerts:
             if receiver.kind == "mail":
                 owners = {each.node for each in self._receivers() if each.id == receiver.id} & capable
                 chosen = message.node if message.node in owners else min(owners, default=b"")
-                if receiver.node == chosen == self._facts.node.digest:
+                if receiver.node == chosen == self._info.node.digest:
                     yield receiver
-            elif message.node == self._facts.node.digest:
+            elif message.node == self._info.node.digest:
                 yield receiver
 
     def _deliver_all(self) -> None:
@@ -317,14 +317,14 @@ class Alerts:
 
     def _sends_to(self, receiver: Receiver) -> bool:
         """Return whether this node can deliver to `receiver`. A command runs only on the node where it was added."""
-        return receiver.node in (b"", self._facts.node.digest)
+        return receiver.node in (b"", self._info.node.digest)
 
     async def _send(self, receiver: Receiver, text: str, is_good: bool) -> str:
         address = self._commands.get(receiver.id, "") if receiver.kind == "mail" else receiver.address
         if not address:
             return "the receiver's command is missing on this node: remove the receiver and add it again"
         try:
-            cluster = str(self._facts.cluster)
+            cluster = str(self._info.cluster)
             return await send(receiver.kind, address, text, is_good=is_good, cluster=cluster)
         except OSError as error:
             return error.strerror or type(error).__name__
@@ -343,7 +343,7 @@ class Alerts:
             request.kind,
             without_secrets(request.kind, address),
             "" if runs_here else address,
-            self._facts.node.digest if runs_here else b"",
+            self._info.node.digest if runs_here else b"",
             self._next_change(),
         )
         if runs_here:
@@ -391,8 +391,8 @@ class Alerts:
         await exchange.respond(AlertsTried(list(tried)))
 
     async def _try_one(self, receiver: Receiver) -> AlertTried:
-        if receiver.node and receiver.node != self._facts.node.digest:
-            error = f"this command runs only on {self._facts.names.label(NodeId(receiver.node))}: test it there"
+        if receiver.node and receiver.node != self._info.node.digest:
+            error = f"this command runs only on {self._info.names.label(NodeId(receiver.node))}: test it there"
         else:
             error = await self._send(receiver, TEST, is_good=True)
         return AlertTried(receiver.id, receiver.kind, receiver.shown, error)

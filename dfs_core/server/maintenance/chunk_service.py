@@ -10,7 +10,7 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 
 from dfs_core.advice import FREE_DISK, RESUME, with_advice
-from dfs_core.catalog.apply_context import Applied
+from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.encoding.control_messages import ChunkDamaged
 from dfs_core.encoding.peer_messages import MembersKnown, NodeReport
 from dfs_core.errors import StoreError
@@ -125,7 +125,7 @@ class ChunkService:
         self,
         context: NodeContext,
         *,
-        facts: NodeInfo,
+        info: NodeInfo,
         state: NodeState,
         store: ChunkStore,
         inventory: Inventory,
@@ -137,7 +137,7 @@ class ChunkService:
 
         `replica` is None on a node without a catalog, which asks the voters which chunks to delete.
         """
-        self._context, self._facts, self._capacity_bytes = context, facts, capacity_bytes
+        self._context, self._info, self._capacity_bytes = context, info, capacity_bytes
         self._events, self._peers, self._members = context.events, context.peers, context.members
         self.state, self.store, self.inventory = state, store, inventory
         self.health_board = HealthBoard(context, replica.consensus.why_unavailable if replica else None)
@@ -155,11 +155,11 @@ class ChunkService:
             on_advanced=self._deletions_done,
             before_delete=self.pending_copies.discard,
         )
-        facts.fence = self.fence.up_to
+        info.fence = self.fence.up_to
         self._replacing: dict[Address, None] = {}
         self._catalog = replica.catalog if replica else None
         self._on_hurry: list[Callable[[], None]] = []
-        self.agreed = SharedSettings(lambda: _full_node_reports(facts, context.members))
+        self.agreed = SharedSettings(lambda: _full_node_reports(info, context.members))
         self.locks = AddressLocks()
         self.chunks = ChunkManager(
             node=context.node,
@@ -186,7 +186,7 @@ class ChunkService:
     def alarms(self) -> list[str]:
         return [*self.scrub.alarm(), *self._paused_alarms(), *(self.disk_space.alarm() if self.disk_space else [])]
 
-    def applied(self, results: Sequence[Applied]) -> None:
+    def applied(self, results: Sequence[ApplyResult]) -> None:
         """Check for new deletion records after log entries were applied."""
         self.fence.source_changed()
 
@@ -221,7 +221,7 @@ class ChunkService:
 
     def _layout_changed(self, known: MembersKnown) -> None:
         """Update the chunk store's capacity if the layout has changed it."""
-        member = self._members.member(self._facts.node)
+        member = self._members.member(self._info.node)
         if member is not None and member.capacity != self._capacity_bytes:
             self._capacity_bytes = member.capacity
             self.store.set_capacity(member.capacity)
@@ -259,7 +259,7 @@ class ChunkService:
         )
         self.scrub.add_database_check(self.state.check)
         self.verifier = Verifier(
-            node=self._facts.node,
+            node=self._info.node,
             store=self.store,
             chunks=self.chunks,
             peers=self._peers,
@@ -272,13 +272,13 @@ class ChunkService:
 
     async def damaged_here(self, address: Address, text: str) -> None:
         """Quarantine this node's damaged copy of a chunk, and queue the fetch of a good one."""
-        self._damaged(self._facts.node, address, text)
+        self._damaged(self._info.node, address, text)
         if len(self._replacing) < DAMAGED_TRACKED_MAX:
             self._replacing[address] = None
         try:
             await self.store.quarantine(address)
         finally:  # if the quarantine failed, for example on a full disk, the repair retries it
-            self.pending_copies.add(address, self._facts.node)
+            self.pending_copies.add(address, self._info.node)
 
     async def verify_copy(self, address: Address) -> None:
         """Verify this node's copy of a chunk, and replace it if it is damaged.
@@ -294,7 +294,7 @@ class ChunkService:
         """
         for address in addresses:
             for node in holders(address.digest, self._members.layout, copies):
-                if node not in (sender, self._facts.node):
+                if node not in (sender, self._info.node):
                     self._queue_missing_copy(address, node)
 
     async def hurry(self) -> None:
@@ -321,14 +321,14 @@ class ChunkService:
         return [counts.get(address.digest, 0) > 0 for address in addresses]
 
     def _damaged(self, node: NodeId, address: Address, text: str) -> None:
-        self._facts.damaged += 1
+        self._info.damaged += 1
         self._events.publish(ChunkDamaged(str(node), str(address), text))
         self._events.record(
             "error", (f"a damaged copy of chunk {address.short} was found on {node.short}; it is being replaced")
         )
 
     def _restored(self, address: Address, size: int) -> None:
-        self._facts.count_bytes(size, 0)  # the sending node counts these bytes as served
+        self._info.count_bytes(size, 0)  # the sending node counts these bytes as served
         if self._replacing.pop(address, self) is None:
             self._events.record("info", f"the damaged copy of chunk {address.short} on this node was replaced")
 
@@ -342,7 +342,7 @@ class ChunkService:
 
     def _slowest_fence(self) -> int:
         """Return the lowest GC fence among this node and the reachable nodes that store chunks, by their reports."""
-        reports = self._facts.reports
+        reports = self._info.reports
         others = [
             reports[node].fence if node in reports else 0
             for node in self._peers.alive()
@@ -360,19 +360,19 @@ class ChunkService:
     def reachable_reports(self) -> dict[NodeId, NodeReport]:
         """Return the latest report of this node and of each reachable peer."""
         alive = self._peers.alive()
-        reports = {node: report for node, report in self._facts.reports.items() if node in alive}
-        return reports | ({self._facts.node: self._facts.own_report} if self._facts.own_report is not None else {})
+        reports = {node: report for node, report in self._info.reports.items() if node in alive}
+        return reports | ({self._info.node: self._info.own_report} if self._info.own_report is not None else {})
 
     def _deletions_done(self, index: int, chunks: int) -> None:
-        self._facts.fence = index
+        self._info.fence = index
         if chunks:
             self._events.record("info", f"{chunks} chunks without references were deleted (log entry {index})")
 
     def _set_resync_length(self, length: int) -> None:
-        self._facts.resync_length = length
+        self._info.resync_length = length
 
 
-def _full_node_reports(facts: NodeInfo, members: MemberList) -> list[NodeReport]:
+def _full_node_reports(info: NodeInfo, members: MemberList) -> list[NodeReport]:
     """Return the reports of the full nodes, going by the member list because a report's own role is not trusted."""
     full = {member.node for member in members.layout.members if member.holds_secrets}
-    return [report for node, report in facts.reports.items() if node in full]
+    return [report for node, report in info.reports.items() if node in full]

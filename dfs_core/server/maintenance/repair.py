@@ -125,7 +125,7 @@ class VersionRepairApi:
         await catch_up_or_fail(self._consensus)
         gone = await self._repairer.delete_versions(key, request.versions)
         if gone:
-            self._events.record("warning", f"{len(gone)} versions of {key!r} were given up, on request")
+            self._events.record("warning", f"{len(gone)} versions of {key!r} were deleted permanently, on request")
         await exchange.respond(VersionsGivenUp(key, gone))
 
     @answers(VerifyKey)

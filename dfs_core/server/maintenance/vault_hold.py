@@ -71,12 +71,12 @@ async def with_hold(store: ChunkStore, data_dir: DataDir, config: NodeConfig, cl
 class VaultHold:
     """Free a vault's held chunks when their deletion hold expires, and raise alarms on signs of an attack."""
 
-    def __init__(self, context: NodeContext, store: DeletionHoldStore, facts: NodeInfo) -> None:
-        self.store, self._index, self._facts = store, store.index, facts
+    def __init__(self, context: NodeContext, store: DeletionHoldStore, info: NodeInfo) -> None:
+        self.store, self._index, self._info = store, store.index, info
         self._events, self._clock, self._members = context.events, context.clock, context.members
         self._peers, self._full_node_seen_at = context.peers, context.clock.now()
         self._alarms: dict[str, str] = {}
-        facts.hold_s = self._index.hold_s or 0.0
+        info.hold_s = self._index.hold_s or 0.0
 
     def alarms(self) -> list[str]:
         return list(self._alarms.values())
@@ -106,9 +106,7 @@ class VaultHold:
         notes.begin()
         while not notes.are_complete:
             try:
-                reader = await asyncio.to_thread(
-                    open_vault_reader, self._facts.config.chunks or self._index.path.parent
-                )
+                reader = await asyncio.to_thread(open_vault_reader, self._info.config.chunks or self._index.path.parent)
                 await self._record_roots(reader.scan_for_roots())
                 notes.finish()
             except DfsError as error:
@@ -146,13 +144,13 @@ class VaultHold:
         """
         usage, now = await self.store.usage(), self._clock.now()
         up_s, index = self.store.up_s, self._index
-        await asyncio.to_thread(index.set_snapshot, self._facts.snapshot, up_s)
-        self._facts.past_ms = int(await asyncio.to_thread(index.oldest_root) * 1000)
+        await asyncio.to_thread(index.set_snapshot, self._info.snapshot, up_s)
+        self._info.past_ms = int(await asyncio.to_thread(index.oldest_root) * 1000)
         gone = await asyncio.to_thread(index.count_matching, up_s - DAY_S)
         linked = [self._members.member(node) for node in self._peers.alive()]
         if any(member is not None and member.role == "full" for member in linked):
             self._full_node_seen_at = now
-        own = self._members.member(self._facts.node)
+        own = self._members.member(self._info.node)
         offered, ceiling = own.capacity if own else 0, self.store.ceiling_bytes or 0
         whole = usage.stored_bytes + usage.held_bytes
         found = {
@@ -172,7 +170,7 @@ class VaultHold:
         if offered > ceiling:
             found["capacity"] = with_advice(
                 f"the layout expects {offered >> 20:,} MiB here, but this vault stores at most {ceiling >> 20:,} MiB",
-                FIT_CAPACITY(node=self._facts.node.short, mib=ceiling >> 20),
+                FIT_CAPACITY(node=self._info.node.short, mib=ceiling >> 20),
             )
         for kind, text in found.items():
             if text and kind not in self._alarms:

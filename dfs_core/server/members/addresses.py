@@ -170,27 +170,27 @@ class AddressAnnouncer:
 
     Laptops move between networks, and machines start before their network is up. Connected peers are notified
     immediately; others get the new addresses in the next HELLO. Call `announce` once before `run`, as soon as
-    `facts.listen` is known.
+    `info.listen` is known.
     """
 
     def __init__(
         self,
         context: NodeContext,
         identity: Identity,
-        facts: NodeInfo,
+        info: NodeInfo,
         book: AddressBook,
         outside: Callable[[], tuple[str, ...]] = tuple,
     ) -> None:
         """`outside()` returns the external addresses that a router forwards to this node."""
         self._peers, self._clock, self._identity = context.peers, context.clock, identity
-        self._facts, self._address_book, self._outside = facts, book, outside
+        self._info, self._address_book, self._outside = info, book, outside
 
     async def run(self) -> None:
         """Check for changed addresses every ten seconds until cancelled."""
         while True:
             await self._clock.sleep(CHECK_INTERVAL_S)
             if await self.announce():
-                _log.info("this node can now be reached at %s", ", ".join(self._facts.advertise))
+                _log.info("this node can now be reached at %s", ", ".join(self._info.advertise))
 
     async def announce(self) -> bool:
         """Sign this node's addresses and send them to its peers. Return False if they are unchanged or there are none.
@@ -198,16 +198,16 @@ class AddressAnnouncer:
         The first call sends them too, because some peers may have connected already. The record also proves this node's
         incarnation number to them.
         """
-        facts = self._facts
-        port = int(facts.listen.rpartition(":")[2])
-        found = await asyncio.to_thread(announced_addresses, facts.config.listen, port, facts.config.advertise)
+        info = self._info
+        port = int(info.listen.rpartition(":")[2])
+        found = await asyncio.to_thread(announced_addresses, info.config.listen, port, info.config.advertise)
         outside = self._outside() if found else ()
         own = [each for each in found if each not in outside]
         found = (*own[: ADDRESSES_MAX - len(outside)], *outside)
-        if not found or found == facts.advertise:
+        if not found or found == info.advertise:
             return False
-        facts.advertise = found
-        self._address_book.sign_own(self._identity, found, facts.boot)
+        info.advertise = found
+        self._address_book.sign_own(self._identity, found, info.boot)
         for node in sorted(self._peers.alive()):
             self._peers.notify(node, ShareAddresses([self._address_book.own]))
         return True

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 
-from dfs_core.catalog.apply_context import Applied, KeyChanged, MembersChanged, SettingChanged
+from dfs_core.catalog.apply_context import ApplyResult, KeyChanged, MembersChanged, SettingChanged
 from dfs_core.encoding.control_messages import EventsDropped, KeyEntry
 from dfs_core.encoding.control_messages import KeyChanged as KeyChangedEvent
 from dfs_core.limits import EVENTS_PENDING_MAX
@@ -38,7 +38,7 @@ class ApplyListener:
         self._wake = asyncio.Event()
         self._reloading = asyncio.Lock()
 
-    def applied(self, results: Sequence[Applied]) -> None:
+    def applied(self, results: Sequence[ApplyResult]) -> None:
         """Queue the changes made by newly applied entries. Runs in the event loop."""
         for result in results:
             for change in result.changes:

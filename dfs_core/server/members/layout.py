@@ -38,21 +38,21 @@ LEADER_TIMEOUT_S = 5.0
 class LayoutApi:
     """Handle layout requests on a full node. A change is a log entry, so all nodes apply it at the same log index."""
 
-    def __init__(self, context: FullContext, facts: NodeInfo, held_by: HeldBy, levels: FeatureLevels) -> None:
+    def __init__(self, context: FullContext, info: NodeInfo, held_by: HeldBy, levels: FeatureLevels) -> None:
         """`held_by(node)` returns how many referenced chunks that node holds, or -1 if that is unknown.
 
         Only the leader has these counts.
         """
         self._levels = levels
         self._consensus, self._catalog, self._peers = context.consensus, context.catalog, context.peers
-        self._events, self._token, self._facts, self._held_by = context.events, context.token, facts, held_by
+        self._events, self._token, self._info, self._held_by = context.events, context.token, info, held_by
 
     @answers(GetLayout)
     async def _get(self, exchange: Exchange, _: GetLayout) -> None:
         stale = not await self._consensus.catch_up()
         layout = await asyncio.to_thread(self._catalog.layout)
         now, stored_bytes, _exact = await self._estimate(layout, layout)
-        space = await asyncio.to_thread(cluster_capacity, layout, self._facts.all_reports())
+        space = await asyncio.to_thread(cluster_capacity, layout, self._info.all_reports())
         placed = {share.node: share.before_bytes for share in now.shares}
         held_by = await self._leader_counts() if exchange.link.role in CLIENTS else self._held_by
         nodes = [
@@ -82,8 +82,8 @@ class LayoutApi:
         return lambda node: held.get(str(node), -1)
 
     def _node(self, member: Member, placed_bytes: int, held_chunks: int) -> LayoutNode:
-        here = member.node == self._facts.node
-        report = self._facts.own_report if here else self._facts.reports.get(member.node)
+        here = member.node == self._info.node
+        report = self._info.own_report if here else self._info.reports.get(member.node)
         return LayoutNode(
             node=str(member.node),
             role=member.role,
@@ -95,7 +95,7 @@ class LayoutApi:
             bytes=report.bytes if report else -1,
             placed_bytes=placed_bytes,
             held_chunks=held_chunks,
-            name=self._facts.names.label(member.node),
+            name=self._info.names.label(member.node),
             away_s=member.away_ms / 1000,
             witness=member.witness,
         )
@@ -130,9 +130,9 @@ class LayoutApi:
         Returns the preview, the size of one copy of all chunks, and whether all chunks were counted rather than a
         sample.
         """
-        up = {self._facts.node, *self._peers.alive()}
+        up = {self._info.node, *self._peers.alive()}
 
-        reports = self._facts.all_reports()
+        reports = self._info.all_reports()
 
         def work() -> tuple[Preview, int, bool]:
             sample = self._catalog.sample(SAMPLE_CHUNKS)

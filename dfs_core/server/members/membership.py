@@ -170,6 +170,6 @@ class ClusterApi:
         await exchange.respond(self._consensus.answer_log_place(exchange.link.peer, full))
 
 
-def current_addresses(facts: NodeInfo) -> tuple[str, ...]:
+def current_addresses(info: NodeInfo) -> tuple[str, ...]:
     """Return the addresses that this node currently announces, including any that a router forwards to it."""
-    return facts.advertise or own_addresses(facts.listen, split_host_port(facts.listen)[1], facts.config.advertise)
+    return info.advertise or own_addresses(info.listen, split_host_port(info.listen)[1], info.config.advertise)

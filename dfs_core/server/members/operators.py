@@ -36,7 +36,7 @@ class Operators:
         self,
         *,
         members: MemberList,
-        facts: NodeInfo,
+        info: NodeInfo,
         state: NodeState,
         clock: Clock,
         changes_rules: Callable[[msgspec.Struct], Awaitable[bool]] | None = None,
@@ -46,11 +46,11 @@ class Operators:
         On a full node, `changes_rules(request)` returns whether the request changes an S3 bucket's configuration.
         """
         self._changes_rules = changes_rules or _never
-        self._members, self._facts, self._state, self._clock = members, facts, state, clock
+        self._members, self._info, self._state, self._clock = members, info, state, clock
         document = state.get(DOCUMENT)
         saved = msgspec.msgpack.decode(document, type=dict[str, float]) if document is not None else {}
-        self._facts.operators.update({NodeId.parse(node): wall_s for node, wall_s in saved.items()})
-        self._saved = dict(self._facts.operators)
+        self._info.operators.update({NodeId.parse(node): wall_s for node, wall_s in saved.items()})
+        self._saved = dict(self._info.operators)
 
     async def check(self, exchange: Exchange) -> None:
         """Authorize an operator's request, and record that the operator was seen.
@@ -73,7 +73,7 @@ class Operators:
         await self._record_seen(node)
 
     async def _record_seen(self, node: NodeId) -> None:
-        now = self._facts.operators[node] = self._clock.wall()
+        now = self._info.operators[node] = self._clock.wall()
         if abs(now - self._saved.get(node, 0.0)) >= SAVE_INTERVAL_S:
             self._saved[node] = now
             listed = {str(each): seen for each, seen in self._saved.items() if self._members.member(each)}
@@ -87,7 +87,7 @@ class Operators:
         return [
             OperatorStatus(
                 node=str(member.node),
-                name=self._facts.names.label(member.node),
+                name=self._info.names.label(member.node),
                 can=member.can,
                 invited_by=str(member.invited_by or ""),
                 seen_s=max(0.0, now - seen[member.node]) if member.node in seen else -1.0,
@@ -98,8 +98,8 @@ class Operators:
 
     def _last_seen(self) -> Mapping[NodeId, float]:
         """Return when each operator was last seen, by this node or by any peer that has reported it."""
-        found = dict(self._facts.operators)
-        for report in self._facts.reports.values():
+        found = dict(self._info.operators)
+        for report in self._info.reports.values():
             for each in report.operators:
                 found[NodeId(each.node)] = max(each.wall_s, found.get(NodeId(each.node), 0.0))
         return found

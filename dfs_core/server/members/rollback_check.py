@@ -75,9 +75,9 @@ class RollbackCheck:
     changes.
     """
 
-    def __init__(self, state: NodeState, facts: NodeInfo, nonce: bytes, members: MemberList) -> None:
+    def __init__(self, state: NodeState, info: NodeInfo, nonce: bytes, members: MemberList) -> None:
         """Load the saved incarnations. Does blocking I/O. `nonce` identifies this node's current incarnation."""
-        self._state, self._facts, self._nonce, self._members = state, facts, nonce, members
+        self._state, self._info, self._nonce, self._members = state, info, nonce, members
         saved = _decoder.decode(state.get(INCARNATIONS_NAME) or b"\x90")
         signed = _signed_incarnations(state)
         self._incarnations = Incarnations(
@@ -128,11 +128,11 @@ class RollbackCheck:
         if theirs < number:
             fact = f"{REFUSED}it is of generation {theirs} of the log, and {GIVEN_UP} as generation {number}"
             return with_advice(fact, MOVE_AWAY())
-        if self._facts.role != "full":
+        if self._info.role != "full":
             return ""
         fact = f"this node is of generation {number} of the log, and {GIVEN_UP} as generation {theirs} ({node.short})"
         self._left_behind = with_advice(fact, MOVE_AWAY())
-        return f"this node is of generation {number} of the log, which was given up"
+        return f"this node has generation {number} of the log, which was abandoned"
 
     def check_hello(self, node: NodeId, hello: Hello) -> str:
         """Return why the incarnation of `node` that sent `hello` must be refused, or "" if it may connect."""
@@ -145,7 +145,7 @@ class RollbackCheck:
         voting = [each.node for each in layout.members if each.holds_secrets and not each.is_intermittent]
         needed_for_majority = node in voting and len(voting) == 2 and not layout.witnesses
         return self._incarnations.observe(
-            node, met, by_vault=self._facts.role != "full", needed_for_majority=needed_for_majority
+            node, met, by_vault=self._info.role != "full", needed_for_majority=needed_for_majority
         )
 
     def alarms(self) -> list[str]:
@@ -180,7 +180,7 @@ class RollbackCheck:
 
     def read_reports(self, mesh: Mesh) -> None:
         """Update the known incarnations from the peers' reports, and check whether peers refuse this node."""
-        for node, report in sorted(self._facts.reports.items()):
+        for node, report in sorted(self._info.reports.items()):
             self._incarnations.record_progress(
                 node, report.boot, report.log_term, report.applied if report.log_term else 0
             )
@@ -191,7 +191,7 @@ class RollbackCheck:
         for reason in self._refusals:
             if reason not in was:
                 _log.error("%s", reason)
-            if TWICE in reason and self._facts.role == "full":
+            if TWICE in reason and self._info.role == "full":
                 self._split = reason
         given_up, why = self._later_generation(mesh), self._permanent_refusal(mesh)
         self._expelled_checks = self._expelled_checks + 1 if why else 0
@@ -214,12 +214,12 @@ class RollbackCheck:
         if self._left_behind:
             return self._left_behind
         others = [each.node for each in self._members.layout.members if each.holds_secrets]
-        reasons = (_refusal(mesh, node) for node in others if node != self._facts.node)
-        return next((reason for reason in reasons if GIVEN_UP in reason), "") if self._facts.role == "full" else ""
+        reasons = (_refusal(mesh, node) for node in others if node != self._info.node)
+        return next((reason for reason in reasons if GIVEN_UP in reason), "") if self._info.role == "full" else ""
 
     def _permanent_refusal(self, mesh: Mesh) -> str:
         full = [each.node for each in self._members.layout.members if each.holds_secrets]
-        others = [node for node in full if node != self._facts.node]
+        others = [node for node in full if node != self._info.node]
         reasons = list(
             filter(is_permanent_refusal, (f"{REFUSED}{reason}" for node in others if (reason := _refusal(mesh, node))))
         )
@@ -227,7 +227,7 @@ class RollbackCheck:
 
     def _handle_split(self, mesh: Mesh) -> None:
         """Handle two logs of the same generation: a full node stops, and a vault refuses both sides with the reason."""
-        if self._facts.role == "full":
+        if self._info.role == "full":
             raise StoreError(self._split)
         for member in self._members.layout.members:
             if member.role == "full":
@@ -236,7 +236,7 @@ class RollbackCheck:
     def _receive(self, reporter: NodeId, met: Sequence[Met], mesh: Mesh) -> None:
         for each in met:
             node = NodeId(each.node)
-            if node == self._facts.node:
+            if node == self._info.node:
                 self._receive_about_itself(reporter, each)
             elif self._incarnations.learn(node, each.boot, each.nonce):
                 seen = self._incarnations.get(node)
@@ -244,7 +244,7 @@ class RollbackCheck:
                 mesh.shut_out(node, seen.nonce if seen else b"", reason)
 
     def _receive_about_itself(self, reporter: NodeId, met: Met) -> None:
-        boot = self._facts.boot
+        boot = self._info.boot
         if met.boot < boot or (met.boot, met.nonce) == (boot, self._nonce) or self._clone:
             return
         self._clone = (

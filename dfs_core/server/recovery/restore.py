@@ -104,7 +104,7 @@ class RescuedCatalog:
     """A catalog that was restored from the chunks of a snapshot."""
 
     pointer: Candidate
-    facts: SnapshotInfo
+    snapshot: SnapshotInfo
     taken_ms: int  # by the clock of the node that took it; 0 if an earlier release took it
     passed_over: tuple[str, ...]  # the newer snapshots that were skipped, each with the reason
 
@@ -134,13 +134,13 @@ async def rescue_catalog(
             await asyncio.to_thread(temporary.unlink, missing_ok=True)
             with await asyncio.to_thread(temporary.open, "wb") as file:
                 await fetch_snapshot(root, source.fetch, file, cluster=sheet.cluster)
-            facts = await asyncio.to_thread(install_snapshot, temporary, catalog)
+            snapshot = await asyncio.to_thread(install_snapshot, temporary, catalog)
         except (DfsError, OSError) as error:
             passed_over.append(f"snapshot {pointer.number}: {error}")
             continue
         finally:
             await asyncio.to_thread(temporary.unlink, missing_ok=True)
-        return RescuedCatalog(pointer, facts, root.taken_ms, tuple(passed_over))
+        return RescuedCatalog(pointer, snapshot, root.taken_ms, tuple(passed_over))
     if passed_over:
         raise NotFound(
             f"no catalog snapshot can be used: {'; '.join(passed_over)}. Start all vaults and list them with --from"
@@ -394,8 +394,8 @@ async def _install_snapshot(
             found = replace(found, removed_later=removed, silent=silent)
         finally:
             await asyncio.to_thread(reader.close)
-        index = max(survivors.revision, rescued.facts.index)
-        return _InstalledSnapshot(found, index, rescued.facts.term, survivors.generation, request.at_ms is not None)
+        index = max(survivors.revision, rescued.snapshot.index)
+        return _InstalledSnapshot(found, index, rescued.snapshot.term, survivors.generation, request.at_ms is not None)
 
 
 async def _snapshots_until(
@@ -454,7 +454,7 @@ def summarize(
     pointer = rescued.pointer
     return SnapshotSummary(
         number=pointer.number,
-        taken_at=rescued.facts.index,
+        taken_at=rescued.snapshot.index,
         epoch=pointer.epoch,
         keys=catalog.counts().files,
         newest_ms=catalog.newest_stored_ms(),

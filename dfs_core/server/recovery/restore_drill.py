@@ -78,7 +78,7 @@ class DrillWorker:
         result = await self._drill(addresses) if addresses else Drilled()
         if not result.ok and (undialable or not self._vault_cover().restorable):
             names = ", ".join(vault.short for vault in undialable)
-            why = f"the leader cannot dial {names}" if undialable else "the vaults did not have everything yet"
+            why = f"the leader cannot connect to {names}" if undialable else "the vaults did not have everything yet"
             self.stats.detail, self._not_before = f"not tested: {why}", self._clock.now() + RETRY_AFTER_S
             return False
         await self._save(result)

@@ -17,7 +17,7 @@ from typing import Any
 import msgspec
 
 from dfs_core.advice import LIFT, with_advice
-from dfs_core.catalog.apply_context import Applied, RecoveryChanged
+from dfs_core.catalog.apply_context import ApplyResult, RecoveryChanged
 from dfs_core.catalog.query import GenerationRecord, SecretEpochRecord
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.recovery import recovery_authority
@@ -211,7 +211,7 @@ class RecoveryService:
         keyring: Keyring,
         pointers: PointerRegistry,
         writer: FileWriter,
-        facts: NodeInfo,
+        info: NodeInfo,
         introduces: bool,
     ) -> None:
         """Build the components and load the secret epochs from the catalog. Does blocking I/O.
@@ -220,7 +220,7 @@ class RecoveryService:
         StoreError if this node's secrets belong to another cluster.
         """
         self.keyring, self.pointers = keyring, pointers
-        self._context, self._catalog, self._facts, self._writer = context, context.catalog, facts, writer
+        self._context, self._catalog, self._info, self._writer = context, context.catalog, info, writer
         self._members, self._peers = context.members, context.peers
         self._introduces = introduces
         self.rotation = Rotation(context, keyring, self.refresh)
@@ -228,13 +228,13 @@ class RecoveryService:
         self.snapshot_worker = SnapshotWorker(
             context, identity=identity, maker=maker, pointers=pointers, known=self.newest_snapshot_on
         )
-        self.introducer = Introducer(context, keyring, facts.config.bootstrap)
+        self.introducer = Introducer(context, keyring, info.config.bootstrap)
         self._taken_at = -OPERATORS_PAUSE_S  # when an operator last took a snapshot
         self._changed = asyncio.Event()
         self.gc_pause_reason = ""  # why garbage collection is paused; empty if it is not
         self._load()
 
-    def applied(self, results: Sequence[Applied]) -> None:
+    def applied(self, results: Sequence[ApplyResult]) -> None:
         """Schedule a refresh if the applied entries changed the recovery state. Runs in the event loop."""
         if any(isinstance(change, RecoveryChanged) for result in results for change in result.changes):
             self._changed.set()
@@ -262,7 +262,7 @@ class RecoveryService:
         self.keyring.follow(epochs)
         if self.keyring.current != before:
             _log.info("secret epoch %d is now active", self.keyring.current)
-        self._facts.secret_epoch, self._facts.recovery_confirmed = self.keyring.current, self.keyring.confirmed
+        self._info.secret_epoch, self._info.recovery_confirmed = self.keyring.current, self.keyring.confirmed
         epoch, authority = self.keyring.authority
         if authority:
             self.pointers.set_authority(epoch, authority)
@@ -291,14 +291,14 @@ class RecoveryService:
 
         Returns 0 if it has none or is unreachable.
         """
-        if node == self._facts.node:
-            return self._facts.snapshot
-        report = self._facts.reports.get(node)
+        if node == self._info.node:
+            return self._info.snapshot
+        report = self._info.reports.get(node)
         return report.snapshot if report is not None and node in self._peers.alive() else 0
 
     def behind(self) -> list[NodeId]:
         """Return the reachable peers that report an older snapshot pointer or secret epoch than this node has."""
-        alive, reports = self._peers.alive(), self._facts.reports
+        alive, reports = self._peers.alive(), self._info.reports
         return [
             node
             for node in sorted(alive & reports.keys())

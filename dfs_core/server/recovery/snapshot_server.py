@@ -53,14 +53,14 @@ async def serve_snapshot(sheet: RecoverySheet, catalog: Path, chunks: ChunkSourc
     files = FileReader(cluster=sheet.cluster, secrets=lambda: sheet.secrets, chunks=chunks, catalog=reader)
     lookup = Lookup(cluster, files)
     no_members = MemberList(MembersKnown(0, 1, []))
-    facts = KeyDescriber(catalog=reader, chunks=cluster, members=no_members, full_nodes_up=lambda: 0)
+    describer = KeyDescriber(catalog=reader, chunks=cluster, members=no_members, full_nodes_up=lambda: 0)
     dispatcher = Dispatcher(
-        applied=lambda: 0, clock=clock, redirection=lambda: "this is a snapshot of the past and is read-only"
+        applied=lambda: 0, clock=clock, redirection=lambda: "this is a read-only snapshot of an earlier point in time"
     )
-    dispatcher.add(KeyListings(log=cluster, catalog=reader, lookup=lookup, describer=facts))
+    dispatcher.add(KeyListings(log=cluster, catalog=reader, lookup=lookup, describer=describer))
     dispatcher.add(
         DownloadApi(
-            reader=files, lookup=lookup, describer=facts, transfers=transfers, count_bytes=lambda stored, read: None
+            reader=files, lookup=lookup, describer=describer, transfers=transfers, count_bytes=lambda stored, read: None
         )
     )
     listener = ControlListener(dispatcher.handle, passed_files=transfers.passed_files)

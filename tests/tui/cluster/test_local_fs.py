@@ -41,7 +41,7 @@ async def test_files_that_cannot_be_stored_are_omitted_with_a_reason(tmp_path):
     found = await scan.scan([str(folder), str(tmp_path / "missing")])
     reasons = {Path(left.path).name: left.why for left in found.skipped}
     assert set(reasons) == {"pipe", "dangling", "loop", "missing", "local"}
-    assert reasons["local"] == "holds dfs's own data"
+    assert reasons["local"] == "belongs to dfs itself"
     assert "fifo" in reasons["pipe"]
     assert all(str(tmp_path) not in why for why in reasons.values()), "the path stands beside it anyway"
     assert len(found.files) == 2

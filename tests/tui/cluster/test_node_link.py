@@ -139,7 +139,7 @@ async def test_an_abandoned_node_is_dialled_only_on_request(tmp_path, world):
     ("error", "denied"),
     [
         (NotAdmitted("nas:1", "this operator is refused"), True),
-        (ConfigError("/x is not an operator's folder"), True),
+        (ConfigError("/x is not an operator directory"), True),
         (NotAllowed("/s is another user's"), True),
         (PeerUnreachable("nas:1", "Connection refused"), False),
     ],

@@ -232,7 +232,7 @@ async def test_a_joined_node_that_did_not_start_can_be_started_later(supervisor,
 @pytest.mark.parametrize(
     ("error", "text"),
     [
-        (NotEnoughCopies(2, 1, {}), "1 of 2 needed copies"),
+        (NotEnoughCopies(2, 1, {}), "1 of 2 required copies"),
         (PermissionError(13, "Permission denied", "/data/local"), "/data/local: Permission denied"),
     ],
 )

@@ -128,7 +128,7 @@ async def test_changing_the_copies_of_a_folder_shows_the_cost_first():
         await drive.sees("target  2  set here")
         assert [drive.app.transfers.free_space(key)[0] for key in ("photos/new", "new")] == [2, 3]
         await drive.command("copies photos --default")
-        await drive.sees("With 3, files survive the loss of 2")
+        await drive.sees("With 3 copies, files survive the loss")
         await drive.press("c")
         await drive.until(lambda: not drive.cluster.copies_chosen)
 

@@ -124,7 +124,7 @@ async def test_both_folders_are_synced_after_a_preview(world, here):
         await drive.sees("Continue the sync?")
         assert await world.names() == ["mine", "theirs"]
         await drive.press("y")
-        await told(drive, "removed from the cluster 2 files")
+        await told(drive, "removed 2 files from the cluster")
         assert await world.names() == []
 
 

@@ -40,7 +40,7 @@ async def test_an_upload_shows_durable_bytes_and_details_and_continues_after_a_p
 async def test_a_failed_transfer_keeps_its_reason_and_can_be_retried_once(tmp_path, drive):
     await begin(drive, tmp_path)
     (transfer,) = drive.cluster.transfers.values()
-    transfer.fails = "1 of 2 needed copies could be made: n4: no room. Uploaded data is kept"
+    transfer.fails = "1 of 2 required copies could be made: n4: no room. Uploaded data is kept"
     await drive.until(lambda: "✖ failed after" in drive.text)
     await drive.press("enter")
     await drive.sees("Uploaded data is kept")

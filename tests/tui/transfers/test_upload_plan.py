@@ -157,8 +157,8 @@ def test_effects_on_existing_keys_are_counted(existing, conflict, text):
     [
         (-1, ["size    4 files, 400 B x 3 copies = 1.17 KiB"]),
         (1199, ["of 1.17 KiB free", "! this will not fit: free up space or add a node"]),
-        (1200, ["of 1.17 KiB free  ! tight"]),
-        (1333, ["of 1.30 KiB free  ! tight"]),
+        (1200, ["of 1.17 KiB free  ! barely fits"]),
+        (1333, ["of 1.30 KiB free  ! barely fits"]),
         (1334, ["of 1.30 KiB free"]),
     ],
 )

@@ -14,7 +14,7 @@ async def test_a_paste_is_offered_to_the_application_first():
     async with hosted(DropInput) as host:
         host.app.post_message(events.Paste("/pics/a.raw\n/pics/b.raw"))
         await host.pilot.pause()
-        (offered,) = host.said(DropInput.Pasted)
+        (offered,) = host.said(DropInput.TextPasted)
         assert (offered.text, host.app.focused.value) == ("/pics/a.raw\n/pics/b.raw", "")
 
 

@@ -83,7 +83,7 @@ async def test_a_whole_directory_can_be_selected_and_hidden_names_shown():
 
 async def test_an_empty_directory_says_so_and_selects_nothing():
     async with shown(lambda: dialog_of("/data/ann/empty")) as dialog:
-        await dialog.sees("Nothing is here, or it cannot be read")
+        await dialog.sees("This directory is empty or unreadable")
         await dialog.press("s", "space", "enter")
         assert dialog.app.answers == []
     async with shown(lambda: dialog_of("/data/ann/only")) as dialog:

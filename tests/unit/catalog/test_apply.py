@@ -133,7 +133,7 @@ def test_no_entry_of_a_group_with_an_unreadable_one_is_applied(ledger, drafts):
 
 
 def test_an_applied_entry_repeated_with_another_term_halts(ledger):
-    with pytest.raises(CatalogHalted, match="term 1 and comes again with term 2"):
+    with pytest.raises(CatalogHalted, match="term 1, but was received again with term 2"):
         ledger.applier.apply([LogEntry(1, 2, NOOP)])
 
 

@@ -126,7 +126,7 @@ def test_a_level_is_raised_once_and_only_for_the_checked_member_list(ledger, dra
 
 def test_a_release_that_does_not_know_the_level_halts_at_its_entry(ledger, drafts):
     entry = ledger.entry(RaiseLevel(drafts.bytes(), FEATURE_LEVEL + 1, ledger.reader.layout().revision))
-    with pytest.raises(CatalogHalted, match="this dfs knows"):
+    with pytest.raises(CatalogHalted, match="this dfs supports only"):
         ledger.applier.apply([entry])
 
 
@@ -179,11 +179,10 @@ def test_a_setting_has_bounds_that_include_its_default(name):
 def test_a_value_in_the_wrong_unit_is_refused_with_the_right_notation():
     assert refusal("grace_ms", 3) == "", "an entry may have it"
     assert user_refusal("grace_ms", 3) == (
-        "grace_ms is 0 or 1,000 (1 s) to 315,360,000,000 (3,650 d), not 3 milliseconds;"
-        " days are written 3d, seconds 90s"
+        "grace_ms must be 0 or 1,000 (1 s) to 315,360,000,000 (3,650 d), not 3 milliseconds; add a unit, like 3d or 90s"
     )
     assert "repair_bytes_s is 0 or 16,384 (16 KiB) to" in user_refusal("repair_bytes_s", 4)
-    assert "there is no setting 'colour'" in user_refusal("colour", 3)
+    assert "unknown setting 'colour'" in user_refusal("colour", 3)
 
 
 @pytest.fixture

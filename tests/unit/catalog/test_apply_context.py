@@ -5,7 +5,7 @@ import pytest
 from dfs_core.catalog import apply_context
 from dfs_core.catalog.apply_context import (
     KEPT_MS,
-    Applied,
+    ApplyResult,
     ChunksUnreferenced,
     KeyChanged,
     MembersChanged,
@@ -54,7 +54,7 @@ def test_changes_are_reported_for_each_applied_command(ledger, drafts):
 
 def test_an_outcome_names_its_entry_and_command(ledger, drafts):
     tick = drafts.tick()
-    assert ledger.results(tick) == [Applied(2, tick.id, Outcome(revision=2), ())]
+    assert ledger.results(tick) == [ApplyResult(2, tick.id, Outcome(revision=2), ())]
     assert ledger.reader.outcome(tick.id) == Outcome(revision=2)
 
 

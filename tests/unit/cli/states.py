@@ -78,7 +78,7 @@ async def trouble(world):
     return answers | {
         control.GetStatus: replace(
             status, health="DEGRADED", reasons=["attic is down"], peers=[here, gone, friend], recovery_confirmed=False,
-            durability="relaxed", damaged=2, gaps=["friend does not hear attic"], repair=repair,
+            durability="relaxed", damaged=2, gaps=["friend receives nothing from attic"], repair=repair,
         ),
         control.ListPeers: control.PeersListed([here, gone, friend]),
         admin.GetHealth: admin.HealthFound(report, "DEGRADED", ["45 chunks have 2 of 3 copies"], 4.0),
@@ -88,7 +88,7 @@ async def trouble(world):
         admin.StartScrub: admin.ScrubStatus(5, 10, 1, 0, 60.0, 30 * DAY_S, True, True, 0, 9, 2),
         admin.StartRepair: admin.RepairStarted([HOME, FRIEND], [ATTIC], [resync]),
         admin.VerifyKey: admin.KeyVerified("photos/a.jpg", 1, 4, 5, 1, 2, 4, 1),
-        control.CollectNow: control.CollectReported(2, 2048, pending, "a majority was forced"),
+        control.CollectNow: control.CollectReported(2, 2048, pending, "deletions are paused after a forced recovery"),
         admin.PreviewLayout: replace(answers[admin.PreviewLayout], copies_after=2, at_risk_chunks=0, **refused),
         admin.GetSnapshots: admin.SnapshotsListed([admin.SnapshotEntry(1, 9, 1, 69_632, 3600.0, 2)], 3, True),
         admin.RotateSecret: admin.SecretRotated(2, [HOME, FRIEND], [ATTIC]),

@@ -97,7 +97,7 @@ def test_a_refused_job_is_retried_with_backoff_and_reported(started, monkeypatch
 
     def run(words, **_):
         tried_s.append(now_s)
-        return queue.subprocess.CompletedProcess(words, 6, b"", b"dfs-core: 2 of 3 needed copies could be made")
+        return queue.subprocess.CompletedProcess(words, 6, b"", b"dfs-core: 2 of 3 required copies could be made")
 
     def sleep(pause_s: float) -> None:
         nonlocal now_s
@@ -119,7 +119,7 @@ def test_a_refused_job_is_retried_with_backoff_and_reported(started, monkeypatch
     drop = f"'dfs-core queue remove {job['id']}'"
     assert main(["queue"]) == 0
     said = capsys.readouterr().err
-    assert "2 of 3 needed copies" in said and drop in said
+    assert "2 of 3 required copies" in said and drop in said
     assert main(["doctor", "--json"]) == 1, "no node runs"
     (found,) = [each for each in map(json.loads, capsys.readouterr().out.splitlines()) if each["check"] == "queue"]
     assert "store tea.txt --min-copies 3" in found["text"] and "2 of 3" in found["text"] and drop in found["advice"]

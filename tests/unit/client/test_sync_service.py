@@ -193,7 +193,7 @@ async def test_a_folder_is_not_reported_in_sync_while_changes_are_debounced(mach
     async with machine.running(is_same):
         (folder / "a").write_text("a")
         state = await machine.until(lambda state: state.state == "working")
-        assert (state.pending_files, summary(state)) == (0, "is being compared")
+        assert (state.pending_files, summary(state)) == (0, "comparing")
 
 
 async def test_a_download_only_folder_waits_for_files_and_can_be_recreated(machine, world, folder):

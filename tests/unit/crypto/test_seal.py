@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from dfs_core.crypto import seal as seal_module
 from dfs_core.crypto.seal import (
     PART_OVERHEAD_BYTES,
-    Sealed,
+    SealedChunk,
     content_token,
     content_tokens,
     open_chunk,
@@ -67,7 +67,7 @@ def test_a_chunk_is_sealed_as_the_format_says():
     convergence = blake3(b"1" * 32, derive_key_context="dfs v1 convergence secret from cluster secret").digest()
     secret = blake3(header + padded, key=convergence).digest()
     data = AESGCM(secret).encrypt(bytes(12), padded, header)
-    assert sealed_chunk() == Sealed(Address(blake3(data).digest()), secret, data)
+    assert sealed_chunk() == SealedChunk(Address(blake3(data).digest()), secret, data)
 
 
 def test_equal_chunks_seal_equally_inside_one_cluster_and_epoch_and_nowhere_else():

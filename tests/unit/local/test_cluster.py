@@ -219,7 +219,7 @@ async def test_an_invitation_of_this_cluster_is_used_and_that_of_another_one_ref
         return Invitation(("127.0.0.1:1",), NodeId(bytes.fromhex(inviter)), "full", b"s" * 16).to_line()
 
     await cluster.up(1)
-    with pytest.raises(InvalidInput, match="another cluster; use 'dfs-core join LINE --start'"):
+    with pytest.raises(InvalidInput, match="another cluster; use 'dfs-core join INVITATION --start'"):
         await cluster.add(wish=NodeWish(invitation=line("cd" * 32)))
     await cluster.add(wish=NodeWish(invitation=line(stand_ins.node_id)))
     assert stand_ins.commands[-1][2] == line(stand_ins.node_id)

@@ -15,9 +15,9 @@ SOUND = frozenset({"rw", "relatime"})
     [
         *((kind, SOUND, "") for kind in ("ext4", "btrfs")),
         *((kind, SOUND, "another machine") for kind in ("nfs4", "fuse.sshfs", "fuse.gvfsd-fuse", "lustre")),
-        ("fuseblk", SOUND, "no permissions"),  # NTFS on older systems
+        ("fuseblk", SOUND, "no file permissions"),  # NTFS on older systems
         ("tmpfs", SOUND, "in memory"),
-        ("vfat", SOUND, "no permissions"),
+        ("vfat", SOUND, "no file permissions"),
         ("overlay", SOUND, "container"),
         ("ext4", SOUND | {"nobarrier"}, "power cut"),
     ],

@@ -143,14 +143,11 @@ def test_given_options_are_kept_and_the_directory_is_named_after_the_node(tmp_pa
 @pytest.mark.parametrize(
     ("wish", "problem"),
     [
-        *(
-            ({"name": name}, "begins with a letter")
-            for name in ("a b", ".tea", "a/b", "../up", "x" * 25, "tea\n", "té")
-        ),
-        ({"name": "N1"}, "a node N1 exists already; choose another name"),
+        *(({"name": name}, "begin with a letter") for name in ("a b", ".tea", "a/b", "../up", "x" * 25, "tea\n", "té")),
+        ({"name": "N1"}, "a node named N1 already exists; choose another name"),
         ({"name": "lock"}, "used by a file"),
         ({"name": "cluster.json"}, ""),
-        ({"port": 80}, "a port is between 1024 and 65535"),
+        ({"port": 80}, "a port must be between 1024 and 65535"),
         ({"port": 65_536}, ""),
         ({"capacity": 500}, "8 MiB"),
         ({"capacity": 2**61}, "any disk"),

@@ -129,7 +129,7 @@ def test_operators_and_removed_members_do_not_count_as_absent():
 def test_a_node_without_an_inventory_or_behind_the_log_is_named():
     state, reasons = judged(counting=NODES[:3])
     assert state == DEGRADED
-    assert f"have not reported their chunks yet: {NAMES[3]}" in reasons
+    assert f"no chunk report yet from {NAMES[3]}" in reasons
     state, (reason,) = cluster_health(WELL, LAYOUT, NODES, NODES, behind=NODES[3:])
     assert state == DEGRADED
     assert f"not catching up with the cluster's log: {NAMES[3]}" in reason

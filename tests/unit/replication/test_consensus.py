@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from dfs_core.catalog.apply_context import Applied
+from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.clock import SystemClock
 from dfs_core.encoding.commands import Commit, Outcome, Remove, SetMember, decode_command, encode_command
 from dfs_core.encoding.peer_messages import Propose, Proposed
@@ -252,7 +252,7 @@ class World:
 
     def apply(self, *numbers):
         """The log has decided these."""
-        self.proposals.applied([Applied(1, command(number).id, Outcome(version=number)) for number in numbers])
+        self.proposals.applied([ApplyResult(1, command(number).id, Outcome(version=number)) for number in numbers])
 
 
 @pytest.fixture
@@ -453,7 +453,7 @@ class Line(World):
         self.commit_index += 1
         if not answer.done():
             answer.set_result(Proposed(1, self.commit_index))
-        self.proposals.applied([Applied(self.commit_index, each, Outcome(version=1)) for each in ids])
+        self.proposals.applied([ApplyResult(self.commit_index, each, Outcome(version=1)) for each in ids])
 
 
 def in_virtual_time(work):

@@ -98,7 +98,7 @@ class Cluster:
                 events=Heard(),
                 clock=clock,
             ),
-            facts=facts,
+            info=facts,
             state=SimpleNamespace(get=kept.get, put=kept.__setitem__),
             health=lambda: HealthFound(HealthReport(), self.state, ["why"], 0.0),
             out_s=lambda: 600.0,

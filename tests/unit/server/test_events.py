@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from dfs_core.catalog import apply_context
-from dfs_core.catalog.apply_context import Applied
+from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.encoding.commands import Outcome
 from dfs_core.encoding.control_messages import EventRecorded, EventsDropped, KeyChanged, PeerConnected
 from dfs_core.limits import EVENTS_PENDING_MAX
@@ -95,7 +95,9 @@ async def test_versions_are_read_for_watchers_only(world, monkeypatch):
 
 async def test_changes_beyond_a_limit_are_counted(world):
     watcher, changes = world.node.events.subscribe(), range(1, EVENTS_PENDING_MAX + 4)
-    news = [Applied(0, b"", Outcome(), (apply_context.KeyChanged("no such key", number, False),)) for number in changes]
+    news = [
+        ApplyResult(0, b"", Outcome(), (apply_context.KeyChanged("no such key", number, False),)) for number in changes
+    ]
     world.node.full.apply_listener.applied(news)
     while not isinstance(event := await watcher.next(), EventsDropped):  # workers report, too
         pass

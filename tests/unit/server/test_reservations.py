@@ -99,7 +99,7 @@ async def test_an_upload_that_does_not_fit_first_names_the_nodes_to_start(own_wo
     await until(lambda: vault.node_id in own_world.node.full.context.peers.alive())
     await own_world.end(vault)
     later = patch.object(Mesh, "returning", return_value=frozenset())  # as after some seconds
-    with later, pytest.raises(NotEnoughCopies, match="1 of 2 needed copies"):
+    with later, pytest.raises(NotEnoughCopies, match="1 of 2 required copies"):
         await own_world.client.store("film", os.urandom(9 * MIB))
     await fill(own_world)
     context = own_world.node.full.context

@@ -339,7 +339,7 @@ async def test_the_leader_tests_the_vaults_by_itself_and_every_node_shows_the_re
         patch.setattr(restore_drill, "RETRY_AFTER_S", 0.0)
         patch.setattr(cluster.full.context.peers, "reach", AsyncMock(return_value=DialResult(failure="no answer")))
         assert not await worker.step()
-    assert (worker.last, f"cannot dial {cluster.vault.node_id.short}" in worker.stats.detail) == (Drilled(), True)
+    assert (worker.last, f"cannot connect to {cluster.vault.node_id.short}" in worker.stats.detail) == (Drilled(), True)
     assert await worker.step()
     assert (worker.last.ok, worker.last.files, worker.last.read) == (True, 1, 1), worker.last
     assert not await worker.step(), "the next one is due in a week"

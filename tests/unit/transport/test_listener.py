@@ -95,9 +95,9 @@ async def test_a_removed_node_is_refused_even_if_tls_accepts_it(caplog):
 
 async def test_the_dialler_sends_nothing_to_a_node_with_another_key():
     async with listening() as node:
-        with pytest.raises(PeerUnreachable, match="another node answers"):
+        with pytest.raises(PeerUnreachable, match="a different node responds"):
             await dial(node, expected=CAT.node_id)
-        with pytest.raises(PeerUnreachable, match="another node answers"):
+        with pytest.raises(PeerUnreachable, match="a different node responds"):
             await dial(node, expected=EVE.node_id, context=joiner_context(), purpose="join", node=b"", cluster=b"")
         assert node.answers.started == []
         assert node.links.empty()
@@ -107,7 +107,7 @@ async def test_the_dialler_refuses_a_node_that_is_not_listed():
     async with listening() as node:
         with pytest.raises(PeerUnreachable, match="not in this node's member list"):
             await dial(node, context=client_context(BEN, [BEN.certificate]))
-        with pytest.raises(PeerUnreachable, match="another node answers"):
+        with pytest.raises(PeerUnreachable, match="a different node responds"):
             await dial(node, expected=None, role=lambda found: None)
 
 

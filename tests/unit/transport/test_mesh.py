@@ -240,7 +240,7 @@ async def test_a_suggested_address_is_used_only_if_the_key_matches():
         ann.mesh.set_addresses(ben.id, ["127.0.0.1:1"])
         cat.mesh.set_members([ann.member(), cat.member()])
         ann.mesh.suggest(ben.id, [cat.address])
-        await until(lambda: "another node answers there" in ann.mesh.why_down(ben.id))
+        await until(lambda: "a different node responds at that address" in ann.mesh.why_down(ben.id))
         ben.mesh.set_members([ann.member(), ben.member()])
         ben.mesh.set_addresses(ann.id, ["127.0.0.1:1"])  # only the suggestion can bring them together
         ann.mesh.suggest(ben.id, [ben.address])

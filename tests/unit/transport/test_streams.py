@@ -7,11 +7,11 @@ import pytest
 from dfs_core.encoding.frame import Kind, MessageFlag, encode_frame
 from dfs_core.errors import LocalProtocolError, RemoteProtocolError
 from dfs_core.transport.protocol import OpenExchange, Outbox
-from dfs_core.transport.streams import Incoming, Outgoing
+from dfs_core.transport.streams import ReceiveStream, SendStream
 from tests.support.frames import FrameDecoder
 
 
-def land(incoming: Incoming, payload: bytes, *, last: bool = False, step: int = 10**9) -> bool:
+def land(incoming: ReceiveStream, payload: bytes, *, last: bool = False, step: int = 10**9) -> bool:
     """One DATA frame arrives. Whether a reader was told."""
     incoming.begin_frame(len(payload), last=last)
     told = False
@@ -25,7 +25,7 @@ def land(incoming: Incoming, payload: bytes, *, last: bool = False, step: int = 
 
 
 def test_a_part_of_a_frame_can_be_read():
-    incoming = Incoming(1000)
+    incoming = ReceiveStream(1000)
     incoming.begin_frame(10, last=False)
     assert not incoming.readable
     incoming.receive_buffer(10)[:4] = b"abcd"
@@ -35,21 +35,21 @@ def test_a_part_of_a_frame_can_be_read():
 
 
 def test_the_end_of_a_stream_needs_no_credit():
-    outgoing = Outgoing(credit=0)
+    outgoing = SendStream(credit=0)
     outgoing.queue(memoryview(b""), last=True)
     assert outgoing.ready
     assert outgoing.next_frame(100) == (memoryview(b""), True)
 
 
 def test_a_buffer_must_be_sent_before_the_next_is_accepted():
-    outgoing = Outgoing(credit=5)
+    outgoing = SendStream(credit=5)
     outgoing.queue(memoryview(b"123456"), last=False)
     with pytest.raises(LocalProtocolError):
         outgoing.queue(memoryview(b"7"), last=False)
 
 
 def test_dropping_a_stream_releases_the_senders_buffer():
-    outgoing = Outgoing(credit=5)
+    outgoing = SendStream(credit=5)
     memory = bytearray(b"123")
     outgoing.queue(memoryview(memory), last=False)
     outgoing.drop()
@@ -61,7 +61,7 @@ def test_dropping_a_stream_releases_the_senders_buffer():
 def test_reads_of_any_sizes_return_the_same_bytes(seed):
     rng = random.Random(seed)
     content = rng.randbytes(5000)
-    incoming, read, sent = Incoming(100_000), bytearray(), 0
+    incoming, read, sent = ReceiveStream(100_000), bytearray(), 0
     target: bytearray | None = None
     while len(read) < len(content):
         if sent < len(content) and rng.random() < 0.5:
@@ -82,7 +82,7 @@ def test_reads_of_any_sizes_return_the_same_bytes(seed):
 
 
 def test_a_buffer_offered_within_a_frame_receives_its_rest_directly():
-    incoming = Incoming(1000)
+    incoming = ReceiveStream(1000)
     incoming.begin_frame(8, last=False)
     incoming.receive_buffer(8)[:3] = b"abc"
     incoming.received(3)
@@ -94,7 +94,7 @@ def test_a_buffer_offered_within_a_frame_receives_its_rest_directly():
 
 
 def test_a_withdrawn_buffer_is_not_written():
-    incoming = Incoming(1000)
+    incoming = ReceiveStream(1000)
     target = bytearray(6)
     incoming.offer(memoryview(target))
     land(incoming, b"ab")
@@ -105,14 +105,14 @@ def test_a_withdrawn_buffer_is_not_written():
 
 
 def test_a_second_reader_is_refused():
-    incoming = Incoming(1000)
+    incoming = ReceiveStream(1000)
     incoming.offer(memoryview(bytearray(1)))
     with pytest.raises(LocalProtocolError):
         incoming.offer(memoryview(bytearray(1)))
 
 
 def test_credit_is_used_by_arrival_and_returned_by_reading():
-    incoming = Incoming(100)
+    incoming = ReceiveStream(100)
     land(incoming, bytes(90))
     with pytest.raises(RemoteProtocolError, match="credit for 10"):
         incoming.begin_frame(11, last=False)
@@ -128,7 +128,7 @@ def test_credit_is_used_by_arrival_and_returned_by_reading():
 
 def waiting(data: bytes) -> tuple[Outbox, OpenExchange]:
     """An outbox with one stream."""
-    outbox, exchange = Outbox(), OpenExchange(1, ours=True, incoming=Incoming(1), outgoing=Outgoing(10**6))
+    outbox, exchange = Outbox(), OpenExchange(1, ours=True, incoming=ReceiveStream(1), outgoing=SendStream(10**6))
     exchange.outgoing.queue(memoryview(data), last=True)
     outbox.add_stream(exchange)
     return outbox, exchange

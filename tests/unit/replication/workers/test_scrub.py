@@ -182,7 +182,7 @@ async def test_a_scrub_that_is_far_too_late_raises_an_alarm_unless_the_node_was_
     assert bench.scrub.alarm() == []
     bench.clock.advance(2)  # the worker may be paused
     (alarm,) = bench.scrub.alarm()
-    assert "late" in alarm
+    assert "overdue" in alarm
     assert (await bench.scrub.status()).late
     await bench.work()
     assert bench.scrub.alarm() == [], "the next tour has its own time"
