@@ -1,4 +1,4 @@
-"""Bring the tables of docs/protocol.md up to date: `python docs/make_protocol.py`. A test says when it is due.
+"""Generate the tables in docs/protocol.md: `python docs/make_protocol.py`. A test fails if they are out of date.
 
 The tables of messages and of structures come from the message classes. All other text is written in the document.
 """
@@ -25,7 +25,7 @@ from dfs_core.encoding.messages import ALL_MESSAGES, RAFT_MESSAGES, declared_in,
 PLACE = Path(__file__).with_name("protocol.md")
 BEGIN, END = "<!-- Made by docs/make_protocol.py from the message classes. -->\n", "<!-- End of the made part. -->\n"
 SECTIONS: dict[str, tuple[type[msgspec.Struct], ...]] = {
-    "Answers to any request": (Done, Failed),
+    "Responses to any request": (Done, Failed),
     "Between nodes": declared_in(peer_messages),
     "Between nodes: Raft": RAFT_MESSAGES,
     "From clients": (*declared_in(control_messages), *declared_in(lookup_messages)),
@@ -37,19 +37,19 @@ ROLES = ("full", "vault", "operator", "local", "joiner", "recovery")
 
 
 def structures() -> list[type[msgspec.Struct]]:
-    """The structures that messages contain, by name."""
+    """Return the structures that messages contain, sorted by name."""
     found: set[type[msgspec.Struct]] = set()
 
-    def look(kind: object) -> None:
+    def visit(kind: object) -> None:
         if isinstance(kind, type) and issubclass(kind, msgspec.Struct) and kind not in found:
             found.add(kind)
             for field in msgspec.structs.fields(kind):
-                look(field.type)
+                visit(field.type)
         for argument in typing.get_args(kind):
-            look(argument)
+            visit(argument)
 
     for message in ALL_MESSAGES:
-        look(message)
+        visit(message)
     return sorted((kind for kind in found if kind.__struct_config__.tag is None), key=lambda kind: kind.__name__)
 
 
@@ -58,18 +58,18 @@ def fields_of(kind: type[msgspec.Struct]) -> str:
 
 
 def row_of(kind: type[msgspec.Struct]) -> str:
-    """The table row of a message."""
+    """Return the table row of a message."""
     reply: type[msgspec.Struct] | None = getattr(kind, "reply", None)
-    answer = f"`{tag_of(reply)}`" if reply else "–"
+    response = f"`{tag_of(reply)}`" if reply else "–"
     senders = ", ".join(role for role in ROLES if role in senders_of(kind)) or "–"
-    return f"| `{tag_of(kind)}` | {fields_of(kind)} | {answer} | {senders} |\n"
+    return f"| `{tag_of(kind)}` | {fields_of(kind)} | {response} | {senders} |\n"
 
 
 def tables() -> str:
-    """The part of the document that is made."""
+    """Return the generated part of the document."""
     text = ""
     for heading, kinds in SECTIONS.items():
-        text += f"\n### {heading}\n\n| Tag | Fields, in order | Answered by | Sent by |\n|---|---|---|---|\n"
+        text += f"\n### {heading}\n\n| Tag | Fields, in order | Response | Sent by |\n|---|---|---|---|\n"
         text += "".join(map(row_of, kinds))
     text += "\n### Structures in messages\n\n| Structure | Fields, in order |\n|---|---|\n"
     text += "".join(f"| {kind.__name__} | {fields_of(kind)} |\n" for kind in structures())
@@ -77,7 +77,7 @@ def tables() -> str:
 
 
 def document() -> str:
-    """The whole of docs/protocol.md."""
+    """Return the text of docs/protocol.md."""
     written = PLACE.read_text(encoding="utf-8")
     return re.sub(f"(?<={re.escape(BEGIN)}).*(?={re.escape(END)})", lambda _: tables(), written, flags=re.DOTALL)
 
