@@ -181,7 +181,7 @@ def test_a_value_in_the_wrong_unit_is_refused_with_the_right_notation():
     assert user_refusal("grace_ms", 3) == (
         "grace_ms must be 0 or 1,000 (1 s) to 315,360,000,000 (3,650 d), not 3 milliseconds; add a unit, like 3d or 90s"
     )
-    assert "repair_bytes_s is 0 or 16,384 (16 KiB) to" in user_refusal("repair_bytes_s", 4)
+    assert "repair_bytes_s must be 0 or 16,384 (16 KiB) to" in user_refusal("repair_bytes_s", 4)
     assert "unknown setting 'colour'" in user_refusal("colour", 3)
 
 
