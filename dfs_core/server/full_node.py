@@ -1,4 +1,4 @@
-"""Builds the parts that a full node has and a vault lacks: file and key handlers, membership, audit, GC and recovery.
+"""Builds the parts that a full node has and a vault lacks: file access, membership, audit, GC and recovery.
 
 All of them depend on the node's `LogReplica`. Each part receives what it needs through its constructor, from local
 variables, so the linter and the type checker reject a part that is used before it is built.
@@ -6,7 +6,7 @@ variables, so the linter and the type checker reject a part that is used before 
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
@@ -21,7 +21,7 @@ from dfs_core.limits import CHUNK_BYTES_DEFAULT
 from dfs_core.model.health import LatestSnapshot
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.files.reader import FileReader
-from dfs_core.replication.files.version_operations import FileCopier, FileRepairer, KeyRemover
+from dfs_core.replication.files.version_operations import FileCopier
 from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.admission import Admission
 from dfs_core.replication.log.consensus import Consensus
@@ -33,14 +33,12 @@ from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.replication.workers.feature_level import FeatureLevelWorker
 from dfs_core.replication.workers.gc import ExpiryWorker
 from dfs_core.replication.workers.mark_out import MarkOutWorker
+from dfs_core.replication.workers.worker import Worker
 from dfs_core.server.api.bucket_guard import BucketGuard
-from dfs_core.server.api.copies import FolderCopiesApi
-from dfs_core.server.api.files import FilesApi, Transfers
-from dfs_core.server.api.keys import KeyDescriber, KeysApi, Lookup
-from dfs_core.server.api.object_lock import ObjectLockApi
+from dfs_core.server.api.files import Transfers
+from dfs_core.server.api.keys import KeyDescriber, Lookup
 from dfs_core.server.api.reservations import SpaceReservations
-from dfs_core.server.api.s3 import AccessApi, S3Api
-from dfs_core.server.api.settings import SettingsApi, SharedSettings
+from dfs_core.server.api.settings import SharedSettings
 from dfs_core.server.environment import Environment
 from dfs_core.server.local_state import LocalState
 from dfs_core.server.log_replica import LogReplica
@@ -50,11 +48,8 @@ from dfs_core.server.maintenance.audit import AuditService
 from dfs_core.server.maintenance.catalog_check import CatalogComparison, own_digests
 from dfs_core.server.maintenance.chunk_service import ChunkService
 from dfs_core.server.maintenance.gc import GcService
-from dfs_core.server.maintenance.reclaim import ReclaimApi
-from dfs_core.server.maintenance.repair import VersionRepairApi
 from dfs_core.server.members.apply_listener import ApplyListener
-from dfs_core.server.members.layout import LayoutApi
-from dfs_core.server.members.membership import ClusterApi, RemovalCheck, current_addresses
+from dfs_core.server.members.membership import RemovalCheck, current_addresses
 from dfs_core.server.members.return_grace import ReturnGrace
 from dfs_core.server.recovery.restore_drill import DrillWorker
 from dfs_core.server.recovery.service import RecoveryService
@@ -69,6 +64,7 @@ class FullParts:
     reader: FileReader
     copier: FileCopier
     lookup: Lookup
+    describer: KeyDescriber
     levels: FeatureLevels
     bucket_guard: BucketGuard
     aborted_uploads: AbortedUploads
@@ -83,7 +79,6 @@ class FullParts:
     catalog_check: CatalogComparison
     drill: DrillWorker | None  # None in a simulation
     alerts: Alerts | None  # None in a simulation
-    handlers: Sequence[object]  # for `Dispatcher.add`
 
     @property
     def context(self) -> FullContext:
@@ -161,11 +156,8 @@ def build_full_parts(
     directory belong to another cluster.
     """
     context, keyring, info, chunks = replica.context, replica.keyring, local.info, chunk_service.chunks
-    settings, levels, health = (
-        _Settings(chunk_service.agreed),
-        FeatureLevels(context),
-        chunk_service.health_board.current,
-    )
+    settings, levels = _Settings(chunk_service.agreed), FeatureLevels(context)
+    health = chunk_service.health_board.current
     is_real = environment.network is None  # a simulated node has no TLS, sends no alerts and restores nothing
 
     aborted_uploads = AbortedUploads(context, chunks, send_report)
@@ -216,10 +208,8 @@ def build_full_parts(
             vault_cover=lambda: health().report.vaults,
         )
         alerts = Alerts(context, info=info, state=local.state, health=health, out_s=lambda: settings.out_s)
-    returns, level_worker = (
-        ReturnGrace(context, local.state, kept_s=environment.spared_s),
-        FeatureLevelWorker(context, levels),
-    )
+    returns = ReturnGrace(context, local.state, kept_s=environment.spared_s)
+    level_worker = FeatureLevelWorker(context, levels)
     audit = AuditService(
         context,
         chunk_service=chunk_service,
@@ -236,99 +226,33 @@ def build_full_parts(
         forbidden=lambda: recovery.gc_pause_reason,
     )
     expiry = ExpiryWorker(context, reader, lambda: recovery.gc_pause_reason)
-    for worker in (
-        audit.audit,
-        expiry,
-        MarkOutWorker(context),
-        level_worker,
-        gc.worker,
-        recovery.snapshot_worker,
-        drill,
-    ):
-        if worker is not None:
-            chunk_service.worker_pool.add(worker)
+    workers: list[Worker] = [audit.audit, expiry, MarkOutWorker(context), level_worker, gc.worker]
+    for worker in (*workers, recovery.snapshot_worker, *([drill] if drill else [])):
+        chunk_service.worker_pool.add(worker)
     chunk_service.on_hurry(audit.audit.recheck_all)
 
-    admission = Admission(
-        context,
-        identity=local.identity,
-        secrets=lambda: keyring.secrets,
-        issued=local.invitations,
-        addresses=partial(current_addresses, info),
-        reload=apply_listener.reload,
-        levels=levels,
-    )
-    removal = RemovalCheck(context, info.names, audit.only_on)
-    copier = FileCopier(reader=reader, writer=writer)
-    object_lock = ObjectLockApi(context, reader=reader, writer=writer, levels=levels)
-    handlers = [
-        FilesApi(
-            context,
-            writer=writer,
-            reader=reader,
-            lookup=lookup,
-            describer=describer,
-            transfers=transfers,
-            count_bytes=info.count_bytes,
-            levels=levels,
-            reservations=reservations,
-            object_lock=object_lock,
-        ),
-        KeysApi(
-            context,
-            lookup=lookup,
-            copier=copier,
-            remover=KeyRemover(context, writer),
-            describer=describer,
-            lock_new=object_lock.lock_new,
-        ),
-        S3Api(
-            context,
-            lookup=lookup,
-            copier=copier,
-            writer=writer,
-            transfers=transfers,
-            levels=levels,
-            object_lock=object_lock,
-        ),
-        AccessApi(context, writer=writer, secrets=lambda: keyring.secrets, levels=levels),
-        VersionRepairApi(
-            context,
-            lookup=lookup,
-            describer=describer,
-            verifier=chunk_service.verifier,
-            repairer=FileRepairer(context, reader, writer),
-        ),
-        SettingsApi(context, writer, apply_listener.reload),
-        ClusterApi(context, admission=admission, removal=removal, levels=levels),
-        LayoutApi(context, info, audit.audit.held_by, levels),
-        ReclaimApi(
-            context,
-            reader=reader,
-            levels=levels,
-            aborted_uploads=aborted_uploads,
-            return_grace=returns,
-            surplus=lambda: health().report.surplus_copies,
-            forbidden=lambda: recovery.gc_pause_reason,
-            in_background=writer.finish_in_background,
-        ),
-        FolderCopiesApi(context, levels),
-        *(reservations, aborted_uploads, gc, recovery, audit, replica),
-        *([alerts] if alerts else []),
-    ]
     return FullParts(
         replica=replica,
         writer=writer,
         reader=reader,
-        copier=copier,
+        copier=FileCopier(reader=reader, writer=writer),
         lookup=lookup,
+        describer=describer,
         levels=levels,
         bucket_guard=BucketGuard(context.consensus, context.catalog, lookup),
         aborted_uploads=aborted_uploads,
         reservations=reservations,
         apply_listener=apply_listener,
-        admission=admission,
-        removal=removal,
+        admission=Admission(
+            context,
+            identity=local.identity,
+            secrets=lambda: keyring.secrets,
+            issued=local.invitations,
+            addresses=partial(current_addresses, info),
+            reload=apply_listener.reload,
+            levels=levels,
+        ),
+        removal=RemovalCheck(context, info.names, audit.only_on),
         returns=returns,
         audit=audit,
         gc=gc,
@@ -336,7 +260,6 @@ def build_full_parts(
         catalog_check=CatalogComparison(context, replica.catalog_path, replica.applier),
         drill=drill,
         alerts=alerts,
-        handlers=handlers,
     )
 
 

@@ -1,8 +1,9 @@
 """`Node`: the life cycle of one node. It starts the node's parts, runs their tasks, and stops them.
 
-A start has three stages: `local_state.py` opens the data directory, `node_parts.py` builds the parts, and then the node
-listens and connects. All tasks run in one task group, so the whole node ends if one part fails. Stopping transfers the
-leadership and closes all connections cleanly, but nothing on disk depends on that: a killed node loses no data either.
+A start has four stages: `local_state.py` opens the data directory, `node_parts.py` builds the parts,
+`request_handlers.py` registers the handlers, and then the node listens and connects. All tasks run in one task group,
+so the whole node ends if one part fails. Stopping transfers the leadership and closes all connections cleanly, but
+nothing on disk depends on that: a killed node loses no data either.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from dfs_core.replication.files.writer import BytesSource, UploadRequest
 from dfs_core.replication.log.context import NodeContext
 from dfs_core.replication.log.witness import Witness
 from dfs_core.replication.snapshot_pointers import PointerRegistry
+from dfs_core.server.api.dispatch import Dispatcher
 from dfs_core.server.config import (
     NodeConfig,
 )
@@ -37,8 +39,10 @@ from dfs_core.server.members.addresses import LanDiscovery, uses_mdns
 from dfs_core.server.members.port_mapping import PortMapping, check_mapping, find_router
 from dfs_core.server.node_parts import NodeParts, build_node_parts
 from dfs_core.server.peer_api import PeerApi
+from dfs_core.server.request_handlers import build_dispatcher
 from dfs_core.transport.control_socket import control_socket_path
 from dfs_core.transport.listener import ControlListener
+from dfs_core.util.forward import Forward
 
 MODE_DEFAULT = 0o644  # the permissions of a file that is stored from memory
 
@@ -68,13 +72,17 @@ class Node:
             if self._config.map_port == "on":
                 check_mapping(host)
             local = await open_local_state(self._config, self._environment, self._stack)
-            self._started = await build_node_parts(local, self._environment, self._stack, self._forwarded)
-            await self._go_online(self._started, host, port)
+            dispatcher: Forward[Dispatcher] = Forward("the dispatcher")
+            parts = self._started = await build_node_parts(
+                local, self._environment, self._stack, forwarded=self._forwarded, dispatcher=dispatcher
+            )
+            dispatcher.set(await build_dispatcher(parts, self._forwarded))
+            await self._go_online(parts, dispatcher.get(), host, port)
         except BaseException:
             await self.stop()
             raise
 
-    async def _go_online(self, parts: NodeParts, host: str, port: int) -> None:
+    async def _go_online(self, parts: NodeParts, dispatcher: Dispatcher, host: str, port: int) -> None:
         """Connect to the members, and listen for peers and for local clients."""
         mesh, info = parts.context.peers, parts.local.info
         parts.context.members.listen(parts.peer_events.members_changed)
@@ -87,7 +95,7 @@ class Node:
         if self._environment.local_clients:
             path = await asyncio.to_thread(control_socket_path, parts.local.data_dir.path)
             info.control = str(path)
-            handler = self._environment.local_requests(parts.dispatcher.handle)
+            handler = self._environment.local_requests(dispatcher.handle)
             control = ControlListener(handler, passed_files=parts.transfers.passed_files)
             await control.listen(path)
             self._stack.push_async_callback(control.close)

@@ -1,6 +1,6 @@
 """The second stage of starting a node: build its parts from the open data directory and connect them to each other.
 
-    mesh → log replica (full nodes) → chunk service → full parts, or witness role → status, heartbeat → request handlers
+    mesh → log replica (full nodes) → chunk service → full parts, or witness role → status, heartbeat
 
 Each part receives what it needs through its constructor, from local variables. Two dependencies are cycles, and only
 these use a `Forward` reference: the mesh calls back into nearly all parts, and the cleanup of failed uploads sends
@@ -26,23 +26,19 @@ from dfs_core.replication.log.context import NodeContext
 from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.server.api.dispatch import Dispatcher
 from dfs_core.server.api.files import Transfers
-from dfs_core.server.api.node_names import NamesApi
-from dfs_core.server.api.status import LinksApi, StatusApi, StatusSource, redirect_to_full_node
+from dfs_core.server.api.status import LinksApi, StatusSource
 from dfs_core.server.db_repair import CatalogMissing, CatalogRenewal
 from dfs_core.server.environment import Environment
 from dfs_core.server.full_node import FullParts, build_full_parts
 from dfs_core.server.local_state import LocalState
 from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.maintenance.chunk_service import ChunkService
-from dfs_core.server.maintenance.vault_hold import HoldApi, VaultHold
+from dfs_core.server.maintenance.vault_hold import VaultHold
 from dfs_core.server.members.addresses import AddressAnnouncer, AddressBook
-from dfs_core.server.members.connectivity import ConnectivityApi
 from dfs_core.server.members.heartbeat import Heartbeat, PeerRecords
-from dfs_core.server.members.operators import Operators
 from dfs_core.server.members.rollback_check import RollbackCheck
 from dfs_core.server.peer_api import PeerApi
 from dfs_core.server.peer_events import PeerEvents
-from dfs_core.server.recovery.service import PointersApi
 from dfs_core.server.witness_role import WitnessRole
 from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_core.transport.listener import TlsNetwork
@@ -66,7 +62,7 @@ class NodeParts:
     heartbeat: Heartbeat
     peer_events: PeerEvents
     peer_api: PeerApi
-    dispatcher: Dispatcher
+    links: LinksApi
     # Exactly one of these three is set.
     full: FullParts | None
     renewal: CatalogRenewal | None  # on a full node that waits for a catalog; until then it acts like a vault
@@ -74,11 +70,17 @@ class NodeParts:
 
 
 async def build_node_parts(
-    local: LocalState, environment: Environment, stack: AsyncExitStack, forwarded: Callable[[], tuple[str, ...]]
+    local: LocalState,
+    environment: Environment,
+    stack: AsyncExitStack,
+    *,
+    forwarded: Callable[[], tuple[str, ...]],
+    dispatcher: Forward[Dispatcher],
 ) -> NodeParts:
     """Build all parts, and push those that must be closed onto `stack`. Nothing connects or listens yet.
 
-    `forwarded()` returns the addresses at which a router forwards connections to this node.
+    `forwarded()` returns the addresses at which a router forwards connections to this node. The caller builds
+    `dispatcher` from the result.
     """
     info, members, data_dir, clock = local.info, local.members, local.data_dir.path, environment.clock
     events = EventBus(clock, info.names.in_text)
@@ -87,7 +89,7 @@ async def build_node_parts(
     stack.push_async_callback(rollback_check.close)
 
     later: Forward[NodeParts] = Forward("the node")
-    mesh = _build_mesh(local, environment, rollback_check, later)
+    mesh = _build_mesh(local, environment, rollback_check, later, dispatcher)
     stack.push_async_callback(mesh.close)
     address_book = AddressBook(await asyncio.to_thread(local.state.address_records), mesh.set_addresses)
     context = NodeContext(
@@ -198,49 +200,6 @@ async def build_node_parts(
     )
     stack.push_async_callback(peer_api.close)
 
-    operators = await asyncio.to_thread(
-        Operators,
-        members=members,
-        info=info,
-        state=local.state,
-        clock=clock,
-        changes_rules=full.bucket_guard.changes_configuration if full else None,
-    )
-    dispatcher = Dispatcher(
-        applied=lambda: members.revision,
-        clock=clock,
-        redirection=partial(_redirection, local, renewal),
-        with_names=info.names.in_text,
-        authorize=operators.check,
-    )
-    for handler in (
-        links,
-        peer_api,
-        PointersApi(context, pointers, arrivals=hold is not None),
-        StatusApi(
-            status=status.status,
-            events=events,
-            transfers=transfers,
-            info=info,
-            operators=operators.listing,
-            missed=full.apply_listener.missed if full else None,
-        ),
-        NamesApi(
-            context,
-            identity=local.identity,
-            names=info.names,
-            state=local.state,
-            config=info.config,
-            boot=info.boot,
-            broadcast=peer_events.broadcast_name,
-        ),
-        ConnectivityApi(context, info.names, full.returns.is_often_offline if full else lambda node: False, forwarded),
-        HoldApi(local.backend, data_dir, events),
-        *chunk_service.handlers,
-        *(full.handlers if full else ()),
-    ):
-        dispatcher.add(handler)
-
     parts = NodeParts(
         local=local,
         context=context,
@@ -254,7 +213,7 @@ async def build_node_parts(
         heartbeat=heartbeat,
         peer_events=peer_events,
         peer_api=peer_api,
-        dispatcher=dispatcher,
+        links=links,
         full=full,
         renewal=renewal,
         witness_role=witness_role,
@@ -264,13 +223,17 @@ async def build_node_parts(
 
 
 def _build_mesh(
-    local: LocalState, environment: Environment, rollback_check: RollbackCheck, parts: Forward[NodeParts]
+    local: LocalState,
+    environment: Environment,
+    rollback_check: RollbackCheck,
+    parts: Forward[NodeParts],
+    dispatcher: Forward[Dispatcher],
 ) -> Mesh:
     return Mesh(
         here=local.info.node,
         cluster=local.info.cluster,
         local_hello=lambda: parts.get().peer_events.hello(),
-        handler=lambda exchange: parts.get().dispatcher.handle(exchange),
+        handler=lambda exchange: dispatcher.get().handle(exchange),
         notified=lambda link, message: parts.get().peer_events.notified(link, message),
         clock=environment.clock,
         random=environment.random,
@@ -315,10 +278,3 @@ async def _rescue_catalog(
     newest_first = sorted(pointers.pointers, key=lambda each: each.rank, reverse=True)
     sheet, spare = RecoverySheet(local.info.cluster, local.keyring.secrets), path.with_suffix(".sealed")
     return (await rescue_catalog(sheet, newest_first, chunk_service.chunks, spare, path)).snapshot
-
-
-def _redirection(local: LocalState, renewal: CatalogRenewal | None) -> str:
-    """Explain why this node cannot answer requests about files, and name nodes that can. Empty if it can."""
-    reasons = renewal.alarms() if renewal is not None else []
-    text = "; ".join(filter(None, [*reasons, redirect_to_full_node(local.info, local.members, bool(reasons))]))
-    return local.info.names.in_text(text)

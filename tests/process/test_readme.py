@@ -178,7 +178,7 @@ dfs-core recovery snapshot
 THEFT = """
 dfs-core recovery export sheet.txt
 dfs-core join "$(dfs-core invite --role operator)" --data-dir laptop --name laptop
-until dfs-core status | grep -q "^vaults alone *yes"; do sleep 0.5; done
+until dfs-core status | grep -q "^vault backup *yes"; do sleep 0.5; done
 dfs-core recovery snapshot
 STOLEN=laptop VAULT=vault BEFORE=$(date "+%Y-%m-%d %H:%M:%S")
 sleep 1.5

@@ -322,7 +322,7 @@ class MemoryDoor:
             raise PeerUnreachable(address, f"no connection within {HELLO_TIMEOUT_S:g} s")
         found = role(door.node)
         if found is None or (expected is not None and door.node != expected):
-            raise PeerUnreachable(address, "another node answers there")
+            raise PeerUnreachable(address, "a different node responds at that address")
         here = Pipe(network, self.node, door.node)
         there = Pipe(network, door.node, self.node, door.context)
         wire, their_wire = Wire(), Wire()

@@ -40,7 +40,7 @@ class Host(App[None]):
         self.said.append(message)
 
     on_action_requested = on_row_chosen = on_cursor_moved = on_filter_typed = on_heading_clicked = _keep
-    on_drop_input_pasted = on_path_input_choices_found = _keep
+    on_drop_input_text_pasted = on_path_input_choices_found = _keep
 
 
 @dataclass

@@ -14,7 +14,7 @@ CHECKED = {  # section of the document → the tests of what it states
     "The recovery sheet": ("test_the_authority_of_the_latest_epoch_counts_and_that_of_the_own_catalog_most",),
     "Equal chunks": ("test_equal_chunks_seal_equally_inside_one_cluster_and_epoch_and_nowhere_else",),
     "Sizes": (
-        "test_there_are_at_most_257_padded_sizes",
+        "test_there_are_at_most_193_padded_sizes",
         "test_padding_is_padme_above_a_floor_and_costs_less_than_a_sixteenth",
     ),
     "2 Secrets": (

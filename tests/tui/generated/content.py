@@ -88,7 +88,7 @@ def random_failure(direction, rng, nodes):
         return ""
     one, two = rng.sample(nodes, 2)
     if direction is Direction.STORE:
-        return f"1 of 2 needed copies could be made: {one}: no answer within 60 s; {two}: the disk is full"
+        return f"only 1 of 2 required copies could be made: {one}: no answer within 60 s; {two}: the disk is full"
     return f"{one}: chunk {rng.getrandbits(48):012x} is on no reachable node ({one} no answer within 30 s)"
 
 

@@ -64,7 +64,7 @@ def test_no_chunk_is_padded_beyond_the_chunk_size(chunk_bytes, data):
     assert padded_size(chunk_bytes) == chunk_bytes
 
 
-def test_there_are_at_most_257_padded_sizes():
+def test_there_are_at_most_193_padded_sizes():
     assert len({padded_size(length) for length in range(1, MIB + 1, 7)}) == 1 + 4 * 16 + 4 * 32
 
 
