@@ -1,8 +1,8 @@
 """S3 access keys: an id that is recorded in the log, and a secret that every full node can compute.
 
 The secret is normally derived from the cluster secret. A secret that was imported from another S3 service is stored in
-the log instead, encrypted like part 0 of a manifest whose key is `‛access` and whose version id is derived from the
-access key's id.
+the log instead. It is encrypted with the scheme for manifest heads (`seal.py`), using `‛access` in place of the file's
+key, and a version id that is derived from the access key's id.
 """
 
 from __future__ import annotations
@@ -36,7 +36,10 @@ def access_key_id(random: bytes, public: str = "") -> str:
 
 
 def secret_access_key(key_id: str, *, secrets: ClusterSecrets, epoch: int) -> str:
-    """Derive the secret of an access key that was created in `epoch`. Raises SealBroken if the epoch is unknown."""
+    """Derive the secret of an S3 access key from cluster secret number `epoch`, which was current at its creation.
+
+    Raises SealBroken if that cluster secret is unknown.
+    """
     digest = blake3(key_id.encode(), key=secrets.access(epoch)).digest(_SECRET_BYTES)
     return base64.b32encode(digest).decode().lower()
 

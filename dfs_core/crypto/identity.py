@@ -187,7 +187,7 @@ def pack_addresses(addresses: tuple[str, ...]) -> bytes:
 def _read_addresses(data: bytes, count: int) -> tuple[str, ...]:
     addresses, rest = unpack_addresses(data, count)
     if rest:
-        raise InvalidInput("an address record has bytes after its addresses")
+        raise InvalidInput("malformed list of network addresses: it has extra bytes at the end")
     return addresses
 
 
@@ -199,18 +199,18 @@ def unpack_addresses(data: bytes, count: int) -> tuple[tuple[str, ...], bytes]:
     addresses = []
     for _ in range(count):
         if not data or len(data) <= data[0]:
-            raise InvalidInput("an address is truncated")
+            raise InvalidInput("a network address is truncated")
         try:
             addresses.append(data[1 : 1 + data[0]].decode("ascii"))
         except UnicodeDecodeError:
-            raise InvalidInput("an address must be plain ASCII") from None
+            raise InvalidInput("a network address must be plain ASCII") from None
         data = data[1 + data[0] :]
     return check_addresses(tuple(addresses)), data
 
 
 def _record_bytes(public_key: bytes, addresses: tuple[str, ...], sequence: int) -> bytes:
     if not 0 <= sequence < 2**64:
-        raise InvalidInput(f"a sequence number must be 0 to 2^64 − 1, not {sequence}")
+        raise InvalidInput(f"the sequence number of an address record must be 0 to 2^64 − 1, not {sequence}")
     return _RECORD.pack(RECORD_MARKER, public_key, sequence, len(addresses)) + pack_addresses(addresses)
 
 

@@ -89,7 +89,9 @@ class Invitation:
             raise InvalidInput(f"an invitation starts with {PREFIX!r}; {_ASK_AGAIN}")
         body = _decode_base32(text)
         if body[0] != _VERSION:
-            raise InvalidInput(f"this invitation has format {body[0]}, written by a newer dfs: upgrade dfs here")
+            raise InvalidInput(
+                f"this invitation has format {body[0]}, written by a newer dfs: upgrade dfs on this machine"
+            )
         if body[1] >= len(ROLES):
             raise InvalidInput(f"this invitation names an unknown role; {_ASK_AGAIN}")
         inviter, secret = body[2 : 2 + NodeId.size], body[2 + NodeId.size : _FIXED_BYTES - 1]

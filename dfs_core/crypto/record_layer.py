@@ -30,7 +30,7 @@ _FROM_LISTENER = "dfs v1 lane, from the listener"
 
 
 class RecordWriter:
-    """Encrypts the records that one side of a lane sends."""
+    """Encrypts the outgoing records of a lane, which is a connection between nodes that carries only chunk data."""
 
     def __init__(self, secret: bytes, *, dialled: bool) -> None:
         """Derive the sending key. `dialled` is true if this side opened the connection."""
@@ -46,7 +46,7 @@ class RecordWriter:
 
 
 class RecordReader:
-    """Decrypts the records that one side of a lane receives."""
+    """Decrypts the incoming records of a lane, which is a connection between nodes that carries only chunk data."""
 
     def __init__(self, secret: bytes, *, dialled: bool) -> None:
         """Derive the receiving key. `dialled` is true if this side opened the connection."""
@@ -59,11 +59,11 @@ class RecordReader:
         """
         header = bytes(record[:HEADER_BYTES])
         if header != _LENGTH.pack(len(target) + SEAL_OVERHEAD_BYTES) or len(record) != len(target) + OVERHEAD_BYTES:
-            raise SealBroken("an encrypted record has an unexpected length")
+            raise SealBroken("an encrypted record from a peer has an unexpected length")
         try:
             self._cipher.decrypt_into(_nonce(self._count), record[HEADER_BYTES:], header, target)
         except InvalidTag:
-            raise SealBroken("a record cannot be decrypted") from None
+            raise SealBroken("a record from a peer cannot be decrypted; it may have been altered in transit") from None
         self._count += 1
 
 
@@ -71,7 +71,7 @@ def length_of(header: bytes | memoryview) -> int:
     """Return the content length of a record from its header. Raises SealBroken if the length is out of range."""
     (length,) = _LENGTH.unpack(header)
     if not SEAL_OVERHEAD_BYTES <= length <= RECORD_BYTES_MAX + SEAL_OVERHEAD_BYTES:
-        raise SealBroken(f"an encrypted record has an invalid length of {length} bytes")
+        raise SealBroken(f"an encrypted record from a peer has an invalid length of {length} bytes")
     return int(length) - SEAL_OVERHEAD_BYTES
 
 

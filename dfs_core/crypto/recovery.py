@@ -1,13 +1,15 @@
 """The cryptography for recovering from the loss of all full nodes: the recovery sheet and snapshot pointers.
 
-**The recovery sheet** is printed in groups of five letters. Anyone who has it can decrypt everything in the cluster.
+**The recovery sheet** holds the cluster's secrets on paper, printed in groups of five letters. Anyone who has it can
+decrypt everything in the cluster.
 
     "dfsR1-" + base32( version u8 = 1 | cluster id 16 | secrets document | check 4 )
 
-**Recovery authority.** Vaults accept only members, and the member list cannot be changed without full nodes. Each
-secret epoch therefore has a key pair derived from its secret. All nodes know its certificate from the log; full nodes
-and the sheet have the private key. It may fetch encrypted chunks and introduce a new member list, and nothing else.
-After `rotate`, older sheets and removed full nodes have no access.
+**Recovery authority.** Vaults accept only members, and the member list cannot be changed without full nodes. A key
+pair, the *recovery authority*, is therefore derived from each cluster secret. All nodes know its certificate from the
+log; full nodes and the sheet have the private key. Its owner may fetch encrypted chunks and introduce a new member
+list, and nothing else. `rotate` starts a new *epoch* with a new cluster secret, after which older sheets and removed
+full nodes have no access.
 
 **Snapshot pointers.** Vaults cannot decrypt the catalog. Each keeps a few pointers to a *root* chunk, which lists the
 chunks of a catalog snapshot with their secrets, and which can be decrypted with the sheet's secret.
@@ -63,7 +65,10 @@ _MISTAKES_NAMED = 3
 
 @dataclass(frozen=True, slots=True)
 class RecoverySheet:
-    """The content of a recovery sheet: a cluster's id and secrets. The repr shows neither the secrets nor the code."""
+    """The content of a recovery sheet: a cluster's id and secrets, kept on paper to restore the cluster from vaults.
+
+    The repr shows neither the secrets nor the recovery code that encodes them.
+    """
 
     cluster: ClusterId
     secrets: ClusterSecrets
@@ -76,7 +81,7 @@ class RecoverySheet:
 
     @property
     def epochs(self) -> tuple[int, ...]:
-        """The numbers of the secret epochs on this sheet."""
+        """The numbers (epochs) of the cluster secrets on this sheet."""
         return tuple(self.secrets.epochs)
 
     def qr_text(self) -> str:
@@ -107,10 +112,10 @@ class RecoverySheet:
         found = [sheet for start, ends in _codes(text) for sheet in [_first_valid(start, ends)] if sheet is not None]
         if not found:
             if PREFIX not in "".join(_WORD.findall(text.lower())):
-                raise InvalidInput(f"a recovery code starts with {PREFIX!r}")
+                raise InvalidInput(f"no recovery code found: a recovery code starts with {PREFIX!r}")
             raise InvalidInput(f"the recovery code has a typing mistake or is cut short{_mistake_in(text)}")
         if len({sheet.cluster for sheet in found}) > 1:
-            raise InvalidInput("these are the recovery sheets of several clusters: give one of them")
+            raise InvalidInput("the input contains recovery sheets of several clusters: give only one of them")
         return max(found, key=lambda sheet: sheet.secrets.current)
 
     @classmethod
@@ -123,7 +128,10 @@ class RecoverySheet:
 
 
 def _codes(text: str) -> Iterator[tuple[str, list[int]]]:
-    """Yield, for each code prefix in `text`, the letters after it and the word boundaries where the code may end."""
+    """Find the candidates for a recovery code in `text`.
+
+    For each occurrence of the code's prefix, yield the letters after it and the positions at which the code may end.
+    """
     words = _WORD.findall(text.lower().replace("\\n", " "))  # JSON escapes newlines like this
     letters = "".join(words)
     ends = list(accumulate(map(len, words)))
@@ -138,9 +146,9 @@ def _codes(text: str) -> Iterator[tuple[str, list[int]]]:
 
 
 def _first_valid(letters: str, ends: Sequence[int]) -> RecoverySheet | None:
-    """Return the sheet that ends at the first of `ends` with a valid checksum, or None if there is none.
+    """Decode a recovery code of unknown length, by cutting `letters` at each of `ends` until the checksum is valid.
 
-    Raises InvalidInput if a newer dfs made the sheet.
+    Returns None if no length fits. Raises InvalidInput if a newer dfs made the code.
     """
     for end in ends:
         try:
@@ -151,7 +159,7 @@ def _first_valid(letters: str, ends: Sequence[int]) -> RecoverySheet | None:
         if len(body) <= 1 + ClusterId.size or check != blake3(body).digest(length=_CHECK_BYTES):
             continue
         if body[0] != _VERSION:
-            raise InvalidInput("this recovery code was made by a newer dfs: upgrade dfs here")
+            raise InvalidInput("this recovery code was made by a newer dfs: upgrade dfs on this machine")
         return RecoverySheet(ClusterId(body[1 : 1 + ClusterId.size]), ClusterSecrets.decode(body[1 + ClusterId.size :]))
     return None
 
@@ -178,7 +186,7 @@ def _mistake_in(text: str) -> str:
         named = "; ".join(f"{_describe_group(at // _GROUP)} has a {letters[at]!r}" for at in wrong[:_MISTAKES_NAMED])
         return f": {named}, but a code has only letters and the digits 2 to 7"
     if len(letters) in _CODE_LETTERS:
-        return ". The number of letters is right, so several are wrong: compare each group with the sheet"
+        return ". Its length is right, so several letters must be wrong: compare each group with the sheet"
     return ""
 
 
@@ -212,7 +220,10 @@ def _corrected(code: str, places: Sequence[int]) -> tuple[int, str] | None:
 
 
 def recovery_authority(secrets: ClusterSecrets, epoch: int) -> Identity:
-    """Derive the key pair of an epoch's recovery authority. Raises SealBroken if the epoch's secret is unknown."""
+    """Derive the key pair with which the owner of the recovery sheet authenticates to vaults (the recovery authority).
+
+    `epoch` is the number of the cluster secret to derive it from. Raises SealBroken if that secret is unknown.
+    """
     return Identity.from_seed(secrets.authority_seed(epoch))
 
 
@@ -234,7 +245,7 @@ def seal_root(plain: bytes, *, secrets: ClusterSecrets, epoch: int, cluster: Clu
     """Encrypt the root chunk of snapshot `number`. Raises SealBroken if the epoch's secret is unknown."""
     if not 0 < len(plain) <= ROOT_BYTES_MAX - ROOT_OVERHEAD_BYTES:
         raise ValueError(
-            f"the root of a snapshot must have 1 to {ROOT_BYTES_MAX - ROOT_OVERHEAD_BYTES} bytes, not {len(plain)}"
+            f"a snapshot's root chunk must have 1 to {ROOT_BYTES_MAX - ROOT_OVERHEAD_BYTES} bytes, not {len(plain)}"
         )
     snapshot, context = secrets.snapshot(epoch), _root_context(epoch, cluster, number)
     seed = blake3(b"seed" + context + plain, key=snapshot).digest(length=SEED_BYTES)
@@ -248,10 +259,12 @@ def open_root(sealed: bytes | bytearray, *, secrets: ClusterSecrets, cluster: Cl
     Raises SealBroken if it was modified, belongs to another cluster or snapshot, or its epoch's secret is unknown.
     """
     if len(sealed) < ROOT_OVERHEAD_BYTES:
-        raise SealBroken(f"the root of a snapshot must have at least {ROOT_OVERHEAD_BYTES} bytes, not {len(sealed)}")
+        raise SealBroken(
+            f"the root chunk of a catalog snapshot must have at least {ROOT_OVERHEAD_BYTES} bytes, not {len(sealed)}"
+        )
     marker, epoch = _PREFIX.unpack_from(sealed)
     if marker != ROOT_MARKER:
-        raise SealBroken("the root of a snapshot has an unknown format; a newer dfs may have written it")
+        raise SealBroken("the root chunk of a catalog snapshot has an unknown format; a newer dfs may have written it")
     snapshot, context = secrets.snapshot(epoch), _root_context(epoch, cluster, number)
     view = memoryview(sealed)[_PREFIX.size :]
     try:
@@ -259,7 +272,9 @@ def open_root(sealed: bytes | bytearray, *, secrets: ClusterSecrets, cluster: Cl
             _NONCE, view[SEED_BYTES:], context
         )
     except InvalidTag:
-        raise SealBroken(f"the root of snapshot {number} cannot be decrypted with these secrets") from None
+        raise SealBroken(
+            f"the root chunk of catalog snapshot {number} cannot be decrypted with these secrets"
+        ) from None
 
 
 def number_of_root(
@@ -294,7 +309,10 @@ def _root_secret(snapshot: bytes, context: bytes, seed: bytes) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotPointer:
-    """A pointer to a catalog snapshot, signed by a full node. Use `signed` to sign it and `decode` to verify it."""
+    """A record that says where to find a catalog snapshot: it has the address of the chunk that lists all the others.
+
+    A full node signs it with `signed`, and `decode` verifies the signature.
+    """
 
     cluster: ClusterId
     epoch: int
@@ -314,7 +332,7 @@ class SnapshotPointer:
 
     @property
     def rank(self) -> tuple[int, int, int]:
-        """The sort key: newer snapshots rank higher, and a later generation of the log always wins."""
+        """The key for sorting pointers from oldest to newest: by log generation, secret epoch and snapshot number."""
         return (self.generation, self.epoch, self.number)
 
     def signed(self, identity: Identity) -> SnapshotPointer:
@@ -330,19 +348,19 @@ class SnapshotPointer:
     def decode(cls, data: bytes) -> SnapshotPointer:
         """Decode and verify a pointer. Raises InvalidInput if it is malformed or the signature is wrong."""
         if not len(POINTER_MARKER) + SIGNATURE_BYTES < len(data) <= POINTER_BYTES_MAX:
-            raise InvalidInput("not a pointer to a snapshot")
+            raise InvalidInput("malformed snapshot pointer: it has the wrong size")
         unsigned, signature = data[:-SIGNATURE_BYTES], data[-SIGNATURE_BYTES:]
         if not unsigned.startswith(POINTER_MARKER):
-            raise InvalidInput("not a pointer to a snapshot, or it was written by a newer dfs")
+            raise InvalidInput("a snapshot pointer has an unknown format; a newer dfs may have written it")
         try:
             found = msgspec.msgpack.decode(unsigned[len(POINTER_MARKER) :], type=_Fields)
         except msgspec.DecodeError:
-            raise InvalidInput("a malformed pointer to a snapshot") from None
+            raise InvalidInput("malformed snapshot pointer: a field is invalid") from None
         cluster, epoch, generation, number, taken_at, root, root_bytes, size, public_key = found
         if len(public_key) != PUBLIC_KEY_BYTES or not 0 < epoch <= EPOCH_MAX:
-            raise InvalidInput("a malformed pointer to a snapshot")
+            raise InvalidInput("malformed snapshot pointer: a field is invalid")
         if not all(0 <= value <= _NUMBER_MAX for value in (generation, number, taken_at, root_bytes, size)):
-            raise InvalidInput("a malformed pointer to a snapshot")
+            raise InvalidInput("malformed snapshot pointer: a field is invalid")
         verify(public_key, _PURPOSE, unsigned, signature)
         pointer = cls(
             ClusterId(cluster),
@@ -357,7 +375,7 @@ class SnapshotPointer:
             signature,
         )
         if pointer._unsigned() != unsigned:
-            raise InvalidInput("a pointer to a snapshot is not in canonical encoding")
+            raise InvalidInput("malformed snapshot pointer: its encoding is not canonical")
         return pointer
 
     def _unsigned(self) -> bytes:

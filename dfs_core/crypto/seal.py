@@ -96,7 +96,7 @@ def open_chunk(
     Raises SealBroken if the secret, epoch, cluster or length is wrong, or the data was modified.
     """
     if len(secret) != SECRET_BYTES or not 0 < length <= CHUNK_BYTES_MAX:
-        raise SealBroken("a chunk's secret or length is malformed")
+        raise SealBroken("cannot decrypt a chunk: the secret or length given for it is invalid")
     size = padded_size(length)
     if len(data) != size + SEAL_OVERHEAD_BYTES:
         raise SealBroken(
@@ -107,7 +107,7 @@ def open_chunk(
     except InvalidTag:
         raise SealBroken("a chunk cannot be decrypted with its secret") from None
     if plain.count(0, length) != size - length:
-        raise SealBroken("a chunk's padding is not all zeros")
+        raise SealBroken("a decrypted chunk is invalid: its padding is not all zeros")
     return memoryview(plain)[:length]
 
 
@@ -160,14 +160,17 @@ def open_manifest_part(
     try:
         return AESGCM(_part_secret(manifest, context, seed)).decrypt(_NONCE, view[_PREFIX.size + SEED_BYTES :], context)
     except InvalidTag:
-        raise SealBroken(f"part {part} of a manifest of {key!r} cannot be decrypted") from None
+        raise SealBroken(f"the manifest of {key!r} cannot be decrypted (part {part})") from None
 
 
 _LOG_KEY = "‛log"  # takes the place of the file key when a log entry is encrypted
 
 
 def seal_log_entry(plain: bytes, *, secrets: ClusterSecrets, cluster_id: ClusterId, index: int, term: int) -> bytes:
-    """Encrypt a log entry's data for a witness, like a manifest head whose version id is the entry's index and term."""
+    """Encrypt a log entry's data, so that a witness (a voting vault) can store the entry but not read it.
+
+    This uses the scheme for manifest heads, with the entry's index and term in place of the version id.
+    """
     position = VersionId(index.to_bytes(8, "big") + term.to_bytes(8, "big"))
     return seal_manifest_part(
         plain, secrets=secrets, epoch=secrets.current, cluster_id=cluster_id, key=_LOG_KEY, version_id=position, part=0
@@ -181,15 +184,16 @@ def open_log_entry(sealed: bytes, *, secrets: ClusterSecrets, cluster_id: Cluste
 
 
 def content_token(content_hash: bytes, secrets: ClusterSecrets, epoch: int) -> bytes:
-    """Return the 32-byte keyed hash by which the catalog finds equal content. It reveals nothing without the secret.
+    """Return the content token of a file: a keyed hash of `content_hash` by which the catalog finds equal files.
 
-    Store the token of the current epoch, but search for all `content_tokens`.
+    It has 32 bytes and reveals nothing without the cluster secret. Store the token for the current secret (`epoch`),
+    but search with the tokens for all secrets (`content_tokens`).
     """
     return blake3(content_hash, key=secrets.token(epoch)).digest()
 
 
 def content_tokens(content_hash: bytes, secrets: ClusterSecrets) -> tuple[bytes, ...]:
-    """Return the content tokens of `content_hash` for all known epochs, newest first."""
+    """Return the tokens by which the catalog may know this content: one for each cluster secret, newest first."""
     return tuple(content_token(content_hash, secrets, epoch) for epoch in sorted(secrets.epochs, reverse=True))
 
 

@@ -1,4 +1,4 @@
-"""The cluster secrets, one for each epoch, and the secrets derived from them.
+"""The cluster secrets, and the secrets derived from them. Cluster secrets are numbered, and the number is the *epoch*.
 
     cluster secret (32 random bytes, one for each epoch)
     ├── convergence secret   key of the hash that gives each chunk's secret (seal.py)
@@ -57,7 +57,10 @@ _decoder = msgspec.msgpack.Decoder(_Document)
 
 @dataclass(frozen=True, slots=True, repr=False)
 class ClusterSecrets:
-    """The cluster secrets by epoch, and the current epoch, which is used for new chunks."""
+    """All secrets that a cluster has had, by their number (epoch). Each rotation adds one.
+
+    The `current` epoch is used for new chunks. Older ones are kept to decrypt older data.
+    """
 
     epochs: Mapping[int, bytes]
     current: int
@@ -72,7 +75,7 @@ class ClusterSecrets:
                     f"a cluster secret must have {SECRET_BYTES} bytes and an epoch of at least {FIRST_EPOCH}"
                 )
         if self.current not in self.epochs:
-            raise InvalidInput(f"the current epoch {self.current} has no secret")
+            raise InvalidInput(f"the current cluster secret (epoch {self.current}) is missing")
         object.__setattr__(self, "epochs", MappingProxyType(dict(sorted(self.epochs.items()))))
 
     def __repr__(self) -> str:
@@ -116,7 +119,7 @@ class ClusterSecrets:
         if derived is None:
             secret = self.epochs.get(epoch)
             if secret is None:
-                raise SealBroken(f"encrypted with secret epoch {epoch}, which this node does not hold")
+                raise SealBroken(f"the data needs the cluster secret of epoch {epoch}, which this node does not hold")
             derived = self._derived_cache[context, epoch] = blake3(secret, derive_key_context=context).digest()
         return derived
 

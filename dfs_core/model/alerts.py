@@ -42,7 +42,7 @@ class ReportedProblem:
 
 @dataclass(frozen=True, slots=True)
 class Notification:
-    """An alert to send. `reported` contains the problems that receivers know about after it, by name."""
+    """An alert to send. `reported` maps names to the problems that count as reported once this alert is sent."""
 
     lines: tuple[str, ...]
     is_good: bool  # it only reports that problems are resolved

@@ -37,8 +37,8 @@ class NodeSpace(NamedTuple):
 class CapacityEstimate(NamedTuple):
     """An estimate of how much more a cluster can store.
 
-    `stored_bytes` of chunks fit, each chunk counted once. At that point the nodes in `full` have no free space, and the
-    other nodes have `left_bytes` that cannot be used.
+    `stored_bytes` is the amount of chunk data that still fits, not counting extra copies. Once that is stored, the
+    nodes in `full` have no free space, and the other nodes have `left_bytes` that cannot be used.
     """
 
     stored_bytes: int
@@ -52,7 +52,7 @@ def capacities(layout: Layout) -> dict[NodeId, NodeSpace]:
 
 
 def as_if_empty(spaces: Mapping[NodeId, NodeSpace], stored_bytes: Mapping[NodeId, int]) -> dict[NodeId, NodeSpace]:
-    """Return the free space that each node would have if the chunks in `stored_bytes` were deleted."""
+    """Return the free space that each node would have without its chunks. `stored_bytes` is their size on each node."""
     on_disks: dict[str, int] = {}
     for node, space in spaces.items():
         on_disks[space.disk] = on_disks.get(space.disk, 0) + stored_bytes.get(node, 0)

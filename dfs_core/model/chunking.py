@@ -54,7 +54,7 @@ def pad(buffer: bytes | bytearray | memoryview, length: int) -> memoryview:
     size = padded_size(length)
     view = memoryview(buffer).cast("B")
     if len(view) < length:
-        raise ValueError(f"cannot pad {length} bytes: the buffer has {len(view)}")
+        raise ValueError(f"internal error: cannot pad {length} bytes in a buffer of only {len(view)}")
     if size == length:
         return view[:length]
     if view.readonly or len(view) < size:
@@ -73,7 +73,7 @@ def chunk_count(size: int, chunk_bytes: int) -> int:
 def chunk_length(index: int, size: int, chunk_bytes: int) -> int:
     """Return the unpadded length of chunk `index` of a file of `size` bytes."""
     if not 0 <= index < chunk_count(size, chunk_bytes):
-        raise ValueError(f"no chunk {index} in a file of {size} bytes with chunks of {chunk_bytes} bytes")
+        raise ValueError(f"chunk {index} does not exist in a file of {size} bytes with chunks of {chunk_bytes} bytes")
     return min(chunk_bytes, size - index * chunk_bytes)
 
 

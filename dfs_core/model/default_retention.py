@@ -1,4 +1,4 @@
-"""S3's `DefaultRetention`: the object lock that a bucket gives to new versions whose upload requests no lock."""
+"""S3's `DefaultRetention`: the Object Lock that a bucket applies to a new version if the upload specifies none."""
 
 from __future__ import annotations
 

@@ -56,7 +56,7 @@ class ExpectedCopies:
     copies: Mapping[bytes, int] = field(default_factory=dict)  # target copies of chunks that override the setting
 
     def sum_of(self, node: NodeId) -> PartitionSum:
-        """Return the partition sum that `node` should report."""
+        """Return the checksum that `node` should report for this partition if it holds exactly the expected chunks."""
         return self.sums.get(node, EMPTY_SUM)
 
 
@@ -124,10 +124,10 @@ class RepairAdvice:
 def expected_copies(
     chunks: Sequence[tuple[bytes, int]], layout: Layout, copies: Mapping[bytes, int] | None = None
 ) -> ExpectedCopies:
-    """Compute the holders of each chunk of one partition, and the partition sum that each node should report.
+    """Compute which nodes should hold each chunk of one partition, and the checksum that each node should report.
 
-    `copies` is the target number of copies of those chunks that override the setting. Takes about 10 µs per chunk, so
-    call it in a thread.
+    `copies` has the target number of copies for the chunks that override the cluster's setting. Takes about 10 µs per
+    chunk, so call it in a thread.
     """
     copies = copies or {}
     placed = [holders(address, layout, copies.get(address, 0)) for address, _ in chunks]
@@ -151,14 +151,15 @@ def audit_partition(
     all_count: bool,
     without_space: Collection[NodeId] = (),
 ) -> tuple[Finding, RepairAdvice]:
-    """Compare the expected copies of a partition with the copies that nodes hold.
+    """Compare the expected copies of a partition with the copies that nodes actually hold.
 
-    `counting` are the nodes whose copies count. `held` lists the chunks and their sizes for each of them whose sum
-    differs from the expected sum. `all_count` is true if the copies of all storing nodes count, so that a chunk that
-    none of them has is lost.
+    - `counting` are the nodes whose copies are counted.
+    - `held` lists the chunks, with sizes, of each such node whose checksum differs from the expected one.
+    - `all_count` is true if `counting` includes all storing nodes. A chunk without a copy is then lost.
+    - `without_space` are the nodes that are full. If all vaults that should hold a chunk are full, another vault is
+      advised to fetch it.
 
-    If all vaults that should hold a chunk are in `without_space`, another vault is advised to fetch it. Copies on an
-    intermittent node that is offline are not expected.
+    No copies are expected on an intermittent node that is offline.
     """
     finding, advice = Finding(chunks=len(expected.chunks)), RepairAdvice()
     differing = sorted(held)
@@ -199,11 +200,11 @@ def audit_partition(
 
 
 def _repair_priority(copies: int, number: int, layout: Layout) -> int:
-    """Return the priority of a missing copy in its node's resync queue, expressed as a number of existing copies.
+    """Return the priority of a missing copy in the repair queue. Lower values are repaired first.
 
-    Nodes first repair chunks that have fewer copies than the cluster's setting (`replication/workers/resync.py`).
-    `number` is the chunk's own target, or 0 if it has none. The result is below the setting if the chunk has not
-    reached its own target, and at least the setting if it has.
+    The priority is normally `copies`, the number of existing copies, and nodes treat values below the cluster's setting
+    as urgent (`replication/workers/resync.py`). If the chunk has its own target `number` (0 if not), the value is
+    adjusted so that it is urgent exactly when the chunk is below that target.
     """
     usual = layout.target_copies()
     if not number:
@@ -238,7 +239,7 @@ def reachable_only_on(
     held: Mapping[NodeId, Mapping[bytes, int]],
     nodes: Collection[NodeId],
 ) -> list[Address]:
-    """Return the chunks that have no counted copy outside of `nodes`."""
+    """Return the chunks that would have no reachable copy without `nodes`."""
     others = [node for node in sorted(held) if node not in nodes]
     found = []
     for (address, _), placed in zip(expected.chunks, expected.placed, strict=True):
@@ -342,7 +343,7 @@ def cluster_health(
     if totals.single_copy_folders:
         more = len(totals.single_copy_folders) - _NAMES_MAX
         folders = ", ".join(totals.single_copy_folders[:_NAMES_MAX]) + (" and others" if more > 0 else "")
-        reasons.append(f"set to 1 copy, so a disk failure loses files: {folders}")
+        reasons.append(f"folders set to 1 copy, so a disk failure loses files: {folders}")
     if without_space:
         reasons.append(with_advice(f"no free space for chunks on {_names(without_space)}", FREE_SPACE()))
     if placed < wanted and (totals.under_chunks or totals.stored):
@@ -406,7 +407,7 @@ def _chunks(count: int) -> str:
 
 @dataclass(frozen=True, slots=True)
 class LatestSnapshot:
-    """The newest catalog snapshot that vaults have a pointer to, and the changes since it was taken."""
+    """The newest catalog snapshot that the vaults know of, and how much has changed since it was taken."""
 
     taken_ms: int = 0  # by the leader's clock; 0 if there is no snapshot
     newer: int = 0  # files stored or removed since the snapshot

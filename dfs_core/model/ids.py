@@ -64,7 +64,9 @@ class Address(_Id, frozen=True):
 
     @property
     def partition(self) -> int:
-        """The partition of this address: its first 12 bits (0 to 4095). Each has a directory and an inventory sum."""
+        """The partition of this chunk address: its first 12 bits (0 to 4095). Chunks are stored and audited by
+        partition.
+        """
         return int.from_bytes(self.digest[:2], "big") >> 4
 
 
@@ -200,12 +202,12 @@ EMPTY_SUM = PartitionSum()
 
 
 def digest_term(address: bytes) -> int:
-    """Return the number that `address` adds to a partition sum: its last 16 bytes as an integer."""
+    """Return what a chunk contributes to its partition's checksum: the last 16 bytes of `address`, as an integer."""
     return int.from_bytes(address[-DIGEST_BYTES:], "big")
 
 
 def sum_of(addresses: Iterable[bytes]) -> PartitionSum:
-    """Return the partition sum of `addresses`, which must be distinct."""
+    """Return the checksum of a set of chunks. `addresses` must be distinct."""
     digest = chunks = 0
     for address in addresses:
         digest += digest_term(address)

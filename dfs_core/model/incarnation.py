@@ -34,7 +34,10 @@ _COPY = "Its folder was copied or put back from a backup, and must not be used a
 
 @dataclass(frozen=True, slots=True)
 class Incarnation:
-    """One run of a node, and a log position that the node is known to have reached. `boot` numbers the runs."""
+    """One run of a node, from start to stop, and a log position that the node is known to have reached.
+
+    `boot` is the number of the run, which increases with each start.
+    """
 
     boot: int
     nonce: bytes  # random for each run; empty if two processes used this number, so that both are refused
@@ -43,18 +46,24 @@ class Incarnation:
 
 
 class Incarnations:
-    """The last known incarnation of each peer. A refused peer stays refused until it has a higher number."""
+    """The last known run (incarnation) of each peer, used to refuse peers with a restored or cloned data directory.
+
+    A refused peer stays refused until it presents a higher run number.
+    """
 
     def __init__(self, known: Mapping[NodeId, Incarnation]) -> None:
         self._known = dict(known)
         self._from_disk = set(known)  # read from disk, and not seen since this node started
 
     def items(self) -> list[tuple[NodeId, Incarnation]]:
-        """Return the last known incarnation of each node, sorted by node."""
+        """Return the last known run of each node, sorted by node."""
         return sorted(self._known.items())
 
     def to_share(self, nodes: Iterable[bytes]) -> list[tuple[NodeId, Incarnation]]:
-        """Return the incarnations of `nodes` to report to peers: those seen since startup and not refused."""
+        """Return the known runs of `nodes` that may be reported to peers.
+
+        Runs are left out if they were only read from disk, or if two processes claimed the same run number.
+        """
         wanted = set(nodes)
         return [
             (node, seen)
@@ -63,17 +72,18 @@ class Incarnations:
         ]
 
     def get(self, node: NodeId) -> Incarnation | None:
-        """Return the last known incarnation of `node`, or None if there is none."""
+        """Return the last known run of `node`, or None if there is none."""
         return self._known.get(node)
 
     def observe(
         self, node: NodeId, met: Incarnation, *, by_vault: bool = False, needed_for_majority: bool = False
     ) -> str:
-        """Check an incarnation of `node` and record it. Return the reason if it is refused, otherwise "".
+        """Check the run `met` that `node` presents against its last known run, and record it if it is plausible.
 
-        The flags select the advice in the reason. `by_vault` is true if this node is a vault; the advice then also
-        covers the case that no full node is left. `needed_for_majority` is true if the cluster has no majority without
-        `node`, so that `node` cannot simply be removed.
+        Returns the reason for refusing the node, or "" if it is accepted. The flags select the advice in that reason.
+        `by_vault` is true if this node is a vault; the advice then also covers the case that no full node is left.
+        `needed_for_majority` is true if the cluster has no majority without `node`, so that `node` cannot simply be
+        removed.
         """
         known = self._known.get(node)
         reason = "" if known is None else _refusal_reason(node, known, met, by_vault, needed_for_majority)
@@ -87,15 +97,17 @@ class Incarnations:
         return ""
 
     def record_progress(self, node: NodeId, boot: int, term: int, log_end: int) -> None:
-        """Record how far `node` has applied the log. The report is ignored unless `boot` is its known incarnation."""
+        """Record how far `node` has applied the log. The report is ignored unless `boot` is the node's last known
+        run.
+        """
         known = self._known.get(node)
         if known is not None and known.boot == boot and known.nonce:
             self._known[node] = replace(known, term=max(known.term, term), log_end=max(known.log_end, log_end))
 
     def learn(self, node: NodeId, boot: int, nonce: bytes) -> bool:
-        """Record an incarnation of `node` that a peer has seen.
+        """Record that a peer has seen `node` running with the run number `boot` and this `nonce`.
 
-        Returns True if it supersedes or conflicts with the incarnation known here, which is refused from now on.
+        Returns True if this shows that the run known here is outdated or a clone. That run is refused from now on.
         """
         known = self._known.get(node)
         if known is None or boot < known.boot or (boot, nonce) == (known.boot, known.nonce) or not known.nonce:
@@ -105,9 +117,10 @@ class Incarnations:
 
 
 def is_permanent_refusal(reason: str) -> bool:
-    """Return whether `reason` refuses a node permanently: it was removed, or its data directory is a copy.
+    """Return whether `reason` says that a node is refused permanently: it was removed, or its data directory is a copy.
 
-    Bans are not permanent, since they expire. A node that a forced recovery left out is recognised by GIVEN_UP instead.
+    A ban is not permanent, since it expires. This does not detect a node that a forced recovery left out; look for
+    GIVEN_UP in the reason for that.
     """
     return reason.startswith(REMOVED) or (reason.startswith(REFUSED) and _COPY in reason)
 
@@ -121,11 +134,11 @@ def will_not_return(error: str) -> bool:
 
 
 def _refusal_reason(node: NodeId, known: Incarnation, met: Incarnation, by_vault: bool, decides: bool) -> str:
-    """Return why incarnation `met` cannot follow `known`, in words for users, or "" if it can."""
+    """Return the message that refuses `node` if its run `met` cannot follow its last `known` run, or else ""."""
     if met.boot < known.boot:
-        what = f"this is incarnation {met.boot} of the node, but incarnation {known.boot} was seen before"
+        what = f"the node reports incarnation (start number) {met.boot}, but incarnation {known.boot} was seen before"
     elif met.boot == known.boot and met.nonce != known.nonce:
-        what = f"another process has run as incarnation {met.boot} of the node"
+        what = f"another process has run as incarnation (start number) {met.boot} of the node"
     elif (
         met.boot > known.boot
         and met.log_end != KNOWN_LOSS
@@ -136,7 +149,7 @@ def _refusal_reason(node: NodeId, known: Incarnation, met: Incarnation, by_vault
         )
     ):
         what = (
-            f"its log ends at {met.log_end} in term {met.term}, but was durable up to {known.log_end}"
+            f"its log ends at entry {met.log_end} in term {met.term}, but had reached entry {known.log_end}"
             f" in term {known.term} before"
         )
     else:

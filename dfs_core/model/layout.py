@@ -115,14 +115,19 @@ class Layout:
         return on_vaults, copies - on_vaults
 
     def expected_copies(self, copies: int = 0) -> int:
-        """Return the target number of copies, counting intermittent nodes only if no other node can hold chunks."""
+        """Return how many copies of a chunk the nodes that are always online should hold.
+
+        `copies` is a folder's own number, or 0 for the cluster's setting. The result is limited to the number of such
+        nodes. Intermittent nodes are counted instead if no other node can hold chunks.
+        """
         holding = [member for member in self.members if member.stores_chunks and member.listed]
         return min(copies or self.copies, sum(not member.is_intermittent for member in holding) or len(holding))
 
     def durable_copies(self, copies: int = 0) -> int:
-        """Return the write quorum W = ⌊R/2⌋+1: the copies of each chunk that must be on disk before a version commits.
+        """Return the write quorum: how many copies of each chunk must be on disk before a version is committed.
 
-        R does not count intermittent nodes, so uploads do not depend on them.
+        This is a majority of the target number of copies. Intermittent nodes are not counted, so uploads do not depend
+        on them.
         """
         return self.expected_copies(copies) // 2 + 1
 

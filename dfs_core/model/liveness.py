@@ -128,9 +128,9 @@ class OutDecision:
 
 
 def silent_s(node: NodeId, views: Mapping[NodeId, Silences]) -> float:
-    """Return how long `node` has been silent to a majority of the reporting nodes, or 0.0 if it is not.
+    """Return how many seconds `node` has been silent, as agreed by a majority of the nodes that reported in `views`.
 
-    A node is never silent to itself, nor to a peer whose report does not list it.
+    Returns 0.0 if no majority finds it silent. The node's own report, and a report that does not list it, count as 0.
     """
     durations = sorted(
         (view.get(node, 0.0) if reporter != node else 0.0 for reporter, view in views.items()), reverse=True
@@ -174,7 +174,10 @@ def decide_out(
 
 
 def _failed_together(nodes: Sequence[Member], silences: Silences) -> frozenset[NodeId]:
-    """Return the nodes that failed within a minute of each other, if they are over a third of the storing nodes."""
+    """Return the nodes that are part of a mass failure.
+
+    A mass failure means that several nodes, more than a third of the storing ones, went silent within one minute.
+    """
     nodes = [member for member in nodes if member.stores_chunks and not member.is_intermittent]
     storing = len(nodes)
     down = sorted(

@@ -53,7 +53,10 @@ class Part(NamedTuple):
 
 
 class Piece(NamedTuple):
-    """A byte range (`end` is exclusive) within the chunk at index `place` of manifest page `page`, both from 0."""
+    """A byte range within one chunk of a file. `end` is exclusive.
+
+    The chunk is entry number `place` of manifest page number `page`, both counted from 0.
+    """
 
     page: int
     place: int
@@ -90,7 +93,7 @@ class PartMap:
     def lengths(self, page: int) -> list[int]:
         """Return the chunk lengths in manifest page `page` (from 0). Raises InvalidInput if it does not exist."""
         if not 0 <= page < self.pages[-1]:
-            raise InvalidInput(f"a manifest of {self.pages[-1]} pages has no page {page}")
+            raise InvalidInput(f"page {page} does not exist in a manifest of {self.pages[-1]} pages")
         index = bisect_right(self.pages, page) - 1
         part = self.parts[index]
         first = (page - self.pages[index]) * PAGE_CHUNKS_MAX
@@ -159,22 +162,22 @@ def decode_additions(data: bytes | memoryview) -> tuple[Attributes, tuple[Part, 
             begin = at + 2
             at = begin + (data[at] << 8 | data[at + 1])
             if at > len(data):
-                raise InvalidInput("a manifest head ends within an attribute")
+                raise InvalidInput("malformed manifest: the head ends in the middle of an attribute")
             texts.append(data[begin:at].decode())
         (count,) = _COUNT.unpack_from(data, at)
         rest = data[at + _COUNT.size :]
         if len(rest) != count * _RUN.size:
-            raise InvalidInput(f"{len(rest)} bytes follow a manifest head that announced {count} runs of parts")
+            raise InvalidInput(f"malformed manifest: {len(rest)} bytes is the wrong size for {count} groups of parts")
     except (IndexError, struct.error, UnicodeDecodeError) as error:
-        raise InvalidInput(f"a manifest head with damaged attributes: {error}") from None
+        raise InvalidInput(f"malformed manifest: its attributes are damaged: {error}") from None
     attributes = tuple(zip(texts[::2], texts[1::2], strict=True))
     if not count:  # the common case
         return attributes, ()
     runs = [(repeats, Part(size, chunk_bytes)) for repeats, size, chunk_bytes in _RUN.iter_unpack(rest)]
     if sum(repeats for repeats, _ in runs) > PARTS_MAX:
-        raise InvalidInput(f"a manifest head announced more than {PARTS_MAX} parts")
+        raise InvalidInput(f"malformed manifest: it lists more than {PARTS_MAX} file parts")
     if any(not repeats for repeats, _ in runs) or len(runs) != sum(1 for _ in groupby(part for _, part in runs)):
-        raise InvalidInput("a manifest head has an empty run of parts, or two equal runs in a row")
+        raise InvalidInput("malformed manifest: its list of file parts is not in canonical form")
     return attributes, tuple(part for repeats, part in runs for _ in range(repeats))
 
 
@@ -210,7 +213,10 @@ class ChunkRef:
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """A manifest page: up to PAGE_CHUNKS_MAX consecutive chunks of a version, all encrypted under one secret epoch."""
+    """A page of a manifest: one section of a file's chunk list, with up to PAGE_CHUNKS_MAX consecutive chunks.
+
+    `epoch` is the number of the cluster secret with which all of these chunks were encrypted.
+    """
 
     epoch: int
     refs: tuple[ChunkRef, ...]
@@ -219,7 +225,7 @@ class Page:
         if not 0 < len(self.refs) <= PAGE_CHUNKS_MAX:
             raise InvalidInput(f"a manifest page must have 1 to {PAGE_CHUNKS_MAX} chunks, not {len(self.refs)}")
         if not 0 <= self.epoch <= EPOCH_MAX:
-            raise InvalidInput(f"{self.epoch} is not a valid secret epoch")
+            raise InvalidInput(f"{self.epoch} is not a valid number (epoch) for a cluster secret")
 
     def __repr__(self) -> str:
         return f"Page(epoch={self.epoch}, {len(self.refs)} chunks)"
@@ -271,7 +277,9 @@ class Head:
 
     @property
     def _map(self) -> PartMap:
-        """The part map, built on first use because listings do not need it."""
+        """The index of where each part of the file begins. It is built on first use, because listings do not need
+        it.
+        """
         if self._known_map is None:
             chunked = self.parts or ((Part(self.size, self.chunk_bytes),) if self.inline is None else ())
             object.__setattr__(self, "_known_map", PartMap.of(chunked))
@@ -308,18 +316,18 @@ def decode_head(plain: bytes | bytearray | memoryview) -> Head:
     """Decode a decrypted manifest head. Raises InvalidInput if `plain` is malformed or not canonical."""
     view = memoryview(plain)
     if len(view) < _HEAD.size:
-        raise InvalidInput(f"a manifest head must have at least {_HEAD.size} bytes, not {len(view)}")
+        raise InvalidInput(f"malformed manifest: the head must have at least {_HEAD.size} bytes, not {len(view)}")
     marker, kind, chunk_bytes, size, content_hash, inlined = _HEAD.unpack_from(view)
     _check_marker(MARKER if marker == MARKER_2 else marker, kind, _KIND_HEAD)
     rest = view[_HEAD.size :]
     if inlined not in (0, 1):
-        raise InvalidInput("a manifest head has an invalid 'inlined' flag")
+        raise InvalidInput("malformed manifest: the head has an invalid 'inlined' flag")
     content = size if inlined else 0
     if len(rest) < content or (marker == MARKER and len(rest) > content):
-        raise InvalidInput(f"{len(rest)} bytes follow a manifest head that announced {content}")
+        raise InvalidInput(f"malformed manifest: {len(rest)} bytes follow the head instead of {content}")
     attributes, parts = decode_additions(rest[content:]) if marker == MARKER_2 else ((), ())
     if marker == MARKER_2 and not attributes and not parts:
-        raise InvalidInput("a manifest head without attributes or parts must use the format dfsM1")
+        raise InvalidInput("malformed manifest: a head without attributes or parts must use the format dfsM1")
     return Head(chunk_bytes, size, content_hash, bytes(rest[:content]) if inlined else None, attributes, parts)
 
 
@@ -337,14 +345,14 @@ def decode_page(plain: bytes | bytearray | memoryview, addresses: Sequence[bytes
     """
     view = memoryview(plain)
     if len(view) < _PAGE.size:
-        raise InvalidInput(f"a manifest page must have at least {_PAGE.size} bytes, not {len(view)}")
+        raise InvalidInput(f"malformed manifest: a page must have at least {_PAGE.size} bytes, not {len(view)}")
     marker, kind, epoch, count = _PAGE.unpack_from(view)
     _check_marker(marker, kind, _KIND_PAGE)
     rest = view[_PAGE.size :]
     if count > PAGE_CHUNKS_MAX or len(rest) != count * _REF.size:
-        raise InvalidInput(f"{len(rest)} bytes follow a manifest page that announced {count} chunks")
+        raise InvalidInput(f"malformed manifest: {len(rest)} bytes is the wrong size for a list of {count} chunks")
     if len(addresses) != count:
-        raise InvalidInput(f"a manifest page of {count} chunks came with {len(addresses)} addresses")
+        raise InvalidInput(f"malformed manifest: a page lists {count} chunks but has {len(addresses)} chunk addresses")
     pairs = zip(addresses, _REF.iter_unpack(rest), strict=True)
     return Page(epoch, tuple(ChunkRef(bytes(address), secret, length) for address, (secret, length) in pairs))
 
@@ -354,7 +362,8 @@ def check_lengths(head: Head, page_number: int, page: Page) -> None:
     lengths = head.lengths(page_number)
     if [ref.length for ref in page.refs] != lengths:
         raise InvalidInput(
-            f"the {len(page.refs)} chunks of manifest page {page_number} do not match the {len(lengths)} in its head"
+            f"malformed manifest: the {len(page.refs)} chunks of page {page_number} differ in number or length from"
+            f" the {len(lengths)} expected chunks"
         )
 
 
@@ -364,4 +373,4 @@ def _check_marker(marker: bytes, kind: int, wanted: int) -> None:
             f"a manifest must start with {MARKER.decode()}, not {marker!r}; a newer dfs may have written it"
         )
     if kind != wanted:
-        raise InvalidInput(f"this part of a manifest is of kind {kind}, not {wanted}")
+        raise InvalidInput(f"malformed manifest: expected a section of kind {wanted}, but found kind {kind}")

@@ -30,7 +30,7 @@ def check_name(text: str) -> str:
     """
     name = unicodedata.normalize("NFC", text)
     if _ID_LIKE.fullmatch(name):
-        raise InvalidInput(f"the name {text!r} looks like a node id: add another letter")
+        raise InvalidInput(f"the name {text!r} looks like a node id: add a letter other than a to f")
     if not name or name != clean_name(name):
         raise InvalidInput(
             f"a node's name must have 1 to {NODE_NAME_BYTES_MAX} bytes of letters, digits, '.', '_' or '-', and begin"

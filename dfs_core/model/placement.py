@@ -93,10 +93,10 @@ def _ranked(address: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
 
 
 def _prefix_order(address: bytes, layout: Layout) -> tuple[NodeId, ...]:
-    """Return the node order for chunks whose number of copies differs from the cluster's setting.
+    """Return the placement order for a chunk whose number of copies differs from the cluster's setting.
 
-    The holders of n copies are its first n nodes. It begins with the holders for the setting, rearranged by zone and
-    capacity.
+    If the chunk has n copies, the first n nodes hold them, whatever n is. The order begins with the nodes that would
+    hold the chunk under the cluster's setting, rearranged by zone and capacity.
     """
     plan, usual = _plan(layout), _default_order(address, layout)
     placed = frozenset(usual[: layout.target_copies()])
@@ -133,9 +133,10 @@ def _default_order(address: bytes, layout: Layout) -> tuple[NodeId, ...]:
 
 
 def holders(address: bytes, layout: Layout, copies: int = 0) -> tuple[NodeId, ...]:
-    """Return the nodes that should hold the chunk: R nodes, or all storing nodes if there are fewer.
+    """Return the nodes that should hold the chunk: one for each copy, or all storing nodes if there are too few.
 
-    `copies` is R for this chunk, or 0 for the cluster's setting. Intermittent nodes hold their share in addition.
+    `copies` is the chunk's target number of copies, or 0 for the cluster's setting. Intermittent nodes may be included
+    beyond that number, since they hold additional copies.
     """
     usual = _holders(address, layout, copies)
     if not layout.intermittent:
@@ -187,9 +188,10 @@ def _spread(order: Sequence[_Scored], used: list[int]) -> list[_Scored]:
 
 
 def _by_kind(order: Sequence[_Scored], plan: _Plan) -> tuple[list[NodeId], list[int]]:
-    """Choose holders for the quotas of vaults and full nodes. Return them and the number of holders in each zone.
+    """Choose a chunk's holders when vaults and full nodes each get a fixed number of copies.
 
-    Each holder is the best remaining node of its kind in the least used zones.
+    Each holder is the best remaining node of its kind in the least used zones. Returns the holders, and how many of
+    them are in each zone.
     """
     used = [0] * plan.zones
     chosen: list[NodeId] = []
@@ -201,7 +203,7 @@ def _by_kind(order: Sequence[_Scored], plan: _Plan) -> tuple[list[NodeId], list[
                     best, least = (node, zone), used[zone]
                     if not least:
                         break
-            assert best is not None, "no kind of node gets more copies than there are such nodes"
+            assert best is not None, "internal error: too few vaults or full nodes for their copies"
             chosen.append(best[0])
             used[best[1]] += 1
     return chosen, used

@@ -247,7 +247,10 @@ class Raft:
 
     @property
     def awaited(self) -> list[bytes]:
-        """The voters that must report their log end before this node, after losing entries, may vote again."""
+        """The voters that have not reported yet where their logs end.
+
+        After losing log entries, this node needs all of these reports before it may vote. Otherwise the list is empty.
+        """
         return [] if self.is_whole else self._log_ends.missing()
 
     def term_at(self, index: int) -> int | None:
@@ -276,7 +279,7 @@ class Raft:
         """Process a message from `sender`. Raises RemoteProtocolError if it is invalid; nothing is changed then."""
         if message.term > (self.term + TERM_JUMP_MAX if self.term else TERM_MAX):
             raise RemoteProtocolError(
-                f"term {message.term} cannot follow term {self.term}: the sender's log is damaged"
+                f"the sender's Raft term {message.term} is implausibly far ahead of {self.term}, so its log is damaged"
             )
         if not self.is_whole and self._log_ends.is_first_of(sender):
             self._skip_term(message.term, now)
@@ -294,11 +297,11 @@ class Raft:
             self._timeout_now(sender, message, now)
 
     def without_entries(self, message: RaftMessage) -> RaftMessage:
-        """Return a heartbeat to process in place of `message` while this node has no space for new entries.
+        """Return `message` as a heartbeat without entries, for use while this node has no disk space for new entries.
 
-        The node thus keeps following the leader. Its response acknowledges only committed entries, which both logs
-        have. The leader sends at most one window of entries, and finds out that they are missing from the first message
-        that is processed unchanged. Messages other than AppendEntries are returned as they are.
+        The node thus keeps following the leader, and its response acknowledges only committed entries, which both logs
+        have. The leader sends a limited number of further entries. It finds out that they are missing once this node
+        processes messages unchanged again. Messages other than AppendEntries are returned as they are.
         """
         if not isinstance(message, AppendEntries):
             return message
@@ -367,9 +370,9 @@ class Raft:
     def read_index_if(self, agree: AbstractSet[bytes], term: int) -> int | None:
         """Return the read index without a heartbeat round, if the voters in `agree` form a majority with this node.
 
-        Each voter in `agree` must have reported `term` (`reported_term`) after the reads were requested. If this node
-        leads in that term, none of them has helped to elect a newer leader. Returns None if leadership is not confirmed
-        in this way; use `request_read` then.
+        Each voter in `agree` must have reported `term` as its current term after the reads were requested. If this node
+        is the leader of that term, this proves that no newer leader had been elected. Returns None if leadership is not
+        confirmed in this way; use `request_read` then.
         """
         if self._lead is None or term != self.term or self._commit_index < self._lead.first_index:
             return None
@@ -399,7 +402,7 @@ class Raft:
         if index < self._log.first_index:
             return
         if index > min(self._delivered_index, self._log.durable_index):
-            raise ValueError(f"entry {index} is not applied yet, so it cannot be compacted")
+            raise ValueError(f"internal error: cannot compact log entry {index}, which is not applied yet")
         self._membership.compact(index)
         self._log.compact(index)
 
@@ -485,7 +488,7 @@ class Raft:
     def persisted(self, ready: Ready, now: float) -> None:
         """Report that the writes of `ready` are on disk. Raises ValueError if Readys are reported out of order."""
         if not self._unreported or self._unreported[0] != ready.number:
-            raise ValueError(f"ready {ready.number} was reported out of order")
+            raise ValueError(f"internal error: Raft write {ready.number} was reported as finished out of order")
         self._unreported.popleft()
         self._log.written()
         if ready.hard_state is not None:
@@ -593,9 +596,10 @@ class Raft:
         return known[0] if known else -1, self.possible_voters()
 
     def _skip_term(self, term: int, now: float) -> None:
-        """Move to a term above `term`, which a peer sent in its first message after this node lost entries.
+        """Move to a term above `term`, the term in a peer's first message since this node lost log entries.
 
-        Before the loss, this node may have voted or acknowledged entries in the peer's term, so it must not reuse it.
+        Before the loss, this node may have voted or acknowledged entries in that term. It no longer remembers, so it
+        must not take part in that term again.
         """
         if term >= self._hard_state.whole_from:
             self._follow(term + 1, None, now)
@@ -614,9 +618,10 @@ class Raft:
             self._messages_after.append(Envelope(fullest, TimeoutNow(self.term)))
 
     def _record_log_end(self, voter: bytes, term: int, last_term: int, last_index: int) -> None:
-        """Record where the log of `voter` ends, if this node lost entries and the voter has reached term `whole_from`.
+        """Record where the log of `voter` ends. This is needed only while this node recovers from losing log entries.
 
-        From that term on, the voter accepts no more entries from leaders that this node acknowledged before the loss.
+        A report from a term before `whole_from` is ignored. The voter could then still accept entries from an old
+        leader, which may count on acknowledgements that this node has lost.
         """
         if not self.is_whole and term >= self._hard_state.whole_from and last_index >= 0:
             self._log_ends.record_end(voter, (last_term, last_index))
@@ -691,7 +696,7 @@ class Raft:
     def _follow_leader(self, leader: bytes, term: int, now: float) -> None:
         """Follow `leader` and reset the election timer, after a message from it in the current or a newer `term`."""
         if term == self.term and self._lead is not None:
-            raise AssertionError(f"two leaders in term {self.term}: this node and {leader.hex()}")
+            raise AssertionError(f"internal error: two leaders in term {self.term}: this node and {leader.hex()}")
         self._follow(term, leader, now)
         self._leader_seen_at = now
         self._reset_election_timer(now)
@@ -738,7 +743,9 @@ class Raft:
             if entry.index < self._log.first_index or self._log.term(entry.index) == entry.term:
                 continue
             if entry.index <= self._commit_index:
-                raise RemoteProtocolError(f"entry {entry.index} is committed here, but the leader sent a different one")
+                raise RemoteProtocolError(
+                    f"the leader sent a log entry {entry.index} that differs from the one that this node has committed"
+                )
             if entry.index <= self._log.last_index:
                 self._log.truncate_from(entry.index)
                 self._membership.truncate_from(entry.index)
@@ -792,7 +799,9 @@ class Raft:
         if answer.term < self.term or self._lead is None:
             return
         if answer.accepted and answer.index > self._log.last_index:
-            raise RemoteProtocolError(f"{sender.hex()} accepted entry {answer.index}, which is past the end of the log")
+            raise RemoteProtocolError(
+                f"malformed response: {sender.hex()} acknowledged entry {answer.index}, past the end of this log"
+            )
         self._lead.record_response(sender, answer, now)
         if answer.accepted:
             if sender == self._lead.transfer_to:
@@ -855,7 +864,9 @@ def _check_entries(message: AppendEntries) -> None:
     term = message.previous_term
     for index, entry in enumerate(message.entries, message.previous_index + 1):
         if entry.index != index or not term <= entry.term <= message.term:
-            raise RemoteProtocolError(f"entry {entry.index} of term {entry.term} does not follow {index - 1}")
+            raise RemoteProtocolError(
+                f"malformed request: log entry {entry.index} of term {entry.term} cannot follow entry {index - 1}"
+            )
         if entry.kind == CONFIGURATION:
             Configuration.decode(entry.data)
         term = entry.term

@@ -80,7 +80,7 @@ class LeaderState:
         return self._membership.reached_by_majority(lambda voter: self._of_voter(voter, self.reads.round, _round))
 
     def majority_responded_since(self, since: float) -> bool:
-        """Return whether a majority of the voters, this node included, has responded at time `since` or later."""
+        """Return whether a majority of the voters, this node included, has responded since the time `since`."""
         return self._membership.is_majority(
             lambda voter: self._of_voter(voter, 1, lambda follower: int(follower.heard_at >= since)) == 1
         )
@@ -231,10 +231,10 @@ class Progress:
     *Streaming*: messages are pipelined up to a window, and `next_index` runs ahead of what is acknowledged. If a
     message is lost, the follower refuses the next one, and the leader probes again from the follower's hint.
 
-    *Waiting*: other members forward entries to this follower. Until it has them all, heartbeats do not refer to them.
-    If it receives none for `wait_beats` heartbeats, they do again, and it gets everything directly from the leader for
-    `direct_beats` heartbeats. The time that its predecessor in the chain needs for the same entries does not count, and
-    is added to the wait, since network links may be slow.
+    *Waiting*: another member forwards entries to this follower. Heartbeats do not mention these entries while they are
+    under way, since the follower would refuse such a heartbeat. If nothing arrives for `wait_beats` heartbeats, the
+    leader stops waiting and sends everything directly for `direct_beats` heartbeats. Network links may be slow, so the
+    wait begins only once the forwarding member has the entries, and is extended by the time that this took.
     """
 
     def __init__(self, node: bytes, next_index: int, now: float, settings: RaftSettings) -> None:
@@ -272,9 +272,9 @@ class Progress:
         return not self._probing and not self._direct_beats
 
     def wait(self, beats: int, forwarder: Progress | None) -> None:
-        """Start waiting up to `beats` heartbeats for the latest message, which `forwarder` forwards to this follower.
+        """Start waiting for a forwarded message to reach this follower, for up to `beats` heartbeats.
 
-        `forwarder` is None if this follower is the first in the chain.
+        `forwarder` is the member that passes the message on, or None if this follower is the first in the chain.
         """
         self._wait_beats, self._forwarder = beats, forwarder
         self.waiting = self.waiting or beats

@@ -34,7 +34,7 @@ class RaftLog:
         self._unwritten_from = start.last_index + 1
         self._writes: deque[int] = deque()  # for each write in progress, the last index that it makes durable
         if start.last_index >= start.first_index and (not start.terms or start.terms[0][0] != start.first_index):
-            raise ValueError("the term of the log's first entry is missing")
+            raise ValueError("internal error: the term of the log's first entry is missing")
 
     @property
     def last_term(self) -> int:
@@ -50,9 +50,9 @@ class RaftLog:
         return self._run_terms[bisect_right(self._run_indexes, index) - 1]
 
     def last_possible_match(self, index: int, term: int) -> int:
-        """Return the highest index up to `index` whose term is at most `term`. It may be `first_index - 1`.
+        """Return the last index at which this log could match another log whose entry at `index` has this `term`.
 
-        Later entries cannot match another log that has `term` at `index`.
+        That is the highest index up to `index` whose term is at most `term`. It may be `first_index - 1`.
         """
         run = bisect_right(self._run_terms, term)  # runs below `run` are of that term or older
         end = self._run_indexes[run] - 1 if run < len(self._run_indexes) else self.last_index
@@ -62,7 +62,9 @@ class RaftLog:
         """Append entries in memory. They become durable with a later write."""
         for entry in entries:
             if entry.index != self.last_index + 1 or entry.term < self.last_term:
-                raise AssertionError(f"entry {entry.index} of term {entry.term} after {self.last_index}")
+                raise AssertionError(
+                    f"internal error: cannot append entry {entry.index} of term {entry.term} after {self.last_index}"
+                )
             if entry.term != self.last_term or not self._run_terms:
                 self._run_indexes.append(entry.index)
                 self._run_terms.append(entry.term)
@@ -103,7 +105,9 @@ class RaftLog:
     def _known_term(self, index: int) -> int:
         term = self.term(index)
         if term is None:
-            raise AssertionError(f"entry {index} is not in this log of {self.first_index} to {self.last_index}")
+            raise AssertionError(
+                f"internal error: entry {index} is outside the log ({self.first_index} to {self.last_index})"
+            )
         return term
 
     def install(self, index: int, term: int) -> bool:
@@ -185,7 +189,7 @@ class Membership:
 
     def __init__(self, history: Sequence[tuple[int, Configuration]]) -> None:
         if not history or [index for index, _ in history] != sorted({index for index, _ in history}):
-            raise ValueError("expected at least one configuration, in ascending order of index")
+            raise ValueError("internal error: the list of Raft configurations is empty or not sorted by index")
         self._history = list(history)
 
     @property
@@ -229,7 +233,9 @@ class Membership:
         """Roll back the configurations at `index` and later, whose entries were removed from the log."""
         while self._history[-1][0] >= index:
             if len(self._history) == 1:
-                raise AssertionError(f"the configuration at {self._history[0][0]} was applied and cannot be removed")
+                raise AssertionError(
+                    f"internal error: the Raft configuration at {self._history[0][0]} was applied and cannot be undone"
+                )
             self._history.pop()
 
     def compact(self, index: int) -> None:
@@ -255,7 +261,7 @@ class Membership:
     def check_next(self, wanted: Configuration) -> bool:
         """Return whether `wanted` changes the voters. Raises InvalidInput if it has none, or changes more than one."""
         if not wanted.voters:
-            raise InvalidInput("a configuration needs a voter")
+            raise InvalidInput("a Raft configuration needs at least one voter")
         changed = set(wanted.voters) ^ set(self.current.voters)
         if len(changed) > 1:
             raise InvalidInput(f"voters must change one at a time, but this would change {len(changed)}")

@@ -11,12 +11,14 @@ _OTHERS_WAIT = 6  # how long non-voters are queried, in longest election timeout
 
 
 class PeerLogEnds:
-    """The log ends of the other members, collected by a node that may have lost log entries.
+    """Collects where the other members' logs end, on a node that may have lost log entries.
 
-    Every committed entry that this node lost is on another voter. So this node must know all voters, and may only help
-    to elect a candidate whose log is at least as complete as theirs. The other members report who the current voters
-    are. Any member may have become a voter since the loss, so non-voters are also queried for a while. If this node is
-    the only voter and certainly lost entries, it waits for them indefinitely.
+    Every committed entry that this node lost is on another voter. This node may therefore only help to elect a
+    candidate whose log is at least as complete as those of all other voters.
+
+    It learns from the other members who the current voters are. Any member may have become a voter since the loss, so
+    non-voters are also queried for a while. If this node is the only voter and certainly lost entries, it waits for the
+    non-voters indefinitely.
     """
 
     def __init__(
@@ -41,11 +43,17 @@ class PeerLogEnds:
         return is_first
 
     def record_end(self, voter: bytes, end: tuple[int, int]) -> None:
-        """Record the log end of `voter`, which must no longer accept entries from leaders of before the loss."""
+        """Record where the log of `voter` ends.
+
+        The voter must be in a term so new that it rejects entries from any leader elected before this node lost data.
+        """
         self._ends[voter] = end
 
     def record_voters(self, index: int, voters: Collection[bytes]) -> None:
-        """Record the voters that a member reports: from the committed configuration at `index` and newer ones."""
+        """Record the `voters` that another member reports.
+
+        They are the voters of its committed configuration at `index` and of all its newer configurations.
+        """
         if voters and index >= self._voters_index:
             known = self._voters if index == self._voters_index else frozenset()
             self._voters, self._voters_index = known.union(voters) - {self._node}, index

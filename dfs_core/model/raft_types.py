@@ -61,7 +61,7 @@ class Configuration(msgspec.Struct, frozen=True, omit_defaults=False):
         configuration = cls(tuple(sorted(voters)), tuple(sorted(learners)))
         members = configuration.members
         if any(one == other for one, other in pairwise(members)):
-            raise InvalidInput("a node can be in a configuration only once, as voter or as learner")
+            raise InvalidInput("a node can be in a Raft configuration only once, as voter or as learner")
         return configuration
 
     @property
@@ -101,9 +101,9 @@ class RequestVote(msgspec.Struct, frozen=True, tag="request_vote"):
 class VoteAnswer(msgspec.Struct, frozen=True, tag="vote_answer"):
     """The response to RequestVote. `term` is the requested term if the vote was granted, otherwise the voter's term.
 
-    The voter's log ends at `last_index` and `last_term`, which are -1 if an older release sent the message. `voters`
-    are the voters of the last configuration that it knows to be committed, at `configuration_index`, and of all newer
-    ones.
+    The voter's log ends at `last_index` and `last_term`, which are -1 if an older release sent the message.
+    `configuration_index` is the index of the last configuration that the voter knows to be committed. `voters` are the
+    voters of that configuration and of all newer ones.
     """
 
     term: int
@@ -153,7 +153,10 @@ class AppendAnswer(msgspec.Struct, frozen=True, tag="append_answer"):
 
 
 class TimeoutNow(msgspec.Struct, frozen=True, tag="timeout_now"):
-    """A request from the leader of `term` that the receiver, whose log is complete, start an election immediately."""
+    """The leader's request that the receiver start an election immediately, which transfers leadership to it.
+
+    It is sent once the receiver has the leader's whole log.
+    """
 
     term: int
     reply: ClassVar[None] = None
@@ -220,10 +223,10 @@ class RaftSettings:
 
 @dataclass(frozen=True, slots=True)
 class HardState:
-    """The Raft state that must survive a crash, like the entries: the highest term seen and this node's vote in it.
+    """The Raft state that must survive a crash, besides the log: the highest term seen and this node's vote in it.
 
-    `whole_from` is set after data loss: the node may lack entries that it had acknowledged until its last entry is of
-    this term or a later one.
+    `whole_from` is a term that is set after data loss. The node's log counts as complete again once its last entry has
+    at least this term.
     """
 
     term: int = 0

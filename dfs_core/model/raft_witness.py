@@ -1,8 +1,8 @@
-"""Log compaction on a witness: which entries it may discard, and where its log may restart if it lacks entries.
+"""Decide which log entries a witness may discard. A witness is a vault that votes in a cluster with two full nodes.
 
-A witness keeps each entry until every voting full node has it on disk. It can then bring whichever full node returns up
-to date, even if the other is lost. Only committed entries count, because another leader may replace uncommitted ones: a
-node whose log has 60 entries may then lack some of the entries that are committed up to index 60.
+A witness keeps each entry until every voting full node has it on disk. It can then bring either full node up to date,
+even if the other is lost. The length of a node's log does not show which entries it has, because a new leader may
+replace uncommitted ones. Only committed entries therefore count.
 """
 
 from __future__ import annotations
@@ -19,12 +19,15 @@ def committed_here(raft: Raft) -> int:
 
 
 def shared_position(raft: Raft, full: AbstractSet[bytes], witness: bytes) -> SnapshotPlace | None:
-    """Return the newest committed entry that every voter in `full` has on disk, or None. Call it on the leader.
+    """Return the log position up to which `witness` may discard entries, or None if there is none. Call it on the
+    leader.
 
-    A voting witness that needs entries which this log has compacted may restart at this log's first entry, even if
-    another full voter is offline: the entries that it lacks were committed without it, so every full voter has them.
-    This does not apply to a witness that does not vote yet, since the entries that a full voter lacks may be only on
-    another witness.
+    This is the newest committed entry that all voting full nodes have on disk. `full` are the ids of the full nodes.
+
+    If the witness is a voter and needs entries that the leader has compacted, the position is at least the start of the
+    leader's log, even if a full node is offline. Those entries were committed without the witness, so every voting full
+    node has them. This does not hold for a witness that does not vote yet: another witness may have helped to commit
+    them.
     """
     followers = raft.progress()
     reached = {each.node: each.match_index for each in followers} | {raft.node: raft.durable_index}
@@ -39,9 +42,10 @@ def shared_position(raft: Raft, full: AbstractSet[bytes], witness: bytes) -> Sna
 
 
 class WitnessCompaction:
-    """A witness's record of how far each full voter has the committed log, which determines what it may discard.
+    """Tracks how much of the committed log each voting full node has, so that a witness knows what it may discard.
 
-    The witness tracks this itself, because the full nodes may be online in turns and never see each other.
+    The witness (a voting vault) tracks this itself, because the full nodes may be online in turns and never see each
+    other.
     """
 
     def __init__(self) -> None:
@@ -52,5 +56,8 @@ class WitnessCompaction:
         self._reached[leader] = max(committed, self._reached.get(leader, 0))
 
     def last(self, full: AbstractSet[bytes], shared: int) -> int:
-        """Return the last index that every voter in `full` has on disk. `shared` is the leader's view of it."""
+        """Return the last log index that all nodes in `full` are known to have on disk.
+
+        `shared` is that index according to the leader, and is used if it is higher than the witness's own record.
+        """
         return max(shared, min((self._reached.get(voter, 0) for voter in full), default=0))

@@ -27,9 +27,10 @@ class Version(msgspec.Struct, frozen=True):
     """A version of a key in the catalog: either stored content, or a tombstone that marks the key as removed.
 
     Versions are numbered across the whole cluster in log order, so a higher number is always later. The newest version
-    of a key is the current one. Ids are raw bytes. `head` is the encrypted head of the manifest, and is empty for
-    tombstones and in listings. `stored_ms` is the storing node's wall clock time, for display. `log_ms` is log time,
-    which retention uses.
+    of a key is the current one. Ids are raw bytes. `head` is the encrypted start of the manifest, with the file's size
+    and hash; it is empty for tombstones and in listings. `stored_ms` is the storing node's wall clock time, for
+    display. `log_ms` is the time by the log's clock, which stands still while the cluster is off, and is used for
+    retention.
     """
 
     key: str

@@ -1,4 +1,6 @@
-"""The retention policy: which versions of a key are kept. Ages are measured in log time.
+"""The retention policy: which versions of a key are kept.
+
+Ages are measured in *log time*, a clock that advances with the log and stands still while the cluster is off.
 
 The rules, in order of precedence:
 
@@ -24,7 +26,7 @@ THINNED_ABOVE = 100  # versions of one key
 
 
 class VersionAge(NamedTuple):
-    """One version of a key: its number, the log time of its entry, and whether it is a tombstone."""
+    """One version of a key: its number, when it was stored (by the log's clock), and whether it is a tombstone."""
 
     number: int
     log_ms: int
@@ -61,7 +63,11 @@ def expired(rows: Sequence[VersionAge], policy: Policy, now_ms: int) -> list[int
 
 
 def deletable(rows: Sequence[VersionAge], policy: Policy, now_ms: int) -> list[int]:
-    """Return the `expired` versions of a key, except the version that was current `policy.age_ms` ago (rule 5)."""
+    """Return the versions of a key to propose for deletion.
+
+    These are the `expired` versions, except for the one that was current `policy.age_ms` ago. That version is needed to
+    restore the key as it was at that time.
+    """
     numbers = expired(rows, policy, now_ms)
     old = sum(now_ms - row.log_ms >= policy.age_ms for row in rows)
     if old > _deleted_by_tombstone(rows, policy, now_ms):
@@ -70,7 +76,10 @@ def deletable(rows: Sequence[VersionAge], policy: Policy, now_ms: int) -> list[i
 
 
 def _deleted_by_tombstone(rows: Sequence[VersionAge], policy: Policy, now_ms: int) -> int:
-    """Return how many of the oldest rows an expired tombstone deletes, including the tombstone itself."""
+    """Return how many of the oldest `rows` expire because the key was removed long enough ago.
+
+    An expired tombstone is deleted together with all older versions, and is included in the count.
+    """
     for index in range(len(rows) - 1, -1, -1):
         if rows[index].removed and now_ms - rows[index].log_ms >= policy.removed_ms:
             return index + 1
@@ -85,7 +94,10 @@ def _always_kept(rows: Sequence[VersionAge], policy: Policy) -> set[int]:
 
 
 def _thinned(rows: Sequence[VersionAge], fixed: set[int]) -> list[VersionAge]:
-    """Thin `rows` to at most THINNED_ABOVE by dropping those closest in time to their neighbours, except `fixed`."""
+    """Return `rows` reduced to THINNED_ABOVE versions, by dropping versions where they are closest together in time.
+
+    The oldest version and the version numbers in `fixed` are never dropped.
+    """
     surplus = len(rows) - THINNED_ABOVE
     if surplus <= 0:
         return list(rows)

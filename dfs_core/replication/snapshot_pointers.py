@@ -29,16 +29,15 @@ class _SavedState(msgspec.Struct):
 
 
 class PointerRegistry:
-    """The recovery data that a node keeps in case all full nodes are lost: snapshot pointers and the recovery
-    authority.
+    """The data that a node keeps so that the cluster can be restored from vaults alone, which have no secrets or log.
 
-    A vault has neither secrets nor a log. So that the cluster can be restored from vaults alone, each keeps the newest
-    snapshot pointers, signed by full nodes, and the certificate of the recovery authority. That certificate lets the
-    owner of the recovery sheet fetch chunks and send a new member list (`crypto/recovery.py`). The vault itself cannot
-    decrypt any of this.
+    There are two kinds (`crypto/recovery.py`), and neither lets a vault decrypt anything:
 
-    A pointer is accepted if its signer is a full node in the member list when it arrives. The authority is replaced by
-    one from a later secret epoch, or by one that the current authority sends.
+    - *Snapshot pointers* are signed records that say where to find the newest catalog snapshots. A pointer is accepted
+      if its signer is a full node in the member list when it arrives.
+    - The *recovery authority* is a certificate with which the owner of the recovery sheet may fetch chunks and send a
+      new member list. It is replaced when the cluster secret is rotated, or when the current authority sends a
+      successor.
 
     The constructor does blocking I/O. `run` saves changes in the background.
     """
@@ -80,10 +79,10 @@ class PointerRegistry:
         return self._newest_of(self._pointers)
 
     def _newest_of(self, pointers: Sequence[SnapshotPointer]) -> int:
-        """Return the highest snapshot number among the `pointers` of the log's current generation, or 0 if there is
-        none.
+        """Return the highest snapshot number among `pointers`, or 0 if there is none.
 
-        Other generations are ignored because snapshot numbers are reused after a recovery.
+        Only pointers of the log's current generation count. A recovery starts a new generation, which reuses snapshot
+        numbers.
         """
         generation = self._members.known.generation
         return max((pointer.number for pointer in pointers if pointer.generation == generation), default=0)
@@ -107,7 +106,7 @@ class PointerRegistry:
             try:
                 self.add(SnapshotPointer.decode(data))
             except InvalidInput as error:
-                _log.warning("ignored a pointer to a snapshot: %s", error)
+                _log.warning("ignored an invalid pointer to a catalog snapshot: %s", error)
 
     def add(self, pointer: SnapshotPointer) -> None:
         """Add `pointer` if it is among the newest `SNAPSHOTS_KEPT` pointers.
@@ -129,7 +128,7 @@ class PointerRegistry:
             self._dirty.set()
 
     def lacks(self, rank: tuple[int, int, int]) -> bool:
-        """Return True unless a pointer with this `rank` is known whose signer is still a full node."""
+        """Return whether the snapshot with this `rank` still needs a pointer that is signed by a current full node."""
         return not any(known.rank == rank and self._signer_is_full_node(known) for known in self._pointers)
 
     def _signer_is_full_node(self, pointer: SnapshotPointer) -> bool:
@@ -143,7 +142,7 @@ class PointerRegistry:
         try:
             node_id_of_certificate(certificate)
         except InvalidInput as error:
-            _log.warning("ignored a new recovery authority: %s", error)
+            _log.warning("ignored an invalid certificate for disaster recovery: %s", error)
             return
         self.epoch, self.authority = epoch, certificate
         self._on_authority_changed(certificate)

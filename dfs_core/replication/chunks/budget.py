@@ -25,11 +25,11 @@ from dfs_core.model.ids import NodeId
 
 @dataclass(frozen=True, slots=True)
 class WindowSizes:
-    """The sizes of a node's windows, which limit how many bytes of chunk data it holds in memory at a time.
+    """Limits on how many bytes of chunk data a node holds in memory at a time. Each limit is called a window.
 
-    There is a limit for each upload, download and peer (singular names), and one for all of each kind together (plural
-    names). Once an upload has read more than `defer_fsync_after` bytes, holders may defer the fsync of copies beyond
-    the write quorum.
+    `upload`, `download` and `peer` limit a single upload, download or peer. `uploads`, `downloads` and `peers` limit
+    all of that kind together. Once an upload has read more than `defer_fsync_after` bytes, holders may defer the fsync
+    of copies beyond the write quorum.
     """
 
     upload: int = UPLOAD_WINDOW_BYTES

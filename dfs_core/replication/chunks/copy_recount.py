@@ -12,15 +12,15 @@ from dfs_core.replication.chunks.manager import ChunkManager, OutgoingChunk
 
 
 async def recount_copies(addresses: Sequence[Address], needed: int, *, chunks: ChunkManager, window: Budget) -> int:
-    """Restore the write quorum of chunks whose commit was rejected because garbage collection condemned some of them.
+    """Make sure that each chunk in `addresses` has `needed` copies again, so that a rejected commit can be retried.
 
-    Queries all reachable nodes as of the newest deletion record, and replicates each chunk with fewer than `needed`
-    copies from any node that still has it. Returns the log index as of which every chunk has `needed` copies.
-    `addresses` must be distinct.
+    The catalog rejects a commit if garbage collection marked one of its chunks for deletion during the upload. This
+    counts the copies on all reachable nodes, and replicates each chunk that has too few from any node that still has
+    it. Returns the log index as of which the count is valid. `addresses` must be distinct.
 
-    This overdraws `window` by at most one chunk instead of waiting, because the calling upload may itself hold the
-    memory. Raises ChunksCondemned if a chunk has no copy left, so that the file must be uploaded again, and
-    NotEnoughCopies if a chunk cannot reach its quorum.
+    Does not wait for memory in `window`, because the calling upload may hold all of it, and exceeds it by at most one
+    chunk instead. Raises ChunksCondemned if a chunk has no copy left, so that the file must be uploaded again, and
+    NotEnoughCopies if a chunk cannot get `needed` copies.
     """
     as_of = chunks.fence.newest
     known = await chunks.held_by(addresses, chunks.reachable(), as_of)

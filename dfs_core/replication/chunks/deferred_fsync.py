@@ -1,6 +1,8 @@
-"""Defer the fsync of copies beyond the write quorum, so that the copies an upload waits for become durable sooner.
+"""Defer the fsync of a chunk's extra copies, so that an upload finishes sooner.
 
-`DeferredFsyncQueue` runs on the holder that receives such a copy, and `DeferredCopyTracker` on the node that sent it.
+An upload waits only until a write quorum of copies is on disk. Flushing the other copies at the same time would slow
+that down. `DeferredFsyncQueue` runs on the node that receives such an extra copy, and `DeferredCopyTracker` on the node
+that sent it.
 """
 
 from __future__ import annotations
@@ -28,9 +30,9 @@ DurableCallback = Callable[[NodeId], None]
 async def query_held(
     peers: Mesh, node: NodeId, addresses: Sequence[Address], as_of: int, *, settle: bool = False, timeout_s: float
 ) -> list[bool]:
-    """Query `node`, and return for each of `addresses` whether it has a durable copy.
+    """Ask `node` which of these chunks it has durably on disk, and return one flag for each of `addresses`.
 
-    With `settle`, the node first flushes those of the chunks whose fsync it deferred. Raises PeerError if it does not
+    With `settle`, the node first flushes any of them that still wait for an fsync. Raises PeerError if it does not
     respond.
     """
     request = AskChunks(b"".join(address.digest for address in addresses), as_of, settle)
@@ -78,7 +80,7 @@ class DeferredFsyncQueue:
             self._timer = asyncio.create_task(self._fsync_when_due(), name="sync-late")
 
     async def settle(self, addresses: Sequence[Address]) -> None:
-        """Flush those of `addresses` that are waiting for an fsync."""
+        """Flush the chunks in `addresses` to disk now, if their fsync was deferred."""
         waiting = [address for address in addresses if address in self._sizes]
         if waiting:
             await self._store.settle(waiting)
@@ -146,8 +148,9 @@ class DeferredCopyTracker:
             await asyncio.gather(*(self._confirm(node, addresses) for node, addresses in by_node.items()))
 
     async def _until_quiet(self) -> None:
-        """Wait until no new deferred copies are being added, or for UNSYNCED_S, after which holders flush them
-        anyway.
+        """Wait for a pause in the arrival of new deferred copies.
+
+        Waits for at most UNSYNCED_S, because holders flush their copies by themselves after that time.
         """
         for _ in range(int(UNSYNCED_S / QUIET_S)):
             count = len(self._expected)

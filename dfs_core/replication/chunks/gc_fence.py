@@ -1,7 +1,8 @@
-"""The GC fence: delete condemned chunks in log order, so that no upload counts a copy that is about to be deleted.
+"""The GC fence: delete garbage chunks in log order, so that no upload counts a copy that is about to be deleted.
 
-Garbage collection condemns chunks with a log entry, which leaves a *deletion record*. Each holder carries out these
-records one by one. Its *fence* is the log index up to which it has done so, and is written to disk after the deletions.
+Garbage collection *condemns* chunks, that is, marks them for deletion with a log entry. Each such entry leaves a
+*deletion record*, and every node that holds chunks carries out these records one by one. A node's *fence* is the log
+index up to which it has done so. The fence is written to disk after the deletions.
 
 A request that counts copies includes a log index `as_of`, and the holder responds only once its fence has reached that
 index. A copy in such a response can therefore be deleted only by a later entry. The catalog detects this case: it
@@ -11,13 +12,13 @@ that it was working on, which is harmless because no response has depended on it
     request with as_of ──▶ fence < as_of: wait up to FENCE_WAIT_S, then FenceBehind (the holder counts as unreachable)
                            fence ≥ as_of: look up or store the chunk, and respond
 
-Full nodes read the deletion records from their catalog, while vaults query the voters. No node carries out a record
-that the log has already dropped, however long the node was offline. The audit finds such chunks and condemns them
-again.
+Full nodes read the deletion records from their catalog, while vaults query the voters. Old records are eventually
+dropped, and a node that was offline for long skips those. The audit later finds the chunks that it kept, and they are
+condemned again.
 
 Any value of `as_of` is safe, but a low one gets more commits rejected and a high one makes holders wait.
 `GcFence.as_of` therefore returns the lowest fence among the reachable holders, unless one of the chunks was condemned
-after it.
+after that fence.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ _DELETE_BATCH_CHUNKS = 8
 
 
 class DeletionRecordSource(Protocol):
-    """A source of deletion records for a `GcFence`.
+    """Supplies a `GcFence` with deletion records: the lists of chunks that garbage collection has marked for deletion.
 
     `poll_s` is the interval at which to poll for new records, or None if they are announced by calls to
     `GcFence.source_changed`.
@@ -67,14 +68,15 @@ class DeletionRecordSource(Protocol):
 
     @property
     def newest(self) -> int:
-        """The log index of the newest known deletion record. Read it after `read_to`, so that it is at least as
-        recent.
+        """The log index of the newest known deletion record.
+
+        Read this property after `read_to`, so that it reflects at least the same part of the log.
         """
         ...
 
     @property
     def horizon(self) -> int:
-        """The log index up to which deletion records have been dropped."""
+        """The log index up to which old deletion records have been pruned and are no longer available."""
         ...
 
     async def next_record(self, after: int) -> DeletionRecord:
@@ -85,14 +87,17 @@ class DeletionRecordSource(Protocol):
         ...
 
     async def condemned(self, addresses: Sequence[Address]) -> dict[bytes, int]:
-        """Return those of `addresses` that are condemned, each with the log index of its deletion record."""
+        """Return the chunks in `addresses` that are marked for deletion, each with the log index at which it was
+        marked.
+        """
         ...
 
 
 class GcFence:
-    """Deletes condemned chunks on this node in log order, and tracks the log index up to which that is done.
+    """Deletes this node's copies of the chunks that garbage collection has marked for deletion, in log order.
 
-    `run` does the deleting. Requests that count copies call `wait_for` first.
+    The *fence* is the log index up to which these deletions are done. `run` does the deleting. A request that counts
+    copies calls `wait_for` first, so that it does not count a copy that is about to be deleted.
     """
 
     def __init__(
@@ -123,22 +128,24 @@ class GcFence:
 
     @property
     def up_to(self) -> int:
-        """The fence itself: the log index up to which all deletion records have been durably carried out on this
-        node.
+        """The log index up to which this node has durably carried out all deletions of garbage collection (its
+        fence).
         """
         return self._up_to
 
     @property
     def newest(self) -> int:
-        """The log index of the newest deletion record that this node knows, which is the strictest value for
-        `as_of`.
+        """The log index of the newest deletion record that this node knows.
+
+        A request that uses it as `as_of` makes the holder finish all known deletions first.
         """
         return max(self._up_to, self._source.newest)
 
     async def as_of(self, addresses: Iterable[Address]) -> int:
-        """Return the `as_of` log index to send in requests for these chunks.
+        """Return the log index up to which a holder must have finished its deletions before it reports on these chunks.
 
-        If possible, this is an index that all reachable holders have reached, so that none of them has to wait.
+        Requests send it as `as_of`. If possible, it is an index that all reachable holders have reached, so that none
+        of them has to wait.
         """
         newest = self.newest
         slowest = min(newest, self._slowest())
@@ -193,7 +200,7 @@ class GcFence:
                 repeated, failed = type(error) is failed, type(error)
                 _log.log(
                     logging.DEBUG if repeated else logging.WARNING,
-                    "cannot delete condemned chunks, will retry: %s",
+                    "garbage collection cannot delete chunks on this node, will retry: %s",
                     error,
                 )
                 await self._clock.sleep(RETRY_S)
@@ -266,19 +273,19 @@ class CatalogRecordSource:
     async def next_record(self, after: int) -> DeletionRecord:
         """Return the catalog's oldest deletion record after the log index `after`.
 
-        `after` is 0 if the node has lost its fence. The catalog must then catch up before anything is deleted, because
-        while it is rebuilt from the log, it shows chunks as condemned that were uploaded again later. Raises StoreError
-        if it has not caught up or cannot be read.
+        `after` is 0 if this node has lost track of its deletions. In that case the catalog must be up to date first: a
+        catalog that is still replaying the log may list a chunk for deletion that was uploaded again later. Raises
+        StoreError if the catalog has not caught up or cannot be read.
         """
         if not after and self.newest and not await self._caught_up():
             raise StoreError(
-                "this node's catalog is still catching up, and condemned chunks may have been stored again"
+                "this node's catalog is still catching up, so chunks that it lists as garbage may be in use again"
             )
         return await asyncio.to_thread(self._catalog.next_deletion_record, after)
 
     async def condemned(self, addresses: Sequence[Address]) -> dict[bytes, int]:
-        """Return those of `addresses` that the catalog lists as condemned, each with the log index of its deletion
-        record.
+        """Return the chunks in `addresses` that are marked for deletion, each with the log index at which it was
+        marked.
 
         Raises StoreError if the catalog cannot be read.
         """
@@ -321,13 +328,13 @@ class VoterRecordSource:
             response = await self._peers.call(voter, AskVerdicts(after), timeout_s=ASK_TIMEOUT_S)
             assert isinstance(response, VerdictTold)
             if len(response.addresses) % Address.size:
-                raise RemoteProtocolError("the addresses in a deletion record must be 32 bytes each")
+                raise RemoteProtocolError("malformed response: the chunk addresses to delete must be 32 bytes each")
         except DfsError:
             return None
         return DeletionRecord(response.index, tuple(split_addresses(response.addresses)))
 
     async def condemned(self, addresses: Sequence[Address]) -> dict[bytes, int]:
-        """Return an empty mapping: a vault does not know which chunks are condemned, and uses its own fence as
-        `as_of`.
+        """Return an empty mapping, because a vault has no catalog in which to look up the chunks marked for
+        deletion.
         """
         return {}

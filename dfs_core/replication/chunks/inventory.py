@@ -86,9 +86,10 @@ class Inventory:
         return self._sums.get(partition, EMPTY_SUM)
 
     def changes_since(self, nonce: bytes, since: int) -> InventoryKnown:
-        """Return the checksums that changed after the sequence number `since`.
+        """Return the partition checksums that changed after the sequence number `since`.
 
-        If `nonce` is not this inventory's, the requester's data predates a restart, and all checksums are returned.
+        `nonce` identifies the run of this node that `since` refers to. If this node has restarted since then, all
+        checksums are returned.
         """
         if nonce != self._nonce:
             since = 0
@@ -106,7 +107,9 @@ class Inventory:
         Raises RemoteProtocolError if there is no such partition, and InvalidInput if `request.after` is not an address.
         """
         if not 0 <= request.bucket < PARTITION_COUNT:
-            raise RemoteProtocolError(f"partitions are numbered 0 to {PARTITION_COUNT - 1}, not {request.bucket}")
+            raise RemoteProtocolError(
+                f"malformed request: partitions are numbered 0 to {PARTITION_COUNT - 1}, not {request.bucket}"
+            )
         after = Address(request.after) if request.after else None
         page = await store.list_bucket(request.bucket, after, PARTITION_PAGE_MAX)
         packed = b"".join(CHUNK_HELD.pack(address.digest, size) for address, size in page)
@@ -150,9 +153,10 @@ class Inventory:
             yield [stack.enter_context(self.changing(address)) for address in addresses]
 
     def compare(self, partition: int, found: PartitionSum, end: int) -> None:
-        """Compare the inventory with another task's listing, and schedule a recount of each partition that differs.
+        """Check the inventory against a listing of the chunk store, and schedule a recount wherever they differ.
 
-        The listing found the checksum `found` for `partition`, and no chunks in the partitions between it and `end`.
+        `found` is the checksum that the listing gave for `partition`. The partitions after it and before `end` were
+        empty.
         """
         for passed in [partition, *self._nonempty_between(partition, end)]:
             if passed not in self._uncounted and self.sum_of(passed) != (found if passed == partition else EMPTY_SUM):
@@ -250,7 +254,10 @@ class Inventory:
         self._bad_sizes += [address for address, size_bytes in page if not 0 < size_bytes <= SEALED_BYTES_MAX]
 
     def _accept_all(self, partition: int, end: int, found: PartitionSum) -> None:
-        """Record that the listing found the checksum `found` for `partition`, and no chunks between it and `end`."""
+        """Take over the result of a listing: `partition` has the checksum `found`, and the rest up to `end` are empty.
+
+        `end` is exclusive. Partitions that were counted already or changed during the listing are skipped.
+        """
         passed = self._uncounted.intersection(range(partition, end)) - self._touched
         for nonempty in [partition, *self._nonempty_between(partition, end)]:
             if nonempty in passed:

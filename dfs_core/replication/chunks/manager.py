@@ -97,7 +97,9 @@ DamagedCallback = Callable[[NodeId, Address, str], None]
 
 
 class ReconnectWait:
-    """Waits for nodes that are expected to reconnect soon, for at most `RECONNECT_WAIT_S` from the first wait."""
+    """Waits for disconnected nodes that are expected back soon. All waits together end `RECONNECT_WAIT_S` after the
+    first one began.
+    """
 
     def __init__(self, peers: Mesh) -> None:
         self._peers, self._until = peers, 0.0
@@ -118,8 +120,9 @@ class ReconnectWait:
 
 
 def _may_receive(quorum: WriteQuorum, node: NodeId) -> bool:
-    """Return whether `node` may still be sent the chunk: it has no copy, and has not failed except by being
-    unreachable.
+    """Return whether it is worth sending the chunk to `node`.
+
+    That is the case if the node has no copy, and either has not failed or was only unreachable.
     """
     return node not in quorum.holding and isinstance(quorum.failures.get(node), PeerUnreachable | None)
 
@@ -225,12 +228,12 @@ class ChunkManager:
     async def held_by_targets(
         self, addresses: Sequence[Address], needed: int, as_of: int, size_bytes: int, *, copies: int = 0
     ) -> dict[NodeId, set[Address]]:
-        """Query the nodes to which `replicate` would send these chunks, and return which of the chunks each already
-        has.
+        """Find out which of these chunks are already on the nodes that `replicate` would send them to.
 
-        `size_bytes` is the total size of the chunks. If this node is a target and has none of them, the other targets
-        are unlikely to have any, so the query is skipped and the result is empty. The exception is a large batch for a
-        high-latency node, which would be expensive to send twice.
+        Returns the chunks by node. If this node is one of the targets and has none of the chunks, the others are
+        unlikely to have any, so they are not asked and the result is empty. They are asked anyway if one of them has
+        high latency and `size_bytes`, the total size of the chunks, is large: a needless transfer would then be
+        expensive.
         """
         plans = self.send_plans(addresses, needed, copies)
         targets = {node for order, count in plans.values() for node in order[:count]}
@@ -242,7 +245,7 @@ class ChunkManager:
         return await self.held_by(addresses, targets, as_of, settle=True)
 
     def prepare(self, count: int) -> None:
-        """Open data lanes to high-latency nodes ahead of sending `count` chunks, while these are still being encrypted.
+        """Open extra data connections to high-latency nodes early, while `count` chunks are still being encrypted.
 
         Does nothing if there are fewer chunks than storing nodes, because some nodes may then receive none.
         """
@@ -425,8 +428,9 @@ class ChunkManager:
         return {address: part for address, part in zip(found, parts, strict=True) if part}
 
     async def _group_by_nearest(self, addresses: Sequence[Address]) -> dict[NodeId, list[Address]]:
-        """Group `addresses` by their nearest reachable holder, omitting those whose holder is too old for batch
-        requests.
+        """Group `addresses` by the nearest reachable node that should have each chunk.
+
+        A chunk is left out if no node is reachable, or if its node runs a release without batch requests.
         """
         alive, target_copies = self.peers.alive(), await self.target_copies.for_chunks(addresses)
         by_holder: dict[NodeId, list[Address]] = {}
@@ -532,8 +536,8 @@ class ChunkManager:
     def _read_order(self, address: Address, copies: int) -> list[NodeId]:
         """Return the nodes from which to try reading a chunk, best first.
 
-        The order is: this node; the chunk's holders, nearest first and recently slow ones last; their stand-ins in
-        placement order; and all other nodes that may have a copy.
+        This node comes first. Then come the chunk's holders, nearest first and recently slow ones last; the nodes that
+        substitute for unreachable holders, in placement order; and all other nodes that may have a copy.
         """
         layout, now = self.layout(), asyncio.get_running_loop().time()
         order, count = ranked(address.digest, layout, copies), layout.target_copies(copies)
@@ -776,7 +780,5 @@ class _Replication:
             transfer.deferred.clear()
 
     def _retry_candidates(self, transfer: _ChunkTransfer) -> frozenset[NodeId]:
-        """Return the storing nodes that may still accept the chunk: those that were unreachable or disconnected
-        mid-send.
-        """
+        """Return the storing nodes to which the chunk could still be sent, including those whose connection failed."""
         return frozenset(member.node for member in self._layout.storing() if _may_receive(transfer.quorum, member.node))

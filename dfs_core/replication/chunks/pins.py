@@ -1,8 +1,9 @@
-"""Pin the chunks of uploads in progress, so that they are not deleted before the log references them.
+"""Protect ("pin") the chunks of uploads in progress, so that they are not deleted before the log references them.
 
-Two kinds of deletion check the pins on all full nodes first: deleting the chunks of a failed upload
-(`server/maintenance/aborted_uploads.py`), and deleting surplus copies where folders have their own number of copies
-(`workers/resync.py`).
+Two kinds of deletion check the pins on all full nodes first:
+
+- Deleting the chunks of a failed upload (`server/maintenance/aborted_uploads.py`).
+- Deleting surplus copies, if any folder has its own number of copies (`workers/resync.py`).
 """
 
 from __future__ import annotations
@@ -26,7 +27,11 @@ PIN_QUERY_TIMEOUT_S = 2.0  # shorter than the wait above, so that an approval is
 
 
 class ChunkPins:
-    """The chunks that uploads on this node have pinned, and the chunks whose deletion this node recently approved."""
+    """Keeps uploads and deletions of the same chunk apart.
+
+    It tracks the chunks that uploads on this node are using ("pinned"), and the chunks whose deletion this node has
+    recently approved.
+    """
 
     def __init__(self) -> None:
         self._pinned: dict[object, set[Address]] = {}
@@ -52,9 +57,9 @@ class ChunkPins:
         self._pinned.pop(owner, None)
 
     def approve_deletion(self, addresses: Sequence[Address]) -> list[bool]:
-        """Return for each of `addresses` whether it is unpinned and may therefore be deleted.
+        """Approve the deletion of the chunks that no upload has pinned, and return one flag for each of `addresses`.
 
-        New uploads of the approved chunks then wait for `DELETION_WAIT_S`, to let the deletion finish.
+        A new upload of an approved chunk then waits for `DELETION_WAIT_S`, to let the deletion finish.
         """
         now = asyncio.get_running_loop().time()
         free = [not self._is_pinned(address) for address in addresses]

@@ -26,8 +26,9 @@ class TargetCopies:
         self._source = applier, catalog
 
     def _catalog(self) -> CatalogReader | None:
-        """Return the catalog, or None if there is none or no folder has its own number of copies, so no lookup is
-        needed.
+        """Return the catalog, or None if no lookup is needed.
+
+        No lookup is needed if this node has no catalog, or if no folder has its own number of copies.
         """
         return self._source[1] if self._source is not None and self._source[0].chooses_copies else None
 

@@ -39,12 +39,12 @@ class WholeFile(NamedTuple):
 def read_batch(
     reader: FileReader, files: Sequence[tuple[str, int]], size_max: int
 ) -> contextlib.AbstractAsyncContextManager[list[WholeFile | None]]:
-    """Return a context manager that looks up and reads these versions, each given as (key, version number).
+    """Return a context manager that reads many small files into memory. `files` are (key, version number) pairs.
 
-    The contents count against the reader's memory window until the block ends.
+    It yields one entry per file. The contents count against the reader's memory limit until the block ends.
 
-    An entry is None if the file is missing, damaged or unreachable, or does not fit into what the earlier files left of
-    `size_max` bytes. Download such a file on its own, which raises a specific error if it fails again.
+    Files are taken in order, up to a total of `size_max` bytes. An entry is None if its file does not fit, or is
+    missing, damaged or unreachable. Download such a file on its own, which raises a specific error if it fails again.
     """
     return _read(reader, lambda: _open_versions(reader, files, size_max))
 
@@ -79,7 +79,10 @@ async def _read(
 
 
 def _open_versions(reader: FileReader, files: Sequence[tuple[str, int]], size_max: int) -> list[OpenVersion | None]:
-    """Look up these versions and decrypt their heads, with None for each that cannot be batched. Does blocking I/O."""
+    """Look up these file versions and decrypt their manifest heads. Does blocking I/O.
+
+    An entry of the result is None if that version cannot be read as part of a batch.
+    """
     opened: list[OpenVersion | None] = []
     for version in reader.catalog.versions(files):
         one = None

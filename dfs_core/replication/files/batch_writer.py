@@ -39,9 +39,9 @@ SEAL_ON_LOOP_MAX = 16  # up to this many manifests are encrypted in the event lo
 class NewFile(NamedTuple):
     """One file of a batch upload, with its content in memory.
 
-    `memory` starts with the complete content, which has `request.size` bytes and at most PAGE_CHUNKS_MAX chunks.
-    Padding may overwrite the bytes after the content. They may belong to later files of the batch, which are encrypted
-    first.
+    The content is the first `request.size` bytes of `memory`, and has at most PAGE_CHUNKS_MAX chunks. Padding may
+    overwrite the bytes after it. These bytes may belong to later files of the batch, which is safe because the files
+    are encrypted last to first.
 
     Files that share a `progress` callback are reported in one call, which may list a node once for each of several
     chunks.
@@ -165,7 +165,7 @@ class _FileBatch:
         return sealed[::-1]
 
     async def _make_commits(self, sealed: Sequence[_SealedFile]) -> Sequence[Commit]:
-        """Build the commit command of each file, leaving `as_of` for the caller to fill in."""
+        """Build the log command that commits each file. The caller must still set the `as_of` field of each command."""
         if len(sealed) <= SEAL_ON_LOOP_MAX:
             return [*map(self._make_commit, sealed)]
         return await asyncio.to_thread(lambda: [*map(self._make_commit, sealed)])

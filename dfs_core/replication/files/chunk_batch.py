@@ -172,10 +172,10 @@ class ChunkBatch:
             raise error
 
     async def resend(self, addresses: Collection[Address]) -> int:
-        """Send these chunks again from the buffer, because garbage collection condemned some before the commit.
+        """Send these chunks again, because garbage collection marked some of them for deletion before the commit.
 
-        Returns the new `as_of` log index once they have reached their write quorum again. Raises NotEnoughCopies if one
-        cannot.
+        Waits until they have reached their write quorum again, and returns the log index as of which the copies were
+        confirmed. Raises NotEnoughCopies if a chunk cannot reach its quorum.
         """
         for address in addresses:
             self._placements[address] = asyncio.get_running_loop().create_future()
@@ -197,7 +197,11 @@ class ChunkBatch:
 
     @property
     def as_of(self) -> int:
-        """The oldest log index as of which holders confirmed a durable chunk of this batch (see `gc_fence.py`)."""
+        """The log index as of which the copies of this batch were confirmed; the lowest one, if its chunks differ.
+
+        The commit is rejected if garbage collection marked one of the chunks for deletion after this index
+        (`gc_fence.py`).
+        """
         return min(
             (placed.as_of for placed in self.placements(self._placements)), default=self._writer.chunks.fence.newest
         )

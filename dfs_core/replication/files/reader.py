@@ -52,9 +52,9 @@ FetchMany = Callable[[Mapping[Address, int]], Awaitable[Mapping[Address, bytes |
 
 @dataclass(frozen=True, slots=True)
 class OpenVersion:
-    """A file version with its decrypted manifest head.
+    """A file version with its decrypted manifest head, which holds the size, hash and attributes of the file.
 
-    `stale` is true if no leader confirmed that this node's catalog was up to date when the version was looked up.
+    `stale` is true if the version may be out of date, because it was looked up without confirmation from a leader.
     """
 
     version: Version
@@ -102,7 +102,7 @@ class FileReader:
             if version is None:
                 raise VersionNotFound(key, number)
             if version.removed:
-                raise NotFound(f"version {number} of {key!r} records its removal and has no content")
+                raise NotFound(f"version {number} of {key!r} only marks the file as removed, and has no content")
         else:
             version = await self._runner.run(self.catalog.current, key)
             if version is None:
@@ -214,10 +214,10 @@ class FileReader:
             await asyncio.gather(*(task for task, _ in ahead), return_exceptions=True)
 
     def _try_reserve(self, length: int, held: int) -> bool:
-        """Try to reserve window space for a chunk of `length` bytes, for a download that already holds `held` bytes.
+        """Try to reserve memory for reading ahead a chunk of `length` bytes, and return whether that succeeded.
 
-        Returns whether that succeeded. A download that holds nothing always gets space for one chunk, so clients that
-        have stopped reading cannot block other downloads.
+        `held` is the memory that this download has reserved already. If it is 0, the reservation always succeeds.
+        Otherwise clients that have stopped reading could use up all memory and block the other downloads.
         """
         if not held:
             self.window.overdraw(length)

@@ -38,9 +38,10 @@ REFER_BATCH_PAGES = 32  # manifest pages per log entry, which then has at most 6
 
 
 class _PendingPage(NamedTuple):
-    """A page of a new manifest that the log does not reference yet.
+    """A page (a section of the chunk list) of a new manifest that is not recorded in the log yet.
 
-    Its chunks existed at the log index `as_of`. `recount()` confirms them again and returns a newer index.
+    Its chunks are known to have existed at the log index `as_of`. `recount()` confirms them again and returns a newer
+    index.
     """
 
     page: ManifestPage
@@ -116,9 +117,7 @@ class FileCopier:
     async def _commit(
         self, request: UploadRequest, head: Head, sources: Sequence[OpenVersion], change: Callable[[Commit], Commit]
     ) -> FileStored:
-        """Reference the chunks of all `sources` and commit the new version. `change` can modify the commit command
-        first.
-        """
+        """Commit a new version that reuses the chunks of `sources`. `change` may modify the commit command first."""
         epoch, chunks = self._writer.epoch, 0
         last: _PendingPage | None = None  # the last page is part of the commit command
         waiting: list[_PendingPage] = []
@@ -189,8 +188,9 @@ class FileCopier:
     async def _as_of(self, source: OpenVersion) -> int:
         """Return a log index at which the chunks of `source` are known to have existed.
 
-        The index is read first, and then the source is checked. If it still exists, it has referenced its chunks all
-        along, so no entry up to that index condemned them. Raises Refused if the source no longer exists.
+        This reads the index first, and then checks that the source version still exists. If it does, its chunks were
+        referenced the whole time, so garbage collection cannot have marked them for deletion. Raises Refused if the
+        source no longer exists.
         """
         as_of = self._writer.chunks.fence.newest
         version = source.version
@@ -319,10 +319,10 @@ class FileRepairer:
         return True
 
     async def delete_versions(self, key: str, numbers: Sequence[int]) -> list[int]:
-        """Permanently delete these versions of `key`, and return the numbers of those that no longer exist.
+        """Permanently delete the versions `numbers` of `key`, and return the numbers that are gone afterwards.
 
         The current version is never deleted, nor is the newest version of a key that was removed only a moment ago.
-        Raises Refused during the GC pause after a forced recovery, until an operator lifts it.
+        Raises Refused while garbage collection is paused after a forced recovery, until an operator lifts the pause.
         """
         requested = sorted(set(numbers))
         for start in range(0, len(requested), EXPIRE_VERSIONS_MAX):

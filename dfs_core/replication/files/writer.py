@@ -148,11 +148,11 @@ def check_size(request: UploadRequest, size: int) -> None:
 
 
 class Upload:
-    """One upload in progress: encrypts a file's chunks, sends them, and collects them into manifest pages.
+    """One upload in progress: encrypts a file's chunks, sends them, and lists them in the file's manifest.
 
-    Call `read_stream`, which fills and sends one `ChunkBatch` after another. Each full page is recorded in the log as
-    soon as its chunks are durable. Then call `last_page` to wait for the remaining chunks, commit the version, and call
-    `finish`. After an error, call `abort` instead.
+    Call `read_stream`, which fills and sends one `ChunkBatch` after another. The manifest is built in sections called
+    pages, and each full page is recorded in the log as soon as its chunks are durable. Then call `last_page` to wait
+    for the remaining chunks, commit the version, and call `finish`. After an error, call `abort` instead.
     """
 
     def __init__(
@@ -307,11 +307,16 @@ class Upload:
 
     @property
     def as_of(self) -> int:
-        """The log index as of which the holders confirmed the chunks of the last manifest page."""
+        """The log index as of which the copies of the last manifest page's chunks were confirmed (see
+        `gc_fence.py`).
+        """
         return _as_of(self._page)
 
     async def recount_last_page(self) -> int:
-        """Recount the copies of the last page's chunks with `recount_copies`, and return the new `as_of` index."""
+        """Restore the write quorum of the last manifest page's chunks, after garbage collection interfered with them.
+
+        Returns the log index as of which the copies were confirmed.
+        """
         return await self._recount(self._page)
 
     async def _recount(self, batches: Sequence[ChunkBatch]) -> int:
@@ -503,10 +508,11 @@ class FileWriter:
         return outcome
 
     async def commit_references(self, command: ReferencingCommand, recount: Callable[[], Awaitable[int]]) -> Outcome:
-        """Commit a command that references chunks whose copies were counted as of the log index `command.as_of`.
+        """Commit a command that references chunks, and retry if garbage collection interferes.
 
-        The catalog rejects the command if garbage collection has condemned one of the chunks since then. In that case,
-        `recount()` restores the write quorum and returns a new `as_of`, and the command is retried a few times.
+        The copies of the chunks were counted as of the log index `command.as_of`. The catalog rejects the command if
+        one of them has been marked for deletion since then. In that case, `recount()` restores the write quorum and
+        returns a new `as_of`, and the command is retried a few times.
 
         If this raises Refused, ChunksCondemned or an error from `recount`, the command is not committed and never will
         be.
@@ -523,7 +529,7 @@ class FileWriter:
                     if isinstance(command, Commit | KeepSnapshot) and (outcome := await self._settle(command, error)):
                         return outcome
                     raise error from refused
-        raise AssertionError("the last attempt returns or raises")
+        raise AssertionError("internal error: the commit retry loop ended without a result")
 
     async def _settle(self, commit: Commit | KeepSnapshot, error: DfsError) -> Outcome | None:
         """Make sure that a rejected commit cannot be applied later, since a duplicate of it may still be in flight.
@@ -556,11 +562,11 @@ class FileWriter:
         error: BaseException,
         preexisting: Collection[bytes] | None = None,
     ) -> None:
-        """Delete, in the background, the chunks of an upload that failed with `error`.
+        """Clean up in the background after an upload that failed with `error`, by deleting its chunks.
 
-        `chunks` maps address to size for the chunks that the upload sent but did not reference in the log.
-        `preexisting` is None if the upload referenced no chunks. Otherwise its references are dropped and those chunks
-        are deleted too, except for the `preexisting` ones, which the catalog knew before the upload.
+        `chunks` maps address to size for the chunks that the upload sent but did not record in the log. `preexisting`
+        is None if the upload recorded no chunks in the log. Otherwise the recorded chunks are released and deleted too,
+        except for those in `preexisting`, which the catalog knew before the upload.
         """
         if chunks or preexisting is not None:
             reachable = self.chunks.reachable()
@@ -595,7 +601,7 @@ class FileWriter:
             await self._discard_chunks(unused, immediately=immediately)
 
     def discard_unreferenced(self, chunks: Mapping[bytes, int]) -> None:
-        """Delete, in the background, those of `chunks` (address to size) that nothing references any more.
+        """Start a background task that deletes the unreferenced chunks among `chunks`, which maps address to size.
 
         This skips the grace period of garbage collection, and is meant for the parts of multipart uploads.
         """
@@ -609,14 +615,14 @@ class FileWriter:
             await self._discard_chunks(unused, immediately=False)
 
     def abandon(self, version_id: VersionId) -> None:
-        """Drop, in the background, the chunk references that the failed upload `version_id` recorded in the log."""
+        """Start a background task that releases the chunks which the failed upload `version_id` recorded in the log."""
         self.finish_in_background(asyncio.create_task(self._abandon(version_id), name="abandon"))
 
     async def _abandon(self, version_id: VersionId) -> None:
         try:
             await self.propose(Abandon(self.command_id(), version_id.digest))
         except DfsError as error:  # harmless: the upload's references expire eventually
-            _log.info("could not abandon failed upload %s; it will expire later: %s", version_id, error)
+            _log.info("could not release the chunks of failed upload %s; they will expire later: %s", version_id, error)
 
     def command_id(self) -> bytes:
         """Return a new random id for a log command."""
@@ -681,7 +687,7 @@ class FileWriter:
 
     @property
     def epoch(self) -> int:
-        """The current secret epoch, whose keys encrypt new versions."""
+        """The number (epoch) of the current cluster secret, with which new versions are encrypted."""
         return self._secrets().current
 
     @property

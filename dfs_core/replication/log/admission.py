@@ -82,7 +82,7 @@ class TimedInvitations:
             try:
                 await asyncio.to_thread(self._save)
             except StoreFull as error:  # the next save includes this interval
-                _log.warning("cannot save the node's running time: %s", error)
+                _log.warning("cannot save this node's running time, by which invitations expire: %s", error)
 
     def _save(self) -> None:
         with self._saving:
@@ -102,8 +102,9 @@ def _node_role(invited: str) -> Role:
 
 
 class _InvitationTerms(NamedTuple):
-    """The stored terms of an invitation: the role, an operator's permission (`can`), and which operator requested
-    it.
+    """What an invitation grants, as stored by the inviting node.
+
+    `can` is the permission of an invited operator, and `asked_by` is the operator that requested the invitation.
     """
 
     role: str

@@ -43,8 +43,9 @@ class LogCompactor:
                 _log.warning("cannot compact the Raft log: %s", error)
 
     async def step(self) -> bool:
-        """Compact the log if it is too large, up to what the catalog has durably. Return whether entries were
-        deleted.
+        """Delete old log entries if the log is too large, and return whether any were deleted.
+
+        An entry is deleted only if the catalog has its effects on disk.
         """
         if self._log.size_bytes <= 2 * self._bytes_kept:
             return False

@@ -86,16 +86,17 @@ from dfs_core.util.batcher import Batcher
 
 
 def demotion_for_removal(commands: Sequence[bytes], current: Configuration) -> Configuration | None:
-    """Return the configuration that demotes a voter which `commands` remove, or None if no change is needed.
+    """If `commands` remove a voter from the cluster, return a configuration in which that voter is a learner.
 
-    A voter must be demoted before it is removed from the cluster, because each node closes its links to a member when
-    it applies the removal. Otherwise two voters could lose each other: the leader is removed, the other voter closes
-    the link, and it never learns of the new configuration. The leader therefore appends the configuration change just
-    before the removal, and promotes no learner until the removal is applied. Until then the member is a learner, so it
-    learns of its own removal.
+    Returns None if no change is needed.
 
-    Voters change one at a time, so if `commands` remove several, only the first is demoted. If that is the only voter,
-    the result has no voters, and the caller must have a learner promoted first.
+    A voter must be demoted before it is removed, because every node disconnects from a member when it applies that
+    member's removal. In a cluster of two voters, the follower would otherwise disconnect from a removed leader and
+    never receive the new configuration. The leader therefore appends the demotion just before the removal, and promotes
+    no learner until the removal is applied. As a learner, the member still receives the entry that removes it.
+
+    Voters change one at a time, so if several are removed, only the first is demoted. If that is the only voter, the
+    result has no voters, and the caller must have a learner promoted first.
     """
     for voter in current.voters:
         if any(_removes(command, voter) for command in commands):
@@ -140,9 +141,10 @@ class Catalog(Protocol):
 
 
 class Snapshots(Protocol):
-    """Fetches and installs a snapshot when this node needs entries that the leader has compacted.
+    """The interface through which Raft gets a snapshot, when the leader no longer has the entries that this node needs.
 
-    It is a `SnapshotFetcher` on a full node. A `Witness` implements it too, but needs only the snapshot's log position.
+    A full node uses `SnapshotFetcher`, which downloads and installs the snapshot. A `Witness` has no catalog, and needs
+    only the snapshot's log position.
     """
 
     def want(self, wanted: SnapshotWanted) -> None: ...
@@ -365,7 +367,7 @@ class Consensus:
         Raises NotLeader if this node is not the leader, and RemoteProtocolError if the commands are invalid.
         """
         if not 0 < len(request.commands) <= ENTRY_COMMANDS_MAX:
-            raise RemoteProtocolError(f"a proposal must have 1 to {ENTRY_COMMANDS_MAX} commands")
+            raise RemoteProtocolError(f"malformed request: a proposal must have 1 to {ENTRY_COMMANDS_MAX} commands")
         for command in request.commands:
             decode_command(command)
         self._forwarder.proposer = sender
@@ -402,9 +404,10 @@ class Consensus:
             self._reads.pop(context, None)
 
     def answer_log_place(self, witness: NodeId, full: AbstractSet[bytes]) -> LogPlace:
-        """Return the newest committed log position that every voter in `full` has on disk.
+        """Tell `witness` how far it may compact its log.
 
-        `witness` may compact its log up to that position. Raises NotLeader if this node is not the leader.
+        Returns the newest committed log position that all voting full nodes have on disk. `full` are the ids of the
+        full nodes. Raises NotLeader if this node is not the leader.
         """
         if not self.leads:
             raise NotLeader(self._raft.leader.hex() if self._raft.leader else "")
@@ -430,10 +433,11 @@ class Consensus:
         self._raft.compact(index)
 
     def learn_committed(self, index: int, term: int) -> None:
-        """Mark the entry at `index` as committed if it has this `term`, because another node has applied it.
+        """Mark the entry at `index` as committed if it has this `term`, because another node is known to have applied
+        it.
 
-        A full node that lost its catalog reveals this when it requests a snapshot. It may be the only voter, so there
-        may be no leader to report the commit.
+        This is needed when a full node has lost its catalog and requests a snapshot from this node. That node may be
+        the only voter, so there may be no leader to announce the commit.
         """
         self._raft.learn_committed(index, term)
         self._wake.set()
@@ -731,10 +735,10 @@ class Consensus:
         return await self._retry_while_disk_full(work)
 
     def append(self, commands: list[bytes]) -> Proposed:
-        """Append the encoded `commands` as one entry, along with the log time that has elapsed, and return its
-        position.
+        """Append the encoded `commands` to the log as one entry, and return its position.
 
-        Raises NotLeader if this node is not the leader, or if the caller must retry after a configuration change.
+        The entry also records the time since the previous entry, which advances the log's clock. Raises NotLeader if
+        this node is not the leader, or if the caller must retry after a configuration change.
         """
         if (demotion := demotion_for_removal(commands, self.configuration)) is not None:
             if not demotion.voters:
@@ -755,7 +759,10 @@ class Consensus:
         return Proposed(self.term, index)
 
     def _advance_log_time(self, now: float, pause_s: float) -> None:
-        """Append Tick entries, one per elapsed minute, if the last entry is at least `pause_s` seconds old."""
+        """Keep the log's clock running in an idle cluster, by appending one Tick entry for each elapsed minute.
+
+        Does nothing unless the last entry is at least `pause_s` seconds old.
+        """
         if now - self._last_entry_at >= pause_s:
             while now - self._last_entry_at >= TICK_S:
                 self._raft.propose(encode_batch(int(TICK_S * 1000), [encode_command(Tick(b"\0" * 16))]), now)

@@ -1,9 +1,9 @@
-"""Chain replication of log entries among distant (high-latency) followers, so that a slow uplink carries them once.
+"""Pass log entries from one distant (high-latency) follower to the next, so that the leader sends them only once.
 
-The leader sends a large AppendEntries message only to the nearest distant follower. That follower forwards it to the
-next one after sending its own response, which may use the same uplink. The messages are compressed, because each small
-file adds hundreds of bytes of metadata to its content. The leader retransmits whatever is lost along the chain
-(`model.raft_leader.Progress`).
+This saves bandwidth on a slow uplink. The leader sends a large AppendEntries message only to the nearest distant
+follower. That follower sends its response first, since it may need the same uplink, and then forwards the message. The
+messages are compressed, because each small file adds hundreds of bytes of metadata to its content. The leader
+retransmits whatever is lost along the chain (`model.raft_leader.Progress`).
 """
 
 from __future__ import annotations
@@ -34,7 +34,10 @@ WAITING_MAX = 64
 
 
 class EntryCipher(Protocol):
-    """Encrypts log entries sent to a witness and decrypts those received from one (`witness.EntrySealer`)."""
+    """Encrypts log entries for a witness (a voting vault, which must not read them), and decrypts those it sends back.
+
+    `witness.EntrySealer` implements this interface.
+    """
 
     def is_vault(self, node: bytes) -> bool: ...
     def outgoing(self, to: bytes, message: RaftMessage) -> RaftMessage: ...
@@ -66,10 +69,11 @@ class EntryForwarder:
         self.proposer: NodeId | None = None  # the node that last proposed commands to this leader
 
     def chain(self, nodes: Sequence[bytes]) -> Sequence[bytes]:
-        """Return the distant followers among `nodes` in the order in which they forward entries, nearest first.
+        """Return the high-latency followers among `nodes` in the order in which they forward entries, nearest first.
 
-        The follower that proposed the commands comes after the other full nodes, because it needs its uplink for more
-        proposals. A witness comes last of all, because it cannot seal entries for other nodes.
+        A follower that proposed the entries comes after the other full nodes, because it needs its uplink for more
+        proposals. A witness comes last of all, because it receives the entries encrypted and cannot prepare them for
+        other nodes.
         """
         peers, seals = self._peers, self._seals
         if seals is None:  # this node is a witness, which is leader only briefly

@@ -39,7 +39,10 @@ class MemberList:
 
     @property
     def voters(self) -> tuple[NodeId, ...]:
-        """The current voters, as reported by a majority of the previous voters. Full nodes use `Consensus` instead."""
+        """The current voters, for a node that does not have the log. Full nodes ask `Consensus` instead.
+
+        Peers can change this set only if most of the full nodes that voted so far report the same change.
+        """
         return self._voters
 
     @property
@@ -55,13 +58,17 @@ class MemberList:
     def offer(self, known: MembersKnown, sender: NodeId | None = None) -> bool:
         """Replace the member list if `known` has a newer revision, and return whether it was replaced.
 
-        The voters can change without a new revision, so they are taken from any list that is not older. `sender` is the
-        peer that sent the list, or None for a trusted source (the log, or the owner of the recovery sheet). A single
-        peer can neither change the voters by itself nor jump so far ahead that all honest lists would look outdated.
-        Raises InvalidInput, and keeps the current list, if `known` is malformed or jumps too far.
+        The voters can change without a new revision, so they are also taken from a list of the same revision. `sender`
+        is the peer that sent the list, or None for a trusted source (the log, or the owner of the recovery sheet).
+
+        A single peer cannot change the voters. Nor can it raise the revision by an implausible amount, which would make
+        all correct lists look outdated. Raises InvalidInput, and keeps the current list, if `known` is malformed or has
+        such a revision.
         """
         if sender is not None and self._known.revision and known.revision - self._known.revision > JUMP_MAX:
-            raise InvalidInput(f"{sender.short} sent a member list with the implausible revision {known.revision}")
+            raise InvalidInput(
+                f"rejected a member list from {sender.short} with the implausible revision {known.revision}"
+            )
         if known.voters and known.revision >= self._known.revision:
             self._update_voters(tuple(sorted(map(NodeId, known.voters))), sender)
         if known.revision <= self._known.revision:

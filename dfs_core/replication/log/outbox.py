@@ -1,8 +1,8 @@
-"""Send Raft messages, but delay those that only announce a new commit index, so that most are never needed.
+"""Send Raft messages, but delay those that only announce a new commit index, since a later message often replaces them.
 
-Otherwise every batch of commands would cost an extra message to every follower. Only a follower that proposed the
-commands, or that is serving a read, waits for the commit index. The others receive it with the next entries, or after
-`COMMIT_DELAY_S`.
+Without the delay, every batch of commands would cost an extra message to every follower. A follower needs the commit
+index immediately only if it proposed the commands or is serving a read. The others receive it with the next entries, or
+after `COMMIT_DELAY_S`.
 """
 
 from __future__ import annotations
@@ -36,7 +36,9 @@ class RaftOutbox:
             self._send(delayed)
 
     def send(self, messages: Sequence[Envelope]) -> None:
-        """Send `messages`, but delay those that only carry a commit index that the follower is not waiting for."""
+        """Send `messages`. A message that only announces a commit index is delayed, unless its follower is waiting for
+        it.
+        """
         for envelope in messages:
             message, to = envelope.message, envelope.to
             if isinstance(message, AppendEntries):

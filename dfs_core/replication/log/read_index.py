@@ -42,9 +42,10 @@ class ReadConfirmer:
         return self._raft.read_index_if(agree, current_term)
 
     def _nearest(self, agree: Collection[bytes]) -> list[bytes]:
-        """Return the nearest voters that would complete a majority with this node and the voters in `agree`.
+        """Choose the nearest voters to ask for confirmation, just enough of them to reach a majority.
 
-        Returns an empty list if no more are needed, or if too few can be queried.
+        This node and the voters in `agree` count already. Returns an empty list if no more are needed, or if too few
+        can be asked.
         """
         voters, now = self._raft.configuration.voters, self._clock.now()
         others = [voter for voter in voters if voter != self._raft.node and voter not in agree]
@@ -59,7 +60,9 @@ class ReadConfirmer:
         return sorted(available, key=lambda voter: self._peers.distance_s(NodeId(voter)))[:needed]
 
     async def _term_of(self, voter: bytes) -> int:
-        """Query `voter` for its current term. Returns 0 if it does not respond in time or cannot vouch for its term."""
+        """Ask `voter` for its current term. Returns 0 if it does not respond in time, or may have lost part of its
+        log.
+        """
         node = NodeId(voter)
         try:
             reply = await self._peers.call(node, AskTerm(), timeout_s=max(TIMEOUT_S_MIN, self._peers.slow_s(node)))

@@ -1,4 +1,4 @@
-"""Snapshot transfer (Raft's InstallSnapshot): send the catalog to a node that needs entries which were compacted.
+"""Snapshot transfer (Raft's InstallSnapshot): send the whole catalog to a node that lags too far to use the log.
 
     Raft requests a snapshot → pages are appended to `snapshot.part` → hash and rows are verified: `snapshot.incoming`
         → Raft accepts it → the writer task installs it (catalog first, then log) → the file is deleted
@@ -58,13 +58,19 @@ class SnapshotSource:
         self._requested_at = clock.now()
 
     async def page(self, request: FetchSnapshot) -> tuple[SnapshotPage, bytes]:
-        """Return the requested page, or the first page of a newer snapshot if the requested one is gone or too old."""
+        """Return the requested piece of the snapshot file.
+
+        If that snapshot is gone or too old, return the first piece of a newer one instead.
+        """
         self._requested_at = self._clock.now()
         file = self._file
         if file is None or file.index < request.index:
             file = await self._create()
         if file.index < request.index:
-            raise InvalidInput(f"this node has applied the log only up to index {file.index}, not {request.index}")
+            raise InvalidInput(
+                f"cannot send a catalog snapshot for log index {request.index}: this node has applied the log"
+                f" only up to index {file.index}"
+            )
         offset = request.offset if request.snapshot == file.name and 0 <= request.offset < file.total else 0
         data = await asyncio.to_thread(_read, file.path, offset)
         return SnapshotPage(file.name, file.index, file.total, offset, len(data)), data
@@ -167,7 +173,7 @@ class SnapshotTransfer:
             if reply.snapshot != name or reply.offset != offset:
                 name, offset = reply.snapshot, 0
             if reply.offset != offset or not 0 < reply.size <= reply.total - offset or len(name) != NAME_BYTES:
-                raise RemoteProtocolError("received a snapshot page that does not follow the previous one")
+                raise RemoteProtocolError("malformed response: a piece of the catalog snapshot arrived out of order")
             if total != reply.total:
                 self._total = reply.total
                 self._check_free_space(offset)
@@ -186,8 +192,8 @@ class SnapshotTransfer:
         needed, free = 2 * self._total - received, shutil.disk_usage(self._data_dir).free
         if free < needed:
             raise StoreFull(
-                f"the catalog needs {needed // MIB + 1:,} MiB in {self._data_dir}, but only {free // MIB:,} MiB are"
-                " free: free up space, and the node will catch up"
+                f"downloading the catalog needs {needed // MIB + 1:,} MiB in {self._data_dir}, but only"
+                f" {free // MIB:,} MiB are free: free up space, and the node will catch up"
             )
         self._total = 0
 

@@ -1,16 +1,16 @@
 """Detect at startup that some of a node's files were restored from a backup.
 
-A log that was restored from a backup has lost votes and entries that this node promised to keep. To detect this, each
-start of a node gets an incarnation number that is higher than all earlier ones, and several files record it:
+A log that was restored from a backup has lost votes and entries that this node promised to keep. To detect this, the
+starts of a node are numbered in ascending order. Several files record this *incarnation number*:
 
     state.sqlite            and its backup copy
     log.end, node.end       along with the end of the log (`catalog.log_end_marker`); a witness has `witness.end`
     node.start              recreated at each start
 
-The next start thus sees whether the log, or state.sqlite along with its copy, is older than any other file. If all
-numbers agree but `node.start` is a different file now, the whole data directory was copied: perhaps long ago, perhaps
-just now to move it to another disk. The file is recognised by its inode and ctime, which no program can set. A disk
-image preserves both, so a restored image is not detected here, but by peers that have seen a later incarnation
+If the log, or both copies of state.sqlite, have a lower number than another file, they were restored. If all numbers
+agree but `node.start` has been replaced, the whole data directory was copied. The copy may be an old backup, or may
+just have been moved to another disk. A replaced file is recognised by its inode and ctime, which no program can set. A
+disk image preserves both, so a restored image is not detected here, but by peers that have seen a higher number
 (`model.incarnation`).
 
 Only the other voters know what a rolled-back log lacks. A node whose log was or may have been rolled back therefore
@@ -57,8 +57,9 @@ class _Stamp(msgspec.Struct, frozen=True, array_like=True):
 
 
 class _StartRecord(msgspec.Struct, frozen=True, array_like=True):
-    """The last incarnation number as stored in state.sqlite. Older releases ignore this record and leave it
-    unchanged.
+    """The number of the node's last start (its incarnation number), as stored in state.sqlite.
+
+    Older releases ignore this record and leave it unchanged.
     """
 
     number: int = 0
@@ -66,8 +67,9 @@ class _StartRecord(msgspec.Struct, frozen=True, array_like=True):
 
 
 def awaited_voters_message(voters: Sequence[NodeId]) -> str:
-    """Return a message that this node takes no part in elections until `voters` are reachable, or "" if there are
-    none.
+    """Return the message that explains why this node stays out of elections until it has reached `voters`.
+
+    Returns "" if `voters` is empty.
     """
     if not voters:
         return ""
@@ -80,13 +82,13 @@ def awaited_voters_message(voters: Sequence[NodeId]) -> str:
 
 
 class StartCounter:
-    """Assigns each start of a node its incarnation number, and detects a log that was restored from a backup.
+    """Numbers the starts of a node, and uses these *incarnation numbers* to detect a log restored from a backup.
 
     At startup a node calls `count`, then `check` if it has a log, then `begin`. All methods do blocking I/O.
     """
 
     def __init__(self, node: NodeId, state: NodeState, data_dir: Path) -> None:
-        """Read the incarnation numbers that the last start recorded. Raises StoreError if `state` cannot be read."""
+        """Read the number of the node's last start from its files. Raises StoreError if `state` cannot be read."""
         self._node, self._state, self._path = node, state, data_dir / FILE_NAME
         self._record = msgspec.msgpack.decode(state.get(DOCUMENT) or b"\x90", type=_StartRecord)
         self._in_file, self._end_path = _read(self._path), data_dir / END_NAME
@@ -97,14 +99,14 @@ class StartCounter:
         self.number = 0  # the current incarnation
 
     def count(self) -> int:
-        """Allocate and return the incarnation number of this start. Raises StoreError if it cannot be saved."""
+        """Assign the next number to this start of the node, and return it. Raises StoreError if it cannot be saved."""
         self.number = self._state.next_boot(after=self._elsewhere, may_be_older=self._was_copied())
         return self.number
 
     def why_rolled_back(self, log: LogStore) -> str:
         """Return the evidence that `log` was restored from a backup, as a message, or "" if there is none."""
         if 0 < log.start < self.last:
-            return f"the log was rolled back: it was last used by incarnation {log.start} of this node, not {self.last}"
+            return f"the log was rolled back: it dates from start {log.start} of this node, not from start {self.last}"
         if log.reached.is_behind(self._log_end):
             return f"the log was rolled back: it ends at entry {log.last_index}, but had reached {self._log_end.entry}"
         return ""
@@ -127,7 +129,7 @@ class StartCounter:
 
         `full_nodes` are all the nodes that may be voters.
         """
-        consequence = "This node helps to elect a leader once it has reached all other voters"
+        consequence = "This node stays out of leader elections until it has reached all other voters"
         if why := self.why_rolled_back(log):
             _log.warning("%s. %s", why, consequence)
             log.mark_possibly_incomplete([node.digest for node in full_nodes], self._log_end.term)
@@ -136,7 +138,7 @@ class StartCounter:
             log.mark_possibly_incomplete((), self._log_end.term)
 
     def begin(self, log: LogStore | None = None) -> None:
-        """Record the current incarnation number in the log, `node.start` and state.sqlite.
+        """Record the number of this start of the node in the log, `node.start` and state.sqlite.
 
         Raises StoreError if the log or state.sqlite cannot be written.
         """
@@ -172,7 +174,7 @@ def stamp_of(path: Path) -> _Stamp | None:
 
 
 def _read(path: Path) -> int:
-    """Return the incarnation number stored in the file, or 0 if the file is missing or damaged."""
+    """Return the start number (incarnation) stored in the file at `path`, or 0 if the file is missing or damaged."""
     try:
         data = read_or_empty(path, _CHECK_BYTES + _NUMBER_BYTES)
     except OSError:

@@ -26,16 +26,21 @@ RECENT_S = 2.0
 
 
 def target_voters(full_nodes: int) -> int:
-    """Return the target number of voters: the largest odd number up to `full_nodes` and five, but 2 for two nodes."""
+    """Return how many of `full_nodes` nodes should vote: the largest odd number possible, but at most five.
+
+    As an exception, two nodes both vote.
+    """
     if full_nodes <= 2:
         return full_nodes
     return min(VOTERS_MAX, full_nodes if full_nodes % 2 else full_nodes - 1)
 
 
 def voting_members(members: Sequence[Member], voters: Collection[bytes]) -> list[Member]:
-    """Return the members that are eligible to vote: the full nodes, but intermittent ones only if there are no others.
+    """Return the members that are eligible to vote.
 
-    If exactly two are eligible and both are already `voters`, a witness is added, so that one of them may be offline.
+    These are the full nodes. Intermittent ones, such as laptops, are eligible only if there are no others. If exactly
+    two nodes are eligible and both are already `voters`, a witness (a voting vault) is added, so that the cluster keeps
+    a majority while one of the two is offline.
     """
     full = [member for member in members if member.holds_secrets]
     full = [member for member in full if not member.is_intermittent] or full
@@ -48,9 +53,10 @@ def voting_members(members: Sequence[Member], voters: Collection[bytes]) -> list
 
 
 def effective_target_voters(full: Sequence[Member]) -> int:
-    """Return how many of the eligible members `full` should vote, taking into account those that are marked out.
+    """Return how many of the eligible members `full` should vote, given that some may be marked out.
 
-    Five voters shrink to three if at most three members are left, but members that are out never reduce it below three.
+    A target of five voters drops to three if at most three members are not out. It never drops below three for this
+    reason.
     """
     wanted = target_voters(len(full))
     present = sum(member.state != "out" for member in full)
@@ -198,10 +204,10 @@ class VoterManager:
         _log.info("changing the voters to %s (%d learners)", names, len(wanted.learners))
 
     def _outdated_witnesses(self) -> set[bytes]:
-        """Return the witnesses that do not know all current full nodes yet, and so must not be promoted.
+        """Return the witnesses that do not know all current full nodes yet, and so must not become voters.
 
-        A witness rejects connections from nodes that it does not know. If it were already a voter and the full node
-        that knows both were lost, the witness and the remaining full node could never connect.
+        A witness rejects connections from nodes that it does not know, and learns of a new full node only from an old
+        one. If the old node were lost first, the witness and the new node could never connect to form a majority.
         """
         layout = self._members.layout
         newest = max((each.joined_at for each in layout.members if each.holds_secrets), default=0)

@@ -60,15 +60,15 @@ _log = logging.getLogger(__name__)
 
 
 def not_voting_message(node: NodeId, error: BaseException) -> str:
-    """Return the message, with advice for the user, that the witness `node` has stopped voting because of `error`."""
+    """Return the message that tells the user that the witness `node` stopped voting because of `error`, with advice."""
     return with_advice(f"this witness does not vote: {error}. It keeps its chunks", LET_ANOTHER_VOTE(node=node.short))
 
 
 class UnusableLog:
-    """A stand-in for the log of a witness that has voted before but can no longer open its log.
+    """A stand-in for the Raft log of a witness (a voting vault) that has voted before but can no longer open its log.
 
-    It reports the log as incomplete, which is harmless because the witness no longer votes. Otherwise peers would see
-    that the log has regressed and mistake the node for a restored disk image.
+    It tells peers that entries were lost. Otherwise they would see a log that has become shorter, and refuse the node
+    as a restored disk image. The report does no harm, because this witness no longer votes.
     """
 
     term = last_index = 0
@@ -84,7 +84,10 @@ def has_voted(data_dir: Path, state: NodeState) -> bool:
 
 
 class EntrySealer:
-    """Encrypts the log entries that a full node sends to a witness, and decrypts those that it receives from one."""
+    """Encrypts the log entries that a full node sends to a witness, and decrypts the entries that come back from one.
+
+    A witness is a vault that votes. It stores the log, but must not be able to read it.
+    """
 
     def __init__(
         self,
@@ -94,9 +97,11 @@ class EntrySealer:
         newer_secrets: Callable[[], Sequence[ClusterSecrets]],
         is_vault: Callable[[bytes], bool],
     ) -> None:
-        """`newer_secrets` returns secrets of epochs that this node's log has not reached yet, which are tried too.
+        """Create the sealer of a full node.
 
-        `is_vault` returns whether a node is a vault, and so must not be able to read the log.
+        `newer_secrets()` returns cluster secrets that this node has received but not yet seen in its log; they are
+        tried for decryption too. `is_vault(node)` returns whether `node` is a vault, and so must not be able to read
+        the log.
         """
         self._cluster, self._secrets, self._newer_secrets, self.is_vault = cluster, secrets, newer_secrets, is_vault
 
@@ -131,7 +136,7 @@ class EntrySealer:
                 return open_log_entry(
                     entry.data, secrets=secrets, cluster_id=self._cluster, index=entry.index, term=entry.term
                 )
-        raise SealBroken(f"cannot decrypt log entry {entry.index} with any secret of this node")
+        raise SealBroken(f"no secret of this node decrypts log entry {entry.index} from the witness")
 
 
 class _NoCatalog:
@@ -224,8 +229,8 @@ class Witness:
             return [*filter(None, [awaited_voters_message(self._consensus.awaited_voters())])]
         if self._is_full or self.log.size_bytes > LOG_BYTES_MAX // 2:
             fact = (
-                f"this witness keeps {self.log.size_bytes >> 20} MiB of log for a full node that is offline. At "
-                f"{LOG_BYTES_MAX >> 20} MiB, or if the disk is full, nothing can be stored until that node is back"
+                f"this witness keeps {self.log.size_bytes >> 20} MiB of log for a full node that is offline. If this"
+                f" reaches {LOG_BYTES_MAX >> 20} MiB or fills the disk, nothing can be stored until that node is back"
             )
             return [with_advice(fact, START(it="it"))]
         return []

@@ -65,7 +65,11 @@ _NoticeKey = tuple[NodeId, bytes, int]
 
 
 class _SentNotice(NamedTuple):
-    """The record of a sent notice: when, to which incarnation of the node, for which layout, and the repeat delay."""
+    """The record of a repair notice that was sent to a node.
+
+    `at` is when it was sent, and `wait_s` is the delay before it is repeated. `nonce` changes when the node restarts,
+    and `revision` when the layout changes.
+    """
 
     at: float
     nonce: bytes
@@ -90,12 +94,13 @@ class RepairNotices:
         condemned_at: Callable[[], int],
         has_folder_copies: Callable[[], bool] = bool,
     ) -> None:
-        """`own` handles the notices addressed to this node. `nonce(node)` returns a value that changes when `node`
-        restarts.
+        """Create the sender of repair notices.
 
-        `condemned_at()` returns the log index of the newest deletion record that this node has applied; a holder that
-        has processed that record has processed all earlier ones. `has_folder_copies()` returns whether any folder
-        overrides the cluster's number of copies.
+        - `own` handles the notices that are addressed to this node.
+        - `nonce(node)` returns a value that changes when `node` restarts.
+        - `condemned_at()` returns the log index of the newest garbage collection entry that this node has applied. A
+          holder that has carried out the deletions of that entry has carried out all earlier ones.
+        - `has_folder_copies()` returns whether any folder overrides the cluster's number of copies.
         """
         self._node, self._peers, self._clock = context.node, context.peers, context.clock
         self._own, self._nonce, self._condemned_at = own, nonce, condemned_at
@@ -460,9 +465,10 @@ class Audit:
     def _held_as_before(
         self, differing: Mapping[int, Sequence[NodeId]], expected: Mapping[int, ExpectedCopies]
     ) -> dict[int, dict[NodeId, dict[bytes, int]]]:
-        """Reconstruct the chunk lists of nodes whose checksums still match the last layout that was fully satisfied.
+        """Infer the chunk lists of the nodes in `differing` from an earlier layout, where possible, to save requests.
 
-        After a layout change this applies to most partitions, so their lists need not be requested from the nodes.
+        If a node's checksum still matches the last layout under which the partition was complete, the node holds
+        exactly the chunks of that layout. After a layout change this is true of most partitions.
         """
         held: dict[int, dict[NodeId, dict[bytes, int]]] = {}
         for partition, nodes in differing.items():
@@ -478,8 +484,8 @@ class Audit:
         return held
 
     def _counting_in(self, partition: int) -> Sequence[NodeId]:
-        """Return the nodes whose copies count for `partition`, which excludes those that have not inventoried it
-        yet.
+        """Return the nodes whose copies in `partition` are counted. Nodes that have not reported it yet are left
+        out.
         """
         if self._reports.all_counted(self._counting):
             return self._counting
@@ -550,8 +556,9 @@ class Audit:
         return totals
 
     def _left(self, partition: int) -> Iterator[tuple[int, int]]:
-        """Yield the copies and bytes of `partition` that each node still lacks, less those that arrived since the
-        check.
+        """Yield, for each node with missing copies in `partition`, how many copies and bytes it still lacks.
+
+        This is an estimate: chunks that the node has gained since the partition was checked are subtracted.
         """
         for node, lack in self._findings[partition].missing_on.items():
             report = self._reports.of(node)
@@ -572,12 +579,14 @@ class Audit:
         }
 
     def lost(self) -> frozenset[bytes]:
-        """Return the addresses of the chunks that have no copy and cannot have one on an unreachable node either."""
+        """Return the addresses of the lost chunks: no reachable node has a copy, and no unreachable node could have
+        one.
+        """
         lost = [finding.under_replicated for finding in self._findings.values() if finding.lost]
         return frozenset(address for short in lost for address, copies in short.items() if not copies)
 
     def orphans(self, limit: int, after: Address | None = None) -> list[tuple[Address, int]]:
-        """Return up to `limit` chunks that nodes hold but nothing references, with their sizes.
+        """Return up to `limit` orphans (chunks that a node holds but nothing references), with their sizes.
 
         They are in address order, starting after `after`, and include the chunks of uploads in progress.
         """

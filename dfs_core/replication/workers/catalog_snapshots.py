@@ -231,7 +231,8 @@ class SnapshotMaker:
     ) -> tuple[list[_ParityChunk], int]:
         """Compute and store the parity chunk of each group of chunks in `file`.
 
-        Returns the parity chunks, and the lowest GC fence index (`as_of`) at which their holders confirmed them.
+        Returns the parity chunks, and the lowest log index as of which their copies were confirmed
+        (`chunks/gc_fence.py`).
         """
         parities: list[_ParityChunk] = []
         as_of = self._writer.chunks.fence.newest
@@ -259,7 +260,7 @@ class SnapshotMaker:
         )
 
     async def _put(self, address: Address, data: bytes | memoryview, needed: int) -> int:
-        """Store one chunk on `needed` nodes. Return the GC fence index (`as_of`) at which its holders confirmed it."""
+        """Store one chunk on `needed` nodes, and return the log index as of which these copies were confirmed."""
         chunks = self._writer.chunks
         as_of = await chunks.fence.as_of([address])
         await chunks.replicate_one(address, data, needed, as_of)
@@ -361,9 +362,10 @@ BYTES_S = 4 * KIB  # the target average write rate; it is low because replaced s
 
 
 def snapshot_interval_ms(size: int, changed: int = 0, versions: int = 1) -> int:
-    """Return how long to wait before replacing a snapshot of `size` bytes that lacks `changed` of all `versions`.
+    """Return how long to wait before replacing a catalog snapshot of `size` bytes.
 
-    The more versions it lacks, the shorter the interval, so a snapshot taken early in a large import is soon replaced.
+    `changed` of the cluster's `versions` file versions are newer than the snapshot. The larger that share, the shorter
+    the interval, so a snapshot taken early in a large import is soon replaced.
     """
     missing = min(1.0, changed / max(1, versions))
     return max(INTERVAL_MS_MIN, int(size * 1000 / BYTES_S * max(1 / 16, (1 - missing) ** 2)))
@@ -372,15 +374,16 @@ def snapshot_interval_ms(size: int, changed: int = 0, versions: int = 1) -> int:
 class SnapshotWorker:
     """The leader's worker that creates catalog snapshots periodically and deletes old ones.
 
-    The first snapshot is created soon after the first file is stored. Another is due when something has changed and the
-    last one is old enough for its size: a minute or two for a small catalog, a few hours for one of 100 MB, so that
-    snapshots write about `BYTES_S` on average. It is due earlier if the last one lacks many versions, and at the latest
-    after a day of log time (the setting `snapshot_ms`). The first snapshot is soon followed by a second, because its
-    root is a single chunk that could be damaged. After a recovery, a snapshot is created immediately.
+    The first snapshot is created soon after the first file is stored. A second follows soon, because a snapshot depends
+    on a single root chunk, which could be damaged. After a recovery, a snapshot is created immediately.
 
-    Each snapshot needs a pointer signed by a current full node; if there is none, this node signs one. The chunks of an
-    old snapshot are released once there are enough newer snapshots and every node that is not marked out has a newer
-    pointer, so that every pointer leads to chunks that exist.
+    Otherwise a snapshot is due when something has changed and the last one is old enough for its size: a minute or two
+    for a small catalog, a few hours for one of 100 MB. Snapshots thus write about `BYTES_S` on average. One is due
+    earlier if many versions are new, and at the latest after the cluster has run for a day (the setting `snapshot_ms`).
+
+    A snapshot is found through a *pointer*, a record that every node keeps and that a current full node must have
+    signed. This node signs any that are missing. An old snapshot is deleted once there are enough newer ones and every
+    node that is not marked out has a newer pointer. Every pointer thus leads to chunks that exist.
     """
 
     name = "snapshot"
@@ -430,8 +433,9 @@ class SnapshotWorker:
         return not outcome.reason
 
     async def wait(self) -> None:
-        """Sleep for `STEP_S` seconds. The worker polls because snapshots are due in log time, which advances
-        irregularly.
+        """Sleep for `STEP_S` seconds.
+
+        The worker polls, because snapshots are due by the log's clock, which advances only when entries are appended.
         """
         await self._clock.sleep(STEP_S)
 
@@ -459,7 +463,8 @@ class SnapshotWorker:
         )
 
     async def update_latest(self) -> None:
-        """Update `latest` with the newest snapshot that a vault has a pointer to, and the number of changes since.
+        """Update `latest`: the newest snapshot that a vault knows of, and the number of changes that it does not
+        include.
 
         Does nothing unless this node is the leader. It is called even while the worker is paused.
         """
@@ -500,8 +505,8 @@ class SnapshotWorker:
     async def _sign(self, kept: Sequence[KeptSnapshot]) -> None:
         """Sign a pointer to each recent snapshot in `kept` that does not have one yet.
 
-        Pointers of a newer log generation take precedence, so each pointer names the generation in which its snapshot
-        was created, not the current one.
+        Each pointer names the log generation in which its snapshot was created, not the current one. A later generation
+        ranks higher, so an old snapshot would otherwise look newer than it is.
         """
         kept = kept[-SNAPSHOTS_KEPT:]
         logs = await asyncio.to_thread(lambda: [self._catalog.generation(each.log_index) for each in kept])

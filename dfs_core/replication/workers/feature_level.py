@@ -65,7 +65,7 @@ class FeatureLevelWorker:
             if older:
                 names = ", ".join(node.short for node in older)
                 self.stats.detail = with_advice(
-                    f"{names}: an older dfs than this cluster requires", UPGRADE(it=it(len(older)))
+                    f"the dfs release on {names} is too old for this cluster", UPGRADE(it=it(len(older)))
                 )
             return None
         if why := self._levels.why_blocked(layout, target):

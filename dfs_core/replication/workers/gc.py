@@ -1,15 +1,20 @@
 """The leader's workers for garbage collection of chunks and for expiry of old versions.
 
-Two kinds of chunks are condemned (marked for deletion) after the grace period: those whose last reference is gone,
-which the catalog records with the log time, and orphans, which nodes hold but the catalog does not know and which the
-audit finds (`orphans.py`). The leader only proposes. Applying the entry checks the references again
-(`catalog/apply_gc.py`), and an upload that relied on a condemned chunk is rejected and sends that chunk again. The
-grace period therefore only saves work, and it is safe for this worker to be wrong or late, or to run on two nodes.
+Two kinds of chunks are *condemned* (marked for deletion in the log) after a grace period:
+
+- Chunks whose last reference is gone. The catalog records when that happened.
+- Orphans, which nodes hold but the catalog does not know. The audit finds them (`orphans.py`).
+
+The leader only proposes. Applying the entry checks the references again (`catalog/apply_gc.py`), and an upload that
+relied on a condemned chunk is rejected and sends that chunk again. The grace period therefore only saves work, and it
+is safe for this worker to be wrong or late, or to run on two nodes.
 
 An error during the search for garbage ends the round without a proposal and raises an alarm. Uploads never wait for
 garbage collection: one entry condemns a limited number of chunks, and holders delete them independently
-(`chunks/gc_fence.py`). Log time advances only with entries, which become rare in an idle cluster, so the worker appends
-an entry if chunks are due before the next one.
+(`chunks/gc_fence.py`).
+
+The grace period is measured in *log time*, a clock that advances only when an entry is appended. Entries are rare in an
+idle cluster, so the worker appends one itself when chunks are about to be due.
 """
 
 from __future__ import annotations
@@ -45,7 +50,10 @@ ID_BYTES = 16
 
 @dataclass(frozen=True, slots=True)
 class DueChunks:
-    """The chunks that may be condemned now, as (address, size) in address order, and when the next ones are due."""
+    """The unreferenced chunks whose grace period has passed, and the time at which the next ones are due.
+
+    The chunks are (address, size) pairs in address order.
+    """
 
     chunks: tuple[tuple[bytes, int], ...] = ()
     wait_ms: int = -1  # the log time until the next chunk is due; -1 if none is waiting
@@ -65,11 +73,12 @@ class GcWorker:
         slowest: Callable[[], int],
         forbidden: Callable[[], str],
     ) -> None:
-        """`list_orphans(limit, after)` returns a page of chunks that nodes hold but the catalog does not know, with
-        sizes.
+        """Create the worker.
 
-        `slowest()` returns the lowest GC fence: the log index up to which all relevant nodes have deleted condemned
-        chunks. `forbidden()` returns why garbage collection is paused, or "" if it is not.
+        - `list_orphans(limit, after)` returns the next few chunks that nodes hold but the catalog does not know, with
+          sizes.
+        - `slowest()` returns the log index up to which all relevant nodes have carried out their deletions.
+        - `forbidden()` returns why garbage collection is paused, or "" if it is not.
         """
         self.consensus, self._catalog, self._events = context.consensus, context.catalog, context.events
         self._clock, self._token = context.clock, context.token
@@ -84,7 +93,7 @@ class GcWorker:
     # -- the worker
 
     async def step(self) -> bool:
-        """Condemn the chunks that are due, and prune deletion records that all nodes have processed.
+        """Mark the chunks that are due for deletion, and prune the records of deletions that all nodes have finished.
 
         Returns whether anything was done. Raises DfsError if the round failed or its outcome is unknown; the next step
         starts it again.
@@ -105,9 +114,10 @@ class GcWorker:
         await self._clock.sleep(STEP_S)
 
     async def round(self) -> int:
-        """Condemn one batch of due chunks and return their number, which is 0 if none is due or GC is paused.
+        """Mark one batch of garbage chunks for deletion, and return their number.
 
-        Raises DfsError if the search or the proposal fails, or if the proposal's outcome is unknown.
+        Returns 0 if no chunk is due or garbage collection is paused. Raises DfsError if the search or the proposal
+        fails, or if the proposal's outcome is unknown.
         """
         async with self._round:
             cluster = await asyncio.to_thread(self._catalog.cluster)
@@ -147,7 +157,10 @@ class GcWorker:
         return DueChunks(tuple(chosen), min(waiting, default=-1))
 
     async def _condemn(self, due: DueChunks) -> int:
-        """Propose to condemn the chunks in `due`. Return their number, or 0 if all turned out to be referenced."""
+        """Propose the log entry that marks the chunks in `due` for deletion.
+
+        Returns their number, or 0 if all of them turned out to be referenced.
+        """
         if not due.chunks:
             return 0
         assert len(due.chunks) <= CONDEMN_CHUNKS_MAX
@@ -160,8 +173,9 @@ class GcWorker:
         return 0 if outcome.reason else len(due.chunks)
 
     async def _next_orphans(self, log_ms: int) -> tuple[list[tuple[bytes, int, int]], Address | None]:
-        """Return the next page of orphans as (address, size, log time of discovery), and the address to continue
-        after.
+        """Return the next few chunks that the catalog does not know, and the address after which to continue.
+
+        Each chunk is given as (address, size, time when it was first seen).
         """
         await self._orphans.load()
         page = self.list_orphans(STEP_ORPHANS, self._after)
@@ -180,7 +194,10 @@ class GcWorker:
         return candidates, page[-1][0] if len(page) == STEP_ORPHANS else None
 
     async def _prune_records(self) -> bool:
-        """Prune the deletion records that all nodes processed at least `FORGET_AFTER_S` ago. Return whether it did."""
+        """Prune old deletion records, and return whether any were pruned.
+
+        A record is pruned `FORGET_AFTER_S` after all nodes have carried it out.
+        """
         now = self._clock.now()
         if self._pending_horizon is None:
             horizon = await asyncio.to_thread(self._catalog.next_horizon, self._slowest())
@@ -195,7 +212,7 @@ class GcWorker:
         return not outcome.reason
 
     async def _advance_log_time(self, cluster: ClusterInfo, wait_ms: int) -> None:
-        """Append a Tick entry to advance log time, if `wait_ms` of real time have passed without a new entry."""
+        """Append a Tick entry to advance the log's clock, if `wait_ms` of real time have passed without a new entry."""
         now = self._clock.now()
         if cluster.log_ms != self._log_ms:
             self._log_ms, self._log_ms_at = cluster.log_ms, now
@@ -215,8 +232,8 @@ class ExpiryWorker:
 
     It scans the histories of all keys in key order, a few versions per step. Proposals name the versions explicitly,
     and applying them checks the retention policy again, so a wrong or repeated proposal deletes nothing that should
-    stay. Ages are measured in log time, which stands still while the cluster is off. Versions that are visible through
-    S3 in a bucket with versioning never expire.
+    stay. Ages are measured by the log's clock, which stands still while the cluster is off. In an S3 bucket with
+    versioning, versions that S3 clients can see never expire.
     """
 
     name = "expire"
@@ -269,7 +286,7 @@ class ExpiryWorker:
     def _purge_stale_parts(self, cluster: ClusterInfo) -> list[AnyCommand]:
         """Return the commands that purge the parts of abandoned multipart uploads.
 
-        Once a search finds none, the next search waits for `PARTS_PERIOD_MS` of log time.
+        If there are none, the next search is delayed by `PARTS_PERIOD_MS`.
         """
         if cluster.log_ms < self._parts_due_ms:
             return []

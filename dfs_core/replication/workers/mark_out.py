@@ -1,4 +1,5 @@
-"""The leader's worker that marks nodes out after they have been unreachable for too long.
+"""The leader's worker that marks a node "out" once it has been unreachable for too long, so that its copies are
+rebuilt.
 
 The setting `out_ms` is the timeout (`catalog/settings.py`), and `model/liveness.py` has the rules.
 """
@@ -64,7 +65,7 @@ class MarkOutWorker:
         self.held = decision.held
         self.stats.waiting = len(self.held)
         names = ", ".join(node.short for node in self.held)
-        self.stats.detail = f"not marked out, mass failure: {names}" if names else ""
+        self.stats.detail = f"failed together, so not marked out yet: {names}" if names else ""
         if overdue:
             self._last_out_at = self._clock.now()
         changes = [(node, "joined", "out") for node in decision.out] + [

@@ -1,13 +1,13 @@
 """Track when each orphan was first seen. An orphan is a chunk that a node holds but the catalog does not know.
 
 Failed uploads leave orphans, and so do machines that were asleep while files were deleted. An orphan is deleted only
-after the grace period, because it may belong to an upload in progress. That period must not restart whenever the
+after a grace period, because it may belong to an upload in progress. That period must not restart whenever such a
 machine sleeps again, this node restarts, or the leader changes. An orphan is therefore remembered even while no node
 lists it, and each full node saves what it saw as leader. A node that becomes leader for the first time starts from
 scratch, but there are few voters, so a former leader is soon elected again.
 
-The lists in memory and on disk are both limited. The grace period of an orphan that does not fit starts when others are
-gone.
+Only a limited number of orphans is tracked, in memory and on disk. The grace period of any further orphan starts once
+there is space to track it.
 """
 
 from __future__ import annotations
@@ -33,7 +33,10 @@ GONE_MS = 30 * 86_400_000  # an orphan this long overdue is on no node any more,
 
 
 class OrphanTracker:
-    """Remembers the log time at which each orphan chunk was first seen. Use it only in the event loop, after `load`."""
+    """Remembers when each orphan (a chunk that the catalog does not know) was first seen, by the log's clock.
+
+    Use it only in the event loop, after `load`.
+    """
 
     def __init__(self, state: NodeState, catalog: CatalogReader, clock: Clock) -> None:
         self._state, self._catalog, self._clock = state, catalog, clock
@@ -52,9 +55,7 @@ class OrphanTracker:
         self._loaded = True
 
     def since(self, address: bytes, log_ms: int) -> int:
-        """Return the log time at which the orphan was first seen. A new orphan is recorded with the current
-        `log_ms`.
-        """
+        """Return when the orphan chunk `address` was first seen. If it is new, record `log_ms` as that time."""
         since_ms = self._since_ms.get(address)
         if since_ms is not None:
             return since_ms
@@ -64,7 +65,7 @@ class OrphanTracker:
         return log_ms
 
     def drop(self, addresses: Sequence[bytes]) -> None:
-        """Stop tracking chunks that were condemned or that the catalog now knows.
+        """Stop tracking these chunks, because they are marked for deletion or the catalog knows them now.
 
         If one is found as an orphan again, its grace period restarts.
         """
@@ -88,7 +89,11 @@ class OrphanTracker:
             await asyncio.to_thread(self._state.put, NAME, msgspec.msgpack.encode(by_time))
 
     def _outdated(self, since_ms: dict[bytes, int]) -> list[bytes]:
-        """Return the tracked chunks that are referenced by now, or so long overdue that no node can still hold them."""
+        """Return the chunks in `since_ms` that no longer need to be tracked.
+
+        These are the chunks that a file references by now, and those whose grace period ended so long ago that they are
+        presumed gone.
+        """
         cluster = self._catalog.cluster()
         if cluster is None:
             return []

@@ -103,7 +103,11 @@ class PendingCopies:
         self._wake()
 
     def peer_returned(self, peer: NodeId) -> None:
-        """Make the items for `peer` due now, along with those that need a source, because `peer` is reachable again."""
+        """Retry the repairs that may succeed now that `peer` is reachable again.
+
+        These are the copies that `peer` or this node lacks, and those that failed because no reachable node had the
+        chunk.
+        """
         self._returned |= dict.fromkeys((peer, self._node, *self._sourceless))
         self._sourceless.clear()
         self.returns += 1
@@ -160,10 +164,11 @@ class PendingCopies:
         self._report_length()
 
     async def failed(self, item: Item, error: str, returns: int, *, sourceless: bool = False) -> None:
-        """Record that `item` failed, and schedule a retry. `returns` is the value of `self.returns` when the attempt
-        began.
+        """Record that the repair `item` failed, and schedule a retry.
 
-        `sourceless` means that no reachable node had the chunk, so it is retried as soon as any peer returns.
+        `sourceless` means that no reachable node had the chunk, so it is retried as soon as any peer reconnects.
+        `returns` is the count of reconnections (`self.returns`) when the attempt began. If it has changed, the retry is
+        immediate.
         """
         address, holder = item
         if sourceless:
@@ -175,9 +180,9 @@ class PendingCopies:
             self._wake()
 
     async def postpone(self, holder: NodeId, error: str, returns: int) -> None:
-        """Postpone all items for the unreachable `holder`, so that they do not hold up others.
+        """Postpone all repairs for the unreachable `holder`, so that they do not hold up others.
 
-        `returns` is the value of `self.returns` when the failed attempt began.
+        `returns` is the count of reconnections (`self.returns`) when the failed attempt began.
         """
         _log.debug("postponing the repairs for %s: %s", holder.short, error)
         await asyncio.to_thread(self._queue.postpone, holder, self._clock.wall(), error)
@@ -202,8 +207,9 @@ class PendingCopies:
         self._queue.requeue(items)
 
     async def oldest_s(self, least: int, most: int) -> float:
-        """Return the age of the oldest item whose chunk has between `least` and `most` copies, or -1 if there is
-        none.
+        """Return the age of the oldest queued repair, or -1 if there is none.
+
+        Only chunks with `least` to `most` existing copies are considered.
         """
         if not self.length(least, most):
             return -1.0
@@ -331,7 +337,10 @@ class ChunkMover:
         return completed
 
     async def _send_batch(self, holder: NodeId, addresses: Sequence[Address]) -> dict[Address, int]:
-        """Send `holder` one batch with those chunks that are small and intact on this node. Return their sizes."""
+        """Send the small chunks among `addresses` to `holder` in one batch, and return their sizes.
+
+        Chunks of which this node has no intact copy are skipped.
+        """
         if self._peers.protocol(holder) < PROTOCOL_CHUNK_BATCHES or not self._can_batch(holder):
             return {}
         batch_bytes = min(self._batch_bytes(), DISTANT_BATCH_BYTES if self._chunks.distance(holder) else BATCH_BYTES)
@@ -394,7 +403,10 @@ class ChunkMover:
         return len(data)
 
     async def _restore_from_hold(self, address: Address) -> bool:
-        """Restore a chunk from this vault's deletion hold. Return False if the hold has no intact copy."""
+        """Take a chunk back from the deleted chunks that this vault still keeps (its deletion hold).
+
+        Returns False if there is no intact copy among them.
+        """
         try:
             held = await self._store.recall(address)
         except (ChunkNotFound, ChunkCorrupt):
@@ -541,15 +553,15 @@ _DOUBLINGS_MAX = 16
 def check_revision(asked: int, own: int) -> None:
     """Raise StaleLayout if the layout revision in a request (`asked`) differs from this node's (`own`)."""
     if asked != own:
-        raise StaleLayout(f"this node has layout revision {own}, not {asked}; try again soon")
+        raise StaleLayout(f"the request assumes layout revision {asked}, but this node has {own}; try again soon")
 
 
 @dataclass(slots=True)
 class _SurplusCopy:
-    """A local copy that the audit reported as misplaced.
+    """A copy on this node that belongs on other nodes, according to the leader's audit.
 
     `copies` is the chunk's target number of copies, or 0 for the cluster's setting. `chosen` is true if any folder
-    overrides that setting, in which case an upload that needs more copies may have pinned this copy.
+    overrides that setting. An upload that needs more copies may then rely on this one.
     """
 
     as_of: int
@@ -565,19 +577,19 @@ class SurplusCopies:
 
     Intermittent nodes that are offline need not confirm.
 
-    The audit reports misplaced copies (ReleaseChunks). Before one is deleted, each proper holder reads its own copy
-    from disk and confirms it for this node's layout revision. Then, while holding the lock of the address, this node
+    The leader's audit reports misplaced copies (ReleaseChunks). Before one is deleted, each proper holder reads its own
+    copy from disk and confirms it for this node's layout revision. Then, while holding the chunk's lock, this node
     checks that its revision has not changed. Without this check, two nodes with different revisions could each rely on
     the other and both delete their copies.
 
-    `as_of` is the log index of the node that reported the copy. A holder confirms only after it has deleted everything
-    condemned up to that index, so an older deletion record cannot delete a confirmed copy afterwards. A holder that
-    lacks its copy gets one first. A copy that cannot be confirmed is retried after 1 s to 15 min. The list is kept only
-    in memory, because the audit reports the copies again after a restart.
+    A holder must not confirm a copy that garbage collection is about to delete. It therefore first finishes all
+    deletions up to `as_of`, the log index at which the audit made its report. A holder that lacks its copy gets one
+    first. A copy that cannot be confirmed is retried after 1 s to 15 min. The list is kept only in memory, because the
+    audit reports the copies again after a restart.
 
     **Folders with their own number of copies.** The number may have been raised since the report, and an upload with a
     higher number may have counted this copy. Just before the deletion, this node therefore checks with all full nodes
-    that the chunk needs no more copies and that none of their uploads has pinned it (`chunks/pins.py`). If any node
+    that the chunk needs no more copies and that none of their uploads is using it (`chunks/pins.py`). If any node
     objects, the report is dropped, and the audit will soon reassess it. A node that does not respond blocks the
     deletion for at most an hour.
     """
@@ -605,10 +617,10 @@ class SurplusCopies:
         self._known: dict[Address, _SurplusCopy] = {}
 
     def release(self, addresses: Sequence[Address], as_of: int, copies: bytes = b"") -> None:
-        """Queue local copies for deletion that the audit reported as misplaced at log index `as_of`.
+        """Queue this node's copies of these chunks for deletion, because the audit found them misplaced.
 
-        `copies` has one byte per chunk with its target number of copies (0 for the cluster's setting). It is empty if
-        no folder overrides the setting.
+        `as_of` is the log index of the audit's report. `copies` has one byte per chunk with its target number of copies
+        (0 for the cluster's setting). It is empty if no folder overrides the setting.
         """
         now = self._clock.now()
         for address, wanted in zip(addresses, copies or bytes(len(addresses)), strict=True):
@@ -665,7 +677,10 @@ class SurplusCopies:
         return deleted
 
     async def _unneeded(self, addresses: Sequence[Address]) -> set[Address]:
-        """Return the chunks that, according to all full nodes, are not pinned by an upload and need no more copies."""
+        """Ask all full nodes whether this node's copies of these chunks may be deleted, and return the approved chunks.
+
+        A node objects if one of its uploads uses the chunk, or if the chunk needs more copies by now.
+        """
         asked = [address for address in addresses if self._known[address].chosen]
         unneeded = set(addresses).difference(asked)
         if not asked:
@@ -747,9 +762,10 @@ class SurplusCopies:
         return True
 
     async def _delete(self, address: Address, layout: Layout, until: float) -> bool:
-        """Delete the local copy, and return whether it was deleted.
+        """Delete this node's surplus copy of a chunk, and return whether it was deleted.
 
-        The copy stays if the layout has changed, or if `until` has passed, after which uploads may pin it again.
+        The copy stays if the layout has changed. It also stays after the time `until`, when the full nodes' approval
+        expires and a new upload may rely on the copy.
         """
         async with self._locks.hold(address):
             try:

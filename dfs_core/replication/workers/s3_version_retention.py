@@ -32,8 +32,8 @@ class BucketVersions:
     def kept(self, key: str, rows: Sequence[VersionAge]) -> set[int]:
         """Return the numbers of the versions of `key` that must not expire, because S3 versioning makes them visible.
 
-        For the bucket's own entry, this includes the version that holds the bucket's configuration. If that entry is
-        damaged, all versions are kept.
+        If `key` is the bucket's own folder entry, this includes the version that holds the bucket's configuration. If
+        the configuration is damaged, all versions are kept.
         """
         bucket, _, rest = key.partition("/")
         if not rest:
@@ -55,10 +55,10 @@ class BucketVersions:
         return default_lock(attributes)
 
     def _read_spans(self, bucket: str) -> tuple[Spans, int]:
-        """Return the ranges of version numbers in which `bucket` had versioning enabled, and its entry's version
-        number.
+        """Return the ranges of version numbers during which `bucket` had versioning enabled.
 
-        If the entry is damaged, the range covers all versions.
+        Also returns the number of the version that holds the bucket's configuration. If the configuration is damaged,
+        one range covers all versions.
         """
         attributes, number = self._entry(bucket)
         return _ALL if attributes is None else spans_of(attributes, number), number

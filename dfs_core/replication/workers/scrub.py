@@ -200,7 +200,9 @@ class Scrub:
         return bool(page)
 
     async def _check_held(self, scrub_pass: ScrubPass) -> bool:
-        """Check the next few chunks in this vault's deletion hold. Return False if there are no more."""
+        """Check the next few deleted chunks that this vault still keeps (its deletion hold). Return False at the
+        end.
+        """
         page = await self._store.list_held(scrub_pass.held_after, PAGE)
         for address in page:
             try:
@@ -209,7 +211,10 @@ class Scrub:
                 pass  # restored or freed in the meantime
             except ChunkCorrupt as error:
                 scrub_pass.damaged += 1
-                self._events.record("error", f"scrub: {error}. It is in the deletion hold, so it cannot be replaced")
+                self._events.record(
+                    "error",
+                    f"scrub: {error}. It is a deleted chunk that this vault still keeps, so it cannot be replaced",
+                )
             except StoreError as error:
                 await self._skip_unreadable(error)
             scrub_pass.held_after = address.digest
@@ -258,8 +263,10 @@ class Scrub:
         self.stats.done_bytes += size_bytes
 
     def _finish_partitions(self, page: Sequence[tuple[Address, int]]) -> None:
-        """Add `page` to the running checksum, and report the partitions that it completes. An empty page completes
-        all.
+        """Add the chunks in `page`, the next part of the listing, to the checksums of their partitions.
+
+        Each checksum is reported once the listing has moved past its partition. An empty `page` ends the listing, and
+        reports all that remain.
         """
         for address, _ in page:
             self._advance_to(address.partition)
@@ -282,7 +289,7 @@ class Scrub:
             return
         if missing:
             self._events.record(
-                "error", f"scrub: {missing:,} chunk files have disappeared; needed ones will be fetched again"
+                "error", f"scrub: {missing:,} chunk files have disappeared; those still needed will be fetched again"
             )
         level = "warning" if scrub_pass.damaged or missing else "info"
         self._events.record(level, f"scrub: {scrub_pass.checked:,} chunks checked, {scrub_pass.damaged:,} were damaged")

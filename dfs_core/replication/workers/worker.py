@@ -278,7 +278,7 @@ class WorkerPool:
     def add(self, worker: Worker, *, pace: float = PACE_DEFAULT) -> None:
         """Add `worker`, with `pace` as its default if none is saved. Raises ValueError if its name is already taken."""
         if worker.name in self._runners:
-            raise ValueError(f"two workers are called {worker.name}")
+            raise ValueError(f"internal error: two workers are called {worker.name}")
         self._runners[worker.name] = WorkerRunner(worker, self._clock, pace=pace, named=self._events.name_nodes)
 
     def listing(self) -> list[WorkerStatus]:
