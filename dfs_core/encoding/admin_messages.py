@@ -26,8 +26,8 @@ class FolderTotal(msgspec.Struct, frozen=True):
 class FoldersSummed(Message, frozen=True, tag="folders_summed"):
     """The response to SumFolders: one page of folder totals.
 
-    `after` is where the next request continues, and is empty at the end. `stale` is true if no leader confirmed the
-    totals.
+    Pass `after` in the next request to continue; it is empty on the last page. `stale` is true if the totals may be out
+    of date because no leader confirmed them.
     """
 
     totals: list[FolderTotal]
@@ -86,7 +86,7 @@ class ListChanges(ClientRequest, frozen=True, tag="list_changes"):
 class HealthReport(msgspec.Struct, frozen=True):
     """The leader's report on the copies of all chunks. `number` orders the reports within the leader's `term`.
 
-    A copy is counted if its node is reachable and not out.
+    A copy is counted only if its node is reachable and has not been marked out after a long absence.
     """
 
     state: str = ""  # HEALTHY | DEGRADED | AT RISK | LOST; empty if there is no report yet
@@ -109,7 +109,11 @@ class HealthReport(msgspec.Struct, frozen=True):
 
 
 class HealthItem(msgspec.Struct, frozen=True):
-    """An under-replicated version: `short` of its `chunks` have too few copies, and the worst has `copies`."""
+    """A file version that is under-replicated.
+
+    It consists of `chunks` chunks, of which `short` have too few copies. `copies` is the lowest number of copies of any
+    of its chunks.
+    """
 
     key: str
     version: int
@@ -155,9 +159,10 @@ class AskItems(Message, frozen=True, tag="ask_items"):
 
 
 class HealthFound(Message, frozen=True, tag="health_found"):
-    """The cluster's health as one node sees it: the leader's newest report, and the node's conclusion from it.
+    """The cluster's health as one node sees it.
 
-    `age_s` is the age of the report, or -1 if there is none. `state` and `reasons` are the node's current conclusion.
+    `report` is the leader's newest report, and `age_s` its age (-1 if there is none). `state` and `reasons` are the
+    health to display, which may differ from the report, for example if it is too old.
     """
 
     report: HealthReport
@@ -195,9 +200,10 @@ class HealthChanged(Message, frozen=True, tag="health_changed"):
 
 
 class FileMended(Message, frozen=True, tag="file_mended"):
-    """The result of repairing a version from a local file: `mended` of its `chunks` were restored.
+    """The result of repairing a version from a local file.
 
-    `missing` chunks still have no reachable copy, because the file had different content there or was too short.
+    The version consists of `chunks` chunks, of which `mended` were restored. `missing` counts those that still have no
+    reachable copy, because the local file had different content there or was too short.
     """
 
     key: str
@@ -294,8 +300,8 @@ class WorkerReported(Message, frozen=True, tag="worker_reported"):
 class ScrubStatus(Message, frozen=True, tag="scrub_status"):
     """The progress of a node's current scrub pass, which checks all its chunks, and the result of the last pass.
 
-    `elapsed_s` counts only while the node runs. A pass should take at most `period_s`, and `late` is true if it takes
-    much longer. `hurried` is true if it runs without long pauses because a user requested it.
+    `elapsed_s` counts only the time while the node runs. A pass should take at most `period_s`, and `late` is true if
+    it takes much longer. `hurried` is true if a user requested the pass, in which case it runs without long pauses.
     """
 
     checked: int
@@ -345,9 +351,9 @@ class StartRepair(ClientRequest, frozen=True, tag="start_repair"):
 class KeyVerified(Message, frozen=True, tag="key_verified"):
     """The result of reading every copy of a version's chunks. Damaged and missing copies are being replaced.
 
-    `good`, `damaged` and `missing` count copies; a copy is missing if a node that should hold it does not.
-    `unreachable` counts the copies on such nodes that did not respond. `lost` counts the chunks without a good copy on
-    any node that responded.
+    `good`, `damaged` and `missing` count copies; a copy is missing if a node should hold it but does not. `unreachable`
+    counts the copies that could not be checked because their node did not respond. `lost` counts the chunks without a
+    good copy on any node that responded.
     """
 
     key: str
@@ -383,7 +389,7 @@ class LayoutNode(msgspec.Struct, frozen=True):
     """One node in the cluster's layout, with its capacity and usage. `node` is its id in hex.
 
     `chunks` and `bytes` are what it holds according to its last report, or -1 without a report. `placed_bytes` is what
-    it should hold. `held_chunks` is the number of referenced chunks that it holds, or -1 if unknown.
+    it should hold. `held_chunks` counts only those of its chunks that are still referenced, and is -1 if unknown.
     """
 
     node: str
@@ -440,7 +446,7 @@ class MemberChange(msgspec.Struct, frozen=True):
 
 
 class NodeBytes(msgspec.Struct, frozen=True):
-    """The bytes placed on a node, before and after a change."""
+    """How many bytes the layout assigns to a node, before and after a layout change."""
 
     node: str
     before: int
@@ -607,7 +613,11 @@ class RotateSecret(Message, frozen=True, tag="rotate_secret"):
 
 
 class SnapshotEntry(msgspec.Struct, frozen=True):
-    """A stored catalog snapshot. `age_s` is its age in log time, and `known` the number of nodes that point to it."""
+    """A catalog snapshot that is stored in the cluster as chunks.
+
+    `age_s` is its age in log time, which stands still while the cluster is off. `known` is the number of nodes that
+    have saved a pointer to it.
+    """
 
     number: int
     taken_at: int
@@ -636,18 +646,18 @@ class GetSnapshots(ClientRequest, frozen=True, tag="get_snapshots"):
 
 
 class TakeSnapshot(ClientRequest, frozen=True, tag="take_snapshot"):
-    """A request to encrypt the catalog and store it as chunks now.
+    """A request to take a snapshot of the catalog now, encrypt it and store it as chunks.
 
-    The response is sent once the log references them.
+    The response is sent once the snapshot is recorded in the log.
     """
 
     reply = SnapshotsListed
 
 
 class LiftForcedHold(ClientRequest, frozen=True, tag="lift_forced_hold"):
-    """A request to end the GC pause after a forced recovery, so that deletion and expiry resume.
+    """A request to resume garbage collection and the expiry of versions, which a forced recovery has paused.
 
-    It is refused if there is no GC pause.
+    It is refused if they are not paused.
     """
 
     reply = Done
@@ -657,9 +667,10 @@ class LiftForcedHold(ClientRequest, frozen=True, tag="lift_forced_hold"):
 
 
 class HeldDay(msgspec.Struct, frozen=True):
-    """The chunks in a vault's deletion hold that were deleted on one day of its running time.
+    """One day's worth of chunks that the cluster has deleted but a vault still keeps under its deletion hold.
 
-    `ago_s` is how long ago that day was. `left_s` is the running time until all these chunks are freed.
+    Times count only while the vault runs. `ago_s` is how long ago that day was, and `left_s` how long it is until all
+    these chunks are freed.
     """
 
     ago_s: float
@@ -682,7 +693,7 @@ class HeldFound(Message, frozen=True, tag="held_found"):
 
 
 class FindHeld(Message, frozen=True, tag="find_held"):
-    """A request to count the chunks in a vault's deletion hold, or with `release`, to delete them now.
+    """A request to count the deleted chunks that a vault still keeps, or with `release`, to free them now.
 
     It selects chunks that were deleted after `deleted_after_ms` and arrived after `arrived_after_ms`, by the vault's
     wall clock; 0 means any time. Only a program on the vault's own machine may send it.
@@ -701,9 +712,10 @@ class FindHeld(Message, frozen=True, tag="find_held"):
 class AccessEntry(msgspec.Struct, frozen=True):
     """An S3 access key and its permissions, without its secret.
 
-    `bucket` is the only bucket that it may use, or empty for all. `can` is "add" for a key that may not delete
-    anything. It may only use objects whose keys begin with `prefix`. `made_by` is the operator who created it, or empty
-    if it was created on a node's machine or the creator is unknown.
+    - `bucket` restricts the access key to one bucket, or is empty for all.
+    - `prefix` restricts it to objects whose names begin with this text.
+    - `can` is "add" if it may not delete anything.
+    - `made_by` is the operator who created it. It is empty if the creator is unknown or worked on a node's machine.
     """
 
     name: str
@@ -753,9 +765,11 @@ class AccessKey(Message, frozen=True, tag="access_key"):
 class CreateAccess(ClientRequest, frozen=True, tag="create_access"):
     """A request to create an S3 access key. It is refused if the name is taken or a node runs an older dfs.
 
-    If `public` is set, it creates a grant of that kind of public access instead of a key; the kind becomes part of the
-    id. `access_key_id` and `secret_access_key` import existing credentials. Older nodes ignore these two fields, which
-    the caller can see from the response.
+    If `public` is set, the request grants public access instead of creating a key. `public` names the kind of access,
+    and becomes part of the id.
+
+    `access_key_id` and `secret_access_key` import existing credentials. Older nodes ignore these two fields and respond
+    with new credentials instead.
     """
 
     name: str

@@ -34,7 +34,10 @@ class Known(msgspec.Struct, frozen=True):
 
 
 class AlertSent(msgspec.Struct, frozen=True):
-    """An alert that `node` has sent. `told` contains the problems that receivers know about after it, by name."""
+    """An alert that `node` has sent.
+
+    `told` lists, by name, all problems that have been reported and are still open after this alert.
+    """
 
     number: int
     node: bytes

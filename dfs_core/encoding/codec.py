@@ -1,13 +1,12 @@
-"""Two codecs for the same messages. The two sides of a link agree on one of them in HELLO.
+"""Two codecs for the same messages. The two sides of a connection agree on one of them in the handshake (HELLO).
 
-`msgpack` writes self-describing maps with the tag under "type", for clients in other languages. `compact` writes
-arrays: the tag, then the fields in order, and nested structures in the same way. Its classes are derived from the
-message classes (`_positional`), so that both codecs carry the same data. Both ignore unknown fields and use defaults
-for missing fields.
+`msgpack` writes self-describing maps with the message's tag under "type", for clients in other languages. `compact`
+writes arrays: the tag, then the fields in order, and nested structures in the same way. Both ignore unknown fields and
+use defaults for missing fields.
 
-The message classes are not themselves declared as arrays, because programs convert results to maps, as `--json` does,
-and the log and the operator's record contain some of the same classes as maps. The conversion takes about 1 µs, and
-also checks the types of outgoing fields.
+The message classes themselves are declared as maps, because `--json`, the log and the operator's record need some of
+them in that form. The compact codec therefore derives an array class from each message class (`_positional`) and
+converts between the two. The conversion takes about 1 µs, and also checks the types of outgoing fields.
 
 The derived class and decoder for a message class are created when the first such message is sent or received. Creating
 them for all classes would take longer than all other work of a short command.
@@ -65,7 +64,8 @@ class Codec(Protocol):
 def _check_sent(payload: bytes, message: msgspec.Struct) -> bytes:
     if len(payload) > MESSAGE_BYTES_MAX:
         raise LocalProtocolError(
-            f"{type(message).__name__} has {len(payload)} bytes, but at most {MESSAGE_BYTES_MAX} can be sent"
+            f"the message {type(message).__name__} has {len(payload)} bytes, but at most {MESSAGE_BYTES_MAX}"
+            " can be sent"
         )
     return payload
 
@@ -93,7 +93,7 @@ class _MessageRegistry:
         if kind in self._sent:
             return
         if not issubclass(kind, Message) and kind not in _table().values():
-            raise LocalProtocolError(f"{kind.__name__} is not a message")
+            raise LocalProtocolError(f"internal error: {kind.__name__} is not a message")
         self._sent.add(kind)
         for known in (kind, getattr(kind, "reply", None), Failed):
             if known is not None:
@@ -129,7 +129,7 @@ class MsgpackCodec:
             fields = msgspec.to_builtins(message, builtin_types=(bytes, bytearray, memoryview))
             payload: bytes = msgpack.packb(fields, use_bin_type=True)
         except _ENCODING as error:
-            raise LocalProtocolError(f"{type(message).__name__} cannot be encoded: {error}") from error
+            raise LocalProtocolError(f"the message {type(message).__name__} cannot be encoded: {error}") from error
         return _check_sent(payload, message)
 
     def decode(self, payload: bytes | bytearray | memoryview) -> msgspec.Struct:
@@ -197,7 +197,7 @@ class CompactCodec:
         try:
             payload = _encoder.encode(_convert(message, _positional(type(message))))
         except _ENCODING as error:
-            raise LocalProtocolError(f"{type(message).__name__} cannot be encoded: {error}") from error
+            raise LocalProtocolError(f"the message {type(message).__name__} cannot be encoded: {error}") from error
         return _check_sent(payload, message)
 
     def decode(self, payload: bytes | bytearray | memoryview) -> msgspec.Struct:
@@ -210,7 +210,10 @@ class CompactCodec:
 
 
 def _read_tag(payload: bytes | bytearray | memoryview) -> str:
-    """Return the tag of a compact message: the first item of its array. Raises LookupError if it is no short string."""
+    """Return the tag of a compact message, which is the first item of its array.
+
+    Raises LookupError if that item is not a short string.
+    """
     at = _ARRAY_HEADER_BYTES[payload[0]]
     size = payload[at] - _FIXSTR
     if not 0 <= size < _FIXSTR_BYTES:

@@ -1,9 +1,12 @@
 """The commands of the replicated log, and their encoding.
 
-The data of a log entry is one `Batch`: the log time since the previous entry, and the commands that the leader has
-collected, so that many small uploads need only one entry. Each command has a random `id` and is applied once, even if
-it is proposed several times. Applying is deterministic and never fails: a command that is no longer valid, for example
-because its source is gone, changes nothing and gets an outcome with the reason.
+The data of a log entry is one `Batch` of the commands that the leader has collected, so that many small uploads need
+only one entry. A batch also records the time since the previous entry. The sum of these times is the *log time*, a
+clock that all nodes agree on and that stands still while the cluster is off.
+
+Each command has a random `id` and is applied once, even if it is proposed several times. Applying is deterministic and
+never fails. A command that is no longer valid, for example because its source is gone, changes nothing and gets an
+outcome with the reason.
 
 The encoding is canonical (msgspec's msgpack of maps in field order), because it is hashed and compared. Test vectors
 ensure that it never changes.
@@ -69,11 +72,11 @@ class SetSetting(Command, frozen=True, tag="set_setting"):
 
 
 class ManifestPage(msgspec.Struct, frozen=True):
-    """A manifest page as stored in the log: references to up to PAGE_CHUNKS_MAX chunks.
+    """One page of a manifest (a file's list of chunks), as stored in the log. It lists up to PAGE_CHUNKS_MAX chunks.
 
-    The addresses are unencrypted, so that references can be counted; the rest is encrypted in `sealed`. `addresses` are
-    32 bytes each, concatenated. Every chunk has `chunk_bytes` encrypted bytes, except the last chunk of the page, which
-    has `tail_bytes`.
+    `addresses` are the chunk addresses, 32 bytes each and concatenated. They are unencrypted so that references can be
+    counted; everything else is encrypted in `sealed`. Every chunk has `chunk_bytes` encrypted bytes, except the last
+    chunk of the page, which has `tail_bytes`.
     """
 
     number: int  # from 1
@@ -88,11 +91,11 @@ class ManifestPage(msgspec.Struct, frozen=True):
 
 
 class Refer(Command, frozen=True, tag="refer", omit_defaults=True):
-    """Reference the chunks of an upload in progress, so that they are kept until Commit adopts or Abandon drops them.
+    """Protect the chunks of an upload in progress from garbage collection, until a Commit or Abandon ends the upload.
 
-    `as_of` is the log index as of which the holders confirmed the chunks; the command is refused if a chunk was
-    condemned after it. `copies` (from feature level 6 on) is the target number of copies of the file's folder, or 0 for
-    the cluster's setting.
+    `as_of` is the log index at which the chunks were confirmed to be stored. The command is refused if a later entry
+    has ordered the deletion of one of them. `copies` (from feature level 6 on) is the target number of copies of the
+    file's folder, or 0 for the cluster's setting.
     """
 
     upload: bytes  # version id of the upload
@@ -110,8 +113,9 @@ class Abandon(Command, frozen=True, tag="abandon"):
 class Commit(Command, frozen=True, tag="commit"):
     """Create a new version of `key`, which is current from this entry on.
 
-    Its manifest consists of the pages that `Refer` stored under the same version id, followed by `pages` (usually the
-    only pages). `head` is the encrypted manifest head, which contains the file itself if it is small.
+    The version's list of chunks (its manifest) is split into pages. Earlier `Refer` commands with the same version id
+    may have stored the first pages; `pages` has the rest, which is usually all of them. `head` is the version's
+    encrypted metadata, and contains the file itself if it is small.
 
     If `source_key` and `source_version` are given, as for cp and restore, that version must exist. With `moves`, it
     must be the source key's current version, and the same entry removes the source key. If `expects` is not negative,
@@ -166,20 +170,21 @@ class Condemn(Command, frozen=True, tag="condemn"):
 
 
 class Forget(Command, frozen=True, tag="forget"):
-    """Drop the deletion records up to log index `horizon`, since all nodes have carried out these deletions.
+    """Drop the records of chunk deletions up to log index `horizon`, since all nodes have carried them out.
 
-    From then on, an `as_of` below the horizon no longer proves that a chunk still exists.
+    Without these records, the catalog cannot tell whether a chunk was deleted before `horizon`. An upload can therefore
+    no longer rely on a confirmation (`as_of`) from before that index.
     """
 
     horizon: int
 
 
 class SecretEpoch(Command, frozen=True, tag="secret_epoch"):
-    """Begin the cluster's next secret epoch. The first epoch begins when the cluster is created.
+    """Begin the cluster's next secret epoch, in which a new cluster secret encrypts new data.
 
-    `hash` identifies the secret without revealing it. `authority` is the certificate (DER) of the key pair that can be
-    derived from this epoch's recovery sheet (`crypto/recovery.py`). The command is proposed once a majority of the
-    voters has the secret.
+    The first epoch begins when the cluster is created. `hash` identifies the secret without revealing it. `authority`
+    is the certificate (DER) of the key pair that can be derived from this epoch's recovery sheet
+    (`crypto/recovery.py`). The command is proposed once a majority of the voters has the secret.
     """
 
     number: int
@@ -196,8 +201,8 @@ class ConfirmSheet(Command, frozen=True, tag="confirm_sheet"):
 class KeepSnapshot(Command, frozen=True, tag="keep_snapshot"):
     """Record an encrypted snapshot of the catalog at log index `taken_at`, and reference its chunks.
 
-    Its chunks are listed in pages under `snapshot_id`, as for a version: `Refer` stored the first pages, and `pages`
-    are the rest. The very last page contains only the root chunk, which is needed to decrypt the others
+    As for a file, the list of chunks is split into pages. `Refer` has stored the first pages under `snapshot_id`, and
+    `pages` are the rest. The very last page contains only the root chunk, which is needed to decrypt the others
     (`crypto/recovery.py`). `number` must be the next snapshot number. `size` is the number of bytes before encryption.
     """
 
@@ -218,10 +223,10 @@ class DropSnapshot(Command, frozen=True, tag="drop_snapshot"):
 
 
 class BeginGeneration(Command, frozen=True, tag="begin_generation"):
-    """Begin a new generation of the log after a forced recovery, in which a user gave up a majority of the voters.
+    """Record that a forced recovery has started a new log, because a majority of the voters was lost.
 
-    `generation_id` is random and distinguishes two generations with the same number. The command starts a GC pause:
-    nothing is condemned and nothing expires until `LiftHold`.
+    Each such log is a numbered generation. `generation_id` is random and distinguishes two generations with the same
+    number. The command also pauses garbage collection: no chunk is deleted and no version expires until `LiftHold`.
     """
 
     number: int
@@ -229,15 +234,18 @@ class BeginGeneration(Command, frozen=True, tag="begin_generation"):
 
 
 class LiftHold(Command, frozen=True, tag="lift_hold"):
-    """End the GC pause of generation `number`, after a user has checked which files survived the forced recovery."""
+    """Resume garbage collection after a forced recovery, once a user has checked which files survived.
+
+    `number` is the generation of the log that this recovery started.
+    """
 
     number: int
 
 
 class RaiseLevel(Command, frozen=True, tag="raise_level"):
-    """Raise the cluster's feature level. Later entries may use features of this level (`model/layout.py`).
+    """Raise the cluster's feature level, so that later entries may use the features of `level` (`model/layout.py`).
 
-    `revision` identifies the member list whose members all reported support for this level. The command is refused if
+    Every member on the member list of `revision` has reported that it supports this level. The command is refused if
     the list has changed since.
     """
 
@@ -329,24 +337,30 @@ class LockVersion(Command, frozen=True, tag="lock_version"):
 
 
 class SetCopies(Command, frozen=True, tag="set_copies"):
-    """Set the target number of copies of a folder or a single key; 0 inherits it. Needs feature level 6."""
+    """Set the target number of copies of a folder or a single key. Needs feature level 6.
+
+    With 0, it inherits the number from its parent folder.
+    """
 
     path: str
     copies: int
 
 
 class Recount(Command, frozen=True, tag="recount"):
-    """Update the next batch of chunk references to their folder's current number of copies. Needs feature level 6."""
+    """Apply changed per-folder numbers of copies to the next batch of chunk references. Needs feature level 6."""
 
 
 class Settle(Command, frozen=True, tag="settle"):
-    """Settle the fate of command `target`: return its outcome if it was applied, or else prevent it permanently."""
+    """Find out for certain whether the command with the id `target` took effect.
+
+    If it was applied, its outcome is returned. Otherwise it is blocked, so that it can never be applied later.
+    """
 
     target: bytes
 
 
 class Tick(Command, frozen=True, tag="tick"):
-    """Advance log time and do nothing else. An idle leader proposes it at most once per minute."""
+    """Do nothing, so that the log's clock (log time) advances. An idle leader proposes this at most once per minute."""
 
 
 AnyCommand = (
@@ -396,8 +410,8 @@ class Outcome(msgspec.Struct, frozen=True):
     """The result of applying one command.
 
     `reason` is empty on success, and otherwise a fixed error code that `text` explains. `version` is the number of the
-    version that a Commit or Remove created, or 0. `revision` is the command's log index. `addresses` are the
-    concatenated addresses of the chunks because of which a Refer or Commit was refused.
+    version that a Commit or Remove created, or 0. `revision` is the command's log index. If a Refer or Commit was
+    refused because of certain chunks, `addresses` has their addresses, concatenated.
     """
 
     reason: str = ""
@@ -417,11 +431,14 @@ def encode_command(command: AnyCommand) -> bytes:
 
 
 def decode_command(data: bytes | msgspec.Raw) -> AnyCommand:
-    """Decode a command. Raises RemoteProtocolError if it is malformed or unknown, which keeps it out of the log."""
+    """Decode a log command.
+
+    Raises RemoteProtocolError if it is malformed or unknown, so that such a command never enters the log.
+    """
     try:
         return _decoder.decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise RemoteProtocolError(f"not a command: {error}") from error
+        raise RemoteProtocolError(f"malformed or unknown log command: {error}") from error
 
 
 def encode_batch(elapsed_ms: int, commands: list[bytes]) -> bytes:
@@ -432,4 +449,4 @@ def decode_batch(data: bytes) -> Batch:
     try:
         return _batches.decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise RemoteProtocolError(f"not a log entry: {error}") from error
+        raise RemoteProtocolError(f"malformed log entry: {error}") from error

@@ -88,9 +88,10 @@ class StoreFileWith(StoreFile, frozen=True, tag="store_file_with"):
 
 
 class DescribeStore(ClientRequest, frozen=True, tag="describe_store"):
-    """A request to replace the attributes of the upload with this `id`, for values known only at the end of the stream.
+    """A request to replace the attributes of the running upload with this `id`.
 
-    It must be sent before the last block, and only for a `StoreFileWith`.
+    It is for values that the client knows only after reading the whole file. It must be sent before the last block of
+    data, and only for an upload that began with `StoreFileWith`.
     """
 
     id: bytes
@@ -112,8 +113,8 @@ class FileMoved(Message, frozen=True, tag="file_moved"):
 class SmallFile(msgspec.Struct, frozen=True):
     """One file of a batch upload, with its content. `id` is as in `StoreFile`, and `expects` as in `StoreFileWith`.
 
-    Early nodes of release 0.2.0 ignore `expects`; the replaced version then remains only in the history. `attributes`
-    needs protocol version 6.
+    Early nodes of release 0.2.0 ignore `expects` and store the file anyway; the version that it replaces stays in the
+    history. `attributes` needs protocol version 6.
     """
 
     key: str
@@ -128,7 +129,7 @@ class SmallFile(msgspec.Struct, frozen=True):
 class SmallFileOutcome(msgspec.Struct, frozen=True):
     """The result for one file of a batch upload: its new version, or an error with a `code` (`errors.from_wire`).
 
-    If `chunks` is not 0, it and the fields after it mean the same as in `FileStored`.
+    For a file that is stored in chunks, `chunks`, `new_chunks`, `sent_bytes` and `copies` are as in `FileStored`.
     """
 
     version: int = 0
@@ -174,7 +175,10 @@ class StoreSettled(Message, frozen=True, tag="store_settled"):
 
 
 class SettleStore(ClientRequest, frozen=True, tag="settle_store"):
-    """A request for the final outcome of the upload with this `id`. If it is not committed yet, it never will be."""
+    """A request for the final outcome of the interrupted upload with this `id`.
+
+    If the upload is not committed yet, this request prevents it from ever being committed.
+    """
 
     id: bytes
     reply = StoreSettled
@@ -184,12 +188,12 @@ class SettleStore(ClientRequest, frozen=True, tag="settle_store"):
 class FileFollows(Message, frozen=True, tag="file_follows"):
     """The response to RetrieveFile: `length` bytes of the file, from offset `start`, follow on the stream.
 
-    `stale` is true if no leader confirmed the catalog. If the request allows it and the range is short, `content`
-    contains all the bytes and nothing follows.
+    `stale` is true if the version may be out of date because no leader confirmed it. If the request allows it and the
+    range is short, `content` contains all the bytes and nothing follows.
 
-    If `waits` is true, the node first reads the destination from the client's stream. If that stream is empty, the
-    bytes follow as usual. Otherwise it contains the token of a passed file descriptor and, in 8 bytes, the position at
-    which the node starts writing.
+    If `waits` is true, the node waits for the client to say where the bytes should go. The client either ends its
+    stream empty, and the bytes follow as usual. Or it sends the token of a passed file descriptor and an 8-byte offset,
+    and the node writes the bytes to that file from that offset.
     """
 
     entry: KeyEntry
@@ -316,8 +320,8 @@ class ListKeys(ClientRequest, frozen=True, tag="list_keys"):
 class LevelPage(Message, frozen=True, tag="level_page"):
     """One page of a listing with a delimiter: the keys, and the folders (common prefixes) ending in the delimiter.
 
-    Both lists are sorted; `after` and `stale` are as in `KeyPage`. `above` contains the folder entries requested by
-    `ListLevel.above`, or is None if they were not requested or the node is too old.
+    Both lists are sorted; `after` and `stale` are as in `KeyPage`. `above` contains the folder entries that were
+    requested with `ListLevel.above`. It is None if they were not requested or the node is too old.
     """
 
     entries: list[KeyEntry]
@@ -328,11 +332,11 @@ class LevelPage(Message, frozen=True, tag="level_page"):
 
 
 class ListLevel(ClientRequest, frozen=True, tag="list_level"):
-    """A request for an S3-style listing, in which keys with `delimiter` after `prefix` are grouped into folders.
+    """A request for one page of an S3-style listing, which groups keys into folders (common prefixes).
 
-    The page has at most `limit` keys and folders together, after `after`, which may itself be a folder. With `above`, a
-    page that is not the last also contains the entries of the folders that enclose its last item. The other fields are
-    as in `ListKeys`.
+    A key is grouped if `delimiter` occurs in it after `prefix`. The page starts after the key or folder `after`, and
+    has at most `limit` keys and folders together. With `above`, every page but the last also contains the entries of
+    the folders that enclose its last item. The other fields are as in `ListKeys`.
     """
 
     prefix: str = ""
@@ -348,9 +352,10 @@ class ListLevel(ClientRequest, frozen=True, tag="list_level"):
 
 
 class FindKeys(ClientRequest, frozen=True, tag="find_keys"):
-    """A request for a sorted page of up to `limit` current keys after `after` that contain `text`.
+    """A request to search for current keys that contain `text`. ASCII letters match in either case.
 
-    ASCII letters match in either case. `at_ms` is a point in time, as in `ListKeys`.
+    The response is a sorted page of up to `limit` keys, starting after the key `after`. `at_ms` is a point in time, as
+    in `ListKeys`.
     """
 
     text: str
@@ -762,7 +767,7 @@ class ChangeSetting(ClientRequest, frozen=True, tag="change_setting"):
 
 
 class CollectReported(Message, frozen=True, tag="collect_reported"):
-    """The result of garbage collection: the chunks that were condemned, or would be in a dry run.
+    """The result of garbage collection: the chunks that were marked for deletion, or would be in a dry run.
 
     `pending` is the garbage that remains afterwards. `off` explains why nothing may be deleted now, or is empty.
     """
@@ -858,6 +863,6 @@ class EventRecorded(Message, frozen=True, tag="event_recorded"):
 
 
 class EventsDropped(Message, frozen=True, tag="events_dropped"):
-    """An event: the client read too slowly and missed `count` events. The next StatusReported is complete again."""
+    """An event: the client read too slowly and missed `count` events. The next StatusReported brings it up to date."""
 
     count: int

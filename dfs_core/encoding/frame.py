@@ -3,7 +3,7 @@
     length  u32   bytes after this field: 6 + the size of the payload
     kind    u8    the type of the payload: `Kind`
     flags   u8    depends on the kind: `MessageFlag`, `END` on DATA, else 0
-    id      u32   the exchange; 0 for HELLO, PING, PONG, GOODBYE and one-way messages
+    id      u32   the request that the frame belongs to; 0 for HELLO, PING, PONG, GOODBYE and one-way messages
     payload
 
 All numbers are big-endian. `parse_header` decides from the header alone whether a frame is acceptable, before anything
@@ -43,7 +43,10 @@ class Kind(IntEnum):
 
 
 class MessageFlag(IntEnum):
-    """The role of a MESSAGE frame in its exchange. `LAST` is added if the sender will send no DATA after it."""
+    """The role of a MESSAGE frame in its exchange (a request with its responses and data).
+
+    `LAST` is added if the sender will send no DATA after it.
+    """
 
     REQUEST = 1
     REPLY = 2
@@ -94,20 +97,20 @@ def parse_header(buffer: bytes | bytearray | memoryview, offset: int = 0) -> Hea
     size = length - _AFTER_LENGTH
     bounds = _PAYLOAD_BYTES.get(kind)
     if bounds is None:
-        raise RemoteProtocolError(f"frame of unknown kind {kind}")
+        raise RemoteProtocolError(f"malformed frame of unknown kind {kind}")
     fewest, most = bounds
     if not fewest <= size <= most:
-        raise RemoteProtocolError(f"{Kind(kind).name} frame of {size} bytes, expected {fewest} to {most}")
+        raise RemoteProtocolError(f"malformed {Kind(kind).name} frame of {size} bytes, expected {fewest} to {most}")
     if kind == Kind.MESSAGE:
         if flags not in _MESSAGE_FLAGS:
-            raise RemoteProtocolError(f"MESSAGE frame with unknown flags {flags:#04x}")
+            raise RemoteProtocolError(f"malformed MESSAGE frame with unknown flags {flags:#04x}")
         exchange = flags != MessageFlag.ONE_WAY
     else:
         if flags & ~(END if kind == Kind.DATA else 0):
-            raise RemoteProtocolError(f"{Kind(kind).name} frame with unknown flags {flags:#04x}")
+            raise RemoteProtocolError(f"malformed {Kind(kind).name} frame with unknown flags {flags:#04x}")
         exchange = kind not in _NO_EXCHANGE
     if exchange != (id_ != 0):
-        raise RemoteProtocolError(f"{Kind(kind).name} frame with invalid id {id_}")
+        raise RemoteProtocolError(f"malformed {Kind(kind).name} frame with invalid id {id_}")
     return Header(size, Kind(kind), flags, id_)
 
 

@@ -36,9 +36,12 @@ def decode_operator(data: bytes) -> OperatorRecord:
     """Decode an operator's record. Raises ConfigError if it is damaged or was written by a newer dfs."""
     if not data.startswith(_MARKER):
         raise ConfigError(
-            "the operator's record is damaged, or was written by a newer dfs: join again with a new invitation"
+            "the file 'operator' in the operator directory is damaged, or was written by a newer dfs: join again with a"
+            " new invitation"
         )
     try:
         return _decoder.decode(data[len(_MARKER) :])
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise ConfigError(f"the operator's record is damaged ({error}): join again with a new invitation") from error
+        raise ConfigError(
+            f"the file 'operator' in the operator directory is damaged ({error}): join again with a new invitation"
+        ) from error

@@ -158,11 +158,11 @@ class ChunksConfirmed(Message, frozen=True, tag="chunks_confirmed"):
 
 
 class ConfirmChunks(Message, frozen=True, tag="confirm_chunks"):
-    """A query whether the receiver has good copies of these chunks and must keep them under layout `revision`.
+    """A request to confirm that the receiver has good copies of these chunks, so that the sender can delete its own.
 
-    The sender wants to delete its own copies. The receiver reads and hashes each copy, and responds with
-    Failed(stale_layout) if it has another revision. `addresses` are 32 bytes each, at most CONFIRM_CHUNKS_MAX of them.
-    `as_of` is as in StoreChunk, and `copies` as in ReleaseChunks.
+    The receiver reads and hashes each copy, and confirms only those that layout `revision` assigns to it. If it has
+    another revision, it responds with Failed(stale_layout). `addresses` are 32 bytes each, at most CONFIRM_CHUNKS_MAX
+    of them. `as_of` is as in StoreChunk, and `copies` as in ReleaseChunks.
     """
 
     addresses: bytes
@@ -244,9 +244,10 @@ class CommitIndex(Message, frozen=True, tag="commit_index"):
 
 
 class LogPlace(Message, frozen=True, tag="log_place"):
-    """The response to AskLogPlace: the newest entry that every voting full node has on disk, and its configuration.
+    """The response to AskLogPlace: the newest log entry that every voting full node has on disk.
 
-    `index` is 0 if there is no such entry. `leader_index` is the newest committed entry that the leader has on disk.
+    `index` is 0 if there is no such entry. `voters` and `learners` are the Raft configuration at that entry.
+    `leader_index` is the newest committed entry that the leader has on disk.
     """
 
     index: int
@@ -258,7 +259,7 @@ class LogPlace(Message, frozen=True, tag="log_place"):
 
 
 class AskLogPlace(Message, frozen=True, tag="ask_log_place"):
-    """A witness's request to the leader for the log position up to which it may discard entries."""
+    """A request from a witness (a vault that votes) to the leader: up to which position may it discard its log?"""
 
     reply = LogPlace
     senders = NODES
@@ -271,7 +272,7 @@ class TermTold(Message, frozen=True, tag="term_told"):
 
 
 class AskTerm(Message, frozen=True, tag="ask_term"):
-    """A leader's request for a voter's current term, to confirm reads.
+    """A leader's request for a voter's current term, sent before a read to check that it is still the leader.
 
     If a majority is still in the leader's term, no newer leader has been elected.
     """
@@ -390,11 +391,12 @@ class TakeName(Message, frozen=True, tag="take_name"):
 
 
 class Redeem(Message, frozen=True, tag="redeem"):
-    """A request to redeem an invitation. It is a joining node's only message, on a link pinned to the inviter's key.
+    """A request to join the cluster with an invitation.
 
-    `proof` is the joining node's signature of the transcript (`crypto/invitation.py`). Repeating the request with the
-    same key gets the same response; other keys are refused. `level` is the newest feature level that the joining node
-    supports (`model/layout.py`). `name` is its signed name record, or empty.
+    It is the only message that a joining node sends, after checking that the other side has the key named in the
+    invitation. `proof` is the joining node's signature of the transcript (`crypto/invitation.py`). Repeating the
+    request with the same key gets the same response; other keys are refused. `level` is the newest feature level that
+    the joining node supports (`model/layout.py`). `name` is its signed name record, or empty.
     """
 
     secret: bytes
@@ -453,7 +455,10 @@ class Silence(msgspec.Struct, frozen=True):
 
 
 class Met(msgspec.Struct, frozen=True):
-    """The latest incarnation of a voter that the sender has seen (`model/incarnation.py`)."""
+    """The latest incarnation (start) of a voter, as seen by the sender.
+
+    Nodes compare these to detect cloned or rolled-back data directories (`model/incarnation.py`).
+    """
 
     node: RawId
     boot: int
@@ -528,7 +533,7 @@ class ReportNode(Message, frozen=True, tag="report_node"):
 
 
 class PassEntries(Message, frozen=True, tag="pass_entries"):
-    """A one-way message in which high-latency members forward log entries, so that a slow link carries them only once.
+    """A one-way message that passes log entries along a chain of distant members, so that they cross a slow link once.
 
     `packed` is an AppendEntries in MessagePack, compressed with zlib. The receiver processes it as if `leader` had sent
     it, and then forwards it to the first member in `then`, with the remaining members as the new `then`. Responses go
@@ -545,7 +550,10 @@ class PassEntries(Message, frozen=True, tag="pass_entries"):
 
 
 class InventoryKnown(Message, frozen=True, tag="inventory_known"):
-    """The response to AskInventory: the sums of the partitions that changed after `since`, each a PARTITION_SUM.
+    """The response to AskInventory: a summary of each partition that has changed since the previous request.
+
+    A partition is the set of chunks whose addresses share the first 12 bits. `buckets` has one PARTITION_SUM record (a
+    digest and a chunk count) per partition.
 
     `nonce` is chosen at random when the node starts; if it differs from the requested nonce, all partitions are sent.
     While `counted` is false, the node is still scanning its chunks and sends only the partitions that it has scanned.
@@ -571,9 +579,9 @@ class AskInventory(Message, frozen=True, tag="ask_inventory"):
 
 
 class BucketListed(Message, frozen=True, tag="bucket_listed"):
-    """The response to AskBucket: one page of a partition's chunks in address order, each a CHUNK_HELD.
+    """The response to AskBucket: one page of the chunks that the node holds in a partition, sorted by address.
 
-    If `more` is true, continue after the last chunk.
+    `chunks` has one CHUNK_HELD record (address and size) per chunk. If `more` is true, continue after the last chunk.
     """
 
     chunks: bytes
@@ -581,7 +589,11 @@ class BucketListed(Message, frozen=True, tag="bucket_listed"):
 
 
 class AskBucket(Message, frozen=True, tag="ask_bucket"):
-    """A request for the chunks that a node holds in partition `bucket`, after address `after` (empty for the start)."""
+    """A request to list the chunks that a node holds in one partition (those whose addresses share the first 12 bits).
+
+    `bucket` is the partition's number. The list starts after the chunk address `after`, or at the beginning if that is
+    empty.
+    """
 
     bucket: int
     after: bytes = b""
@@ -604,12 +616,12 @@ class OweChunks(Message, frozen=True, tag="owe_chunks"):
 
 
 class ReleaseChunks(Message, frozen=True, tag="release_chunks"):
-    """A hint that the receiver may delete these chunks: under layout `revision` their proper holders have them.
+    """A hint that the receiver may delete its copies of these chunks, because layout `revision` places them elsewhere.
 
-    Before it deletes a copy, the receiver gets a confirmation from every node that should hold the chunk. `as_of` is
-    the log index of the newest deletion that the sender has applied. The limits are as for OweChunks. `copies` has one
-    byte per chunk: its target number of copies, or 0 for the cluster's setting. It is empty if no folder has its own
-    number.
+    The sender believes that the nodes that should hold the chunks have them. The receiver still gets a confirmation
+    from each of those nodes before it deletes a copy. `as_of` is the log index of the newest deletion that the sender
+    has applied. The limits are as for OweChunks. `copies` has one byte per chunk: its target number of copies, or 0 for
+    the cluster's setting. It is empty if no folder has its own number.
     """
 
     addresses: bytes
@@ -621,7 +633,8 @@ class ReleaseChunks(Message, frozen=True, tag="release_chunks"):
 
 
 class VerdictTold(Message, frozen=True, tag="verdict_told"):
-    """A deletion record: the chunks that log entry `index` condemned and that are still unreferenced.
+    """The response to AskVerdicts: the chunks that log entry `index` marked for deletion and that are still
+    unreferenced.
 
     `addresses` are 32 bytes each. If there are none, nothing is to be deleted up to `index`.
     """
@@ -631,7 +644,7 @@ class VerdictTold(Message, frozen=True, tag="verdict_told"):
 
 
 class AskVerdicts(Message, frozen=True, tag="ask_verdicts"):
-    """A request for the next deletion record after log index `since`. Vaults send it to every voter."""
+    """A request for the next list of chunks to delete, after log index `since`. Vaults send it to every voter."""
 
     since: int
     reply = VerdictTold
@@ -642,7 +655,7 @@ class AskVerdicts(Message, frozen=True, tag="ask_verdicts"):
 
 
 class HoldSecret(Message, frozen=True, tag="hold_secret"):
-    """A request to save the secret of the next epoch.
+    """A request to save a new cluster secret during a rotation, before the log activates it.
 
     It is sent only between full nodes. The response is sent once the secret is durable.
     """
@@ -666,7 +679,7 @@ class SecretTold(Message, frozen=True, tag="secret_told"):
 
 
 class AskSecret(Message, frozen=True, tag="ask_secret"):
-    """A request for the secret of an epoch that began while the sender, a full node, was offline.
+    """A request for the cluster secret of an epoch, from a full node that was offline when that secret was introduced.
 
     The response is Failed if the receiver does not have the secret either.
     """
@@ -680,8 +693,9 @@ class AskSecret(Message, frozen=True, tag="ask_secret"):
 class ShareRecovery(Message, frozen=True, tag="share_recovery"):
     """A one-way message with the data that every node keeps in case all full nodes are lost.
 
-    A full node sends it to nodes that lack this data. `authority` is the certificate of the recovery authority of
-    secret epoch `epoch`. `pointers` are signed snapshot pointers, newest last (`crypto.recovery.SnapshotPointer`).
+    A full node sends it to nodes that lack this data. `authority` is the certificate that authenticates the holder of
+    the recovery sheet of secret epoch `epoch`. `pointers` are signed records that locate the catalog snapshots, newest
+    last (`crypto.recovery.SnapshotPointer`).
     """
 
     epoch: int
@@ -701,7 +715,7 @@ class RecoveryKept(Message, frozen=True, tag="recovery_kept"):
 
 
 class AskRecovery(Message, frozen=True, tag="ask_recovery"):
-    """The recovery authority's request for a node's pointers to catalog snapshots."""
+    """A request from the holder of the recovery sheet for a node's pointers to catalog snapshots."""
 
     reply = RecoveryKept
     senders = RECOVERY
@@ -728,7 +742,8 @@ class ArrivalsTold(Message, frozen=True, tag="arrivals_told"):
 class AskArrivals(Message, frozen=True, tag="ask_arrivals"):
     """A request for the root chunks of all catalog snapshots on a vault, skipping the first `skip`.
 
-    Unlike snapshot pointers, these records cannot be displaced or backdated by an attacker.
+    The vault records their arrival itself. Unlike with snapshot pointers, an attacker can therefore neither backdate
+    these records nor push out old ones.
     """
 
     skip: int = 0
@@ -737,9 +752,10 @@ class AskArrivals(Message, frozen=True, tag="ask_arrivals"):
 
 
 class Introduce(Message, frozen=True, tag="introduce"):
-    """The recovery authority's request that a node adopt a new member list after the loss of all full nodes.
+    """A request that a node adopt a new member list, after all full nodes on its old list were lost.
 
-    `epoch` and `authority` are as in ShareRecovery.
+    The sender must authenticate with the key derived from the recovery sheet. `epoch` and `authority` are as in
+    ShareRecovery.
     """
 
     members: MembersKnown

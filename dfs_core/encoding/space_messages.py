@@ -10,7 +10,10 @@ PROTOCOL_SPACE_MESSAGES = 9  # the first protocol version in which nodes exchang
 
 
 class HeldHere(msgspec.Struct, frozen=True):
-    """The chunks in a vault's deletion hold. They use space, but are not included in the node's `chunks`."""
+    """The deleted chunks that a vault still keeps under its deletion hold.
+
+    They use space, but are not included in the node's count `chunks`.
+    """
 
     hold_s: float = -1.0  # how long each chunk is held; -1 if this node deletes immediately
     chunks: int = 0
@@ -56,7 +59,7 @@ class ReliedTold(Message, frozen=True, tag="relied_told"):
 
 
 class AskRelied(Message, frozen=True, tag="ask_relied"):
-    """A query for whether these chunks may be deleted, or whether an upload on the receiver has pinned them.
+    """A query whether the receiver agrees to the deletion of these chunks. It objects if one of its uploads needs them.
 
     `addresses` are 32 bytes each. If `copies` is set (as in ReleaseChunks), only surplus copies are to be deleted, and
     the receiver checks that no chunk needs more than that number of copies.
@@ -88,7 +91,10 @@ class Freeable(msgspec.Struct, frozen=True):
 
 
 class HeldOn(msgspec.Struct, frozen=True):
-    """The bytes in the deletion hold of vault `node`. They can only be freed from the vault's own machine."""
+    """How many bytes of deleted chunks the vault `node` still keeps under its deletion hold.
+
+    They can only be freed from the vault's own machine.
+    """
 
     node: str
     bytes: int

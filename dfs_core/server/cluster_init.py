@@ -176,7 +176,8 @@ def load_or_create_identity(directory: DataDir, token: Callable[[int], bytes] = 
 def claim_object_storage(directory: DataDir, chunks: str, node: NodeId) -> Iterator[None]:
     """Claim the object storage URL `chunks` for `node`, and release the claim if the `with` block fails.
 
-    If the URL cannot be claimed, the creation of the new data directory is undone. Does nothing if `chunks` is empty.
+    If the URL cannot be claimed, the half-created data directory `directory` is cleaned up. Does nothing if `chunks` is
+    empty.
     """
     claim = claimed_objects(chunks, str(node))
     try:

@@ -102,7 +102,9 @@ def join(
     invitation = Invitation.parse(line)
     check_zone(zone)
     if not 0 <= away_s <= AWAY_S_MAX:
-        raise InvalidInput(f"a node may be offline (--away) for at most {AWAY_S_MAX / 86400:.0f} days")
+        raise InvalidInput(
+            f"--away, the time that a node may be offline, must be at most {AWAY_S_MAX / 86400:.0f} days"
+        )
     settings = {"listen": listen} if listen else {}
     if name:
         settings["name"] = check_name(name)
@@ -224,8 +226,8 @@ async def _redeem(
     """
     failure: DfsError = PeerUnreachable(
         str(invitation.inviter),
-        "the invitation contains no address, and its node was not found on this network: ask for an invitation with "
-        "addresses",
+        "the invitation contains no address, and the inviting node was not found on this network: ask for an "
+        "invitation with addresses",
     )
     for address in invitation.addresses:
         try:

@@ -111,7 +111,7 @@ class NodeConfig:
             check_zone(self.name)  # names and zones follow the same rules
         except InvalidInput:
             raise InvalidInput(
-                f"a name must be at most {ZONE_BYTES_MAX} bytes of printable text, not {self.name!r}"
+                f"a node's name must be at most {ZONE_BYTES_MAX} bytes of printable text, not {self.name!r}"
             ) from None
 
     @property
@@ -210,7 +210,10 @@ def read_config_and_backup(data_dir: Path) -> tuple[bytes, bytes]:
 
 
 def _strip_trailing_zeros(text: bytes) -> bytes:
-    """Strip the zero bytes that follow the text if the file's size was damaged. Content that is all zeros is kept."""
+    """Strip trailing zero bytes, which appear if the file's size was damaged.
+
+    If `text` consists only of zero bytes, it is returned unchanged.
+    """
     return text.rstrip(b"\0") or text
 
 

@@ -96,11 +96,10 @@ class DatabaseRepairs:
         self._repaired_at: list[float] = []
 
     def prepare(self, cause: FileDamaged | RestartRequired) -> None:
-        """Quarantine the damaged database, so that the next start rebuilds it.
+        """Quarantine the damaged database, so that the next start rebuilds it. Does blocking I/O.
 
-        The node must be stopped. Does blocking I/O, and nothing at all if `cause` is RestartRequired. Raises `cause` if
-        the damaged file is not one that a start can rebuild, and StoreError if there were too many repairs within an
-        hour.
+        The node must be stopped. Does nothing if `cause` is RestartRequired. Raises `cause` if the damaged file cannot
+        be rebuilt by a restart, and StoreError if there were too many repairs within an hour.
         """
         if isinstance(cause, RestartRequired):
             return
@@ -132,7 +131,7 @@ def quarantine_database(path: Path) -> None:
 
 
 async def watch_for_damage(data_dir: Path, clock: Clock) -> None:
-    """Wait until any part of this node finds one of the node's databases damaged, then raise that FileDamaged."""
+    """Wait until damage is detected in one of this node's databases, then raise the FileDamaged that reported it."""
     paths = [str(data_dir / name) for name in _REBUILDABLE]
     while True:
         for path in paths:
@@ -150,7 +149,7 @@ def open_log_and_catalog(
     node, FileDamaged if a file is damaged, and StoreError if the disk fails or a forced recovery was interrupted.
     """
     if (data_dir / NEXT_LOG_NAME).exists():  # the catalog may already belong to the new log
-        raise StoreError(with_advice("a forced recovery was interrupted here", FORCE_AGAIN()))
+        raise StoreError(with_advice("a forced recovery was interrupted on this node", FORCE_AGAIN()))
     applier = Applier(data_dir / CATALOG_NAME)
     log: LogStore | None = None
     try:
@@ -197,9 +196,9 @@ def _begin_log(path: Path, applier: Applier, full_nodes: Collection[NodeId]) -> 
 
 
 def _salvage_entries(path: Path, place: SnapshotPlace) -> list[LogEntry]:
-    """Return the entries after `place` that are still readable in the quarantined logs.
+    """Return the entries after the log position `place` that are still readable in a quarantined, damaged log.
 
-    If there are several such logs, the one with the newest last entry is used.
+    If several logs are in quarantine, the one with the newest last entry is used.
     """
     found: list[LogEntry] = []
     for log in (path.parent / "quarantine").glob(f"{path.name}.*"):
@@ -273,7 +272,8 @@ class CatalogRenewal:
         snapshot = await self._rescue(path)
         if snapshot.index < self._wanted.index:
             raise StoreError(
-                f"the newest snapshot ends at log entry {snapshot.index}, but the log begins after "
-                f"{self._wanted.index}: 'dfs-core recovery restore' restores the state of that snapshot"
+                f"the newest snapshot is too old to rebuild the catalog: it ends at log entry {snapshot.index}, but"
+                f" the log begins after entry {self._wanted.index}. 'dfs-core recovery restore' restores the state of"
+                " that snapshot"
             )
         await asyncio.to_thread(path.replace, self._data_dir / INCOMING_NAME)

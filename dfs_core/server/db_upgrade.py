@@ -24,9 +24,9 @@ from dfs_core.store.node_state import was_used_by_older_release
 def upgrade_databases(data_dir: Path) -> None:
     """Rewrite the checksums of the databases in `data_dir` if an older release has used them since the last start.
 
-    No process may be using the directory. An interruption is harmless, because every start repeats the work until one
-    gets as far as recording its incarnation number. Raises FileDamaged if a database is damaged, and StoreError if the
-    disk fails.
+    No process may be using the directory. An interruption is harmless: the work is repeated at every start until a
+    start has been recorded in state.sqlite. Raises FileDamaged if a database is damaged, and StoreError if the disk
+    fails.
     """
     log, catalog, state = data_dir / "log.sqlite", data_dir / "catalog.sqlite", data_dir / "state.sqlite"
     files = (log, catalog, data_dir / OBJECTS_NAME, state)
@@ -49,7 +49,10 @@ def upgrade_databases(data_dir: Path) -> None:
 
 
 def _drop_seals(path: Path) -> None:
-    """Drop the table `seal`, whose content hashes are outdated because an older release does not maintain them."""
+    """Drop the table `seal`, which holds hashes of the database's content.
+
+    An older release does not update these hashes, so they would look like damage.
+    """
     with closing(page_checksums.connect(path, mode="ro")) as connection:
         if not connection.execute("SELECT 1 FROM sqlite_schema WHERE name = 'seal'").fetchall():
             return

@@ -124,7 +124,7 @@ class FullParts:
         return own_digests(self.applier)
 
     def aborted_upload_bytes(self) -> int:
-        """Return the bytes that failed uploads have left, or 1 while their size is not known yet."""
+        """Return the size of the chunks that failed uploads have left behind, or 1 if it is not known yet."""
         return self.aborted_uploads.left_over_bytes() or int(self.writer.is_discarding)
 
 
@@ -266,7 +266,8 @@ def build_full_parts(
 def _write_quorum(context: FullContext, copies: int) -> int:
     """Return how many durable copies an upload needs if its target is `copies` (0 means the cluster's setting).
 
-    With a witness, one of two storage nodes can accept uploads alone while the other one is unreachable.
+    In a cluster with two storage nodes and a witness (a vault that votes), one copy is enough while the other storage
+    node is unreachable.
     """
     layout = context.members.layout
     others = {member.node for member in layout.storing()} - {context.node}

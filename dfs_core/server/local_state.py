@@ -63,7 +63,7 @@ class LocalState:
 
 
 async def open_local_state(config: NodeConfig, environment: Environment, stack: AsyncExitStack) -> LocalState:
-    """Lock and open the data directory, and increment the node's incarnation number.
+    """Lock and open the data directory, and increment the node's incarnation number (its count of starts).
 
     Raises StoreError or ConfigError, with advice in the text, if the directory cannot be used.
     """

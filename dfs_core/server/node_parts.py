@@ -1,10 +1,12 @@
 """The second stage of starting a node: build its parts from the open data directory and connect them to each other.
 
+They are built in this order (the mesh is the set of connections to other nodes):
+
     mesh → log replica (full nodes) → chunk service → full parts, or witness role → status, heartbeat
 
-Each part receives what it needs through its constructor, from local variables. Two dependencies are cycles, and only
-these use a `Forward` reference: the mesh calls back into nearly all parts, and the cleanup of failed uploads sends
-reports that describe it. Neither is used before `Node.start` lets the mesh connect.
+Each part receives what it needs through its constructor, from local variables. Only two dependencies point to a part
+that is built later, and they use a `Forward` reference. The mesh calls back into nearly all parts, and the cleanup of
+failed uploads sends status reports. Neither reference is used before `Node.start` lets the mesh connect.
 """
 
 # ruff: noqa: PLW0108 - the lambdas delay `Forward.get` until they are called

@@ -97,13 +97,15 @@ class PeerApi:
     async def _store_chunk(self, exchange: Exchange, request: StoreChunk) -> None:
         address = Address(request.address)
         if not 0 < request.size <= SEALED_BYTES_MAX:
-            raise RemoteProtocolError(f"an encrypted chunk must have 1 to {SEALED_BYTES_MAX} bytes, not {request.size}")
+            raise RemoteProtocolError(
+                f"malformed request: an encrypted chunk must have 1 to {SEALED_BYTES_MAX} bytes, not {request.size}"
+            )
         # Finish earlier deletions first: one that ran after this write would delete the new copy.
         await self._fence.wait_for(request.as_of)
         async with self.window.reserve(exchange.link.peer, request.size):
             with self._buffers.borrow(request.size) as data:
                 if await exchange.read_into(data) != request.size:
-                    raise RemoteProtocolError("the chunk has fewer bytes than announced")
+                    raise RemoteProtocolError("malformed request: the chunk has fewer bytes than announced")
                 if request.later:
                     stored = await self._unsynced.put(address, data)
                 else:
@@ -118,15 +120,18 @@ class PeerApi:
         addresses, sizes = addresses_in(request.addresses, ASK_CHUNKS_MAX), request.sizes
         if not (len(sizes) == len(addresses) and min(sizes, default=0) > 0 and sum(sizes) == request.size):
             raise RemoteProtocolError(
-                f"inconsistent request: {len(addresses)} chunks, {len(sizes)} sizes, {request.size} bytes in total"
+                f"malformed request: {len(addresses)} chunks, {len(sizes)} sizes and a total of {request.size} bytes"
+                " are inconsistent"
             )
         if request.size > SEALED_BYTES_MAX:
-            raise RemoteProtocolError(f"a request can store at most {SEALED_BYTES_MAX} bytes, not {request.size}")
+            raise RemoteProtocolError(
+                f"malformed request: a batch of chunks can have at most {SEALED_BYTES_MAX} bytes, not {request.size}"
+            )
         await self._fence.wait_for(request.as_of)  # finish earlier deletions first, as in `_store_chunk`
         async with self.window.reserve(exchange.link.peer, request.size):
             with self._buffers.borrow(request.size) as data:
                 if await exchange.read_into(data) != request.size:
-                    raise RemoteProtocolError("the chunks have fewer bytes than announced")
+                    raise RemoteProtocolError("malformed request: the chunks have fewer bytes than announced")
                 ends = itertools.accumulate(sizes)
                 parts = [data[end - size : end] for end, size in zip(ends, sizes, strict=True)]
                 await self._store.put_many(list(zip(addresses, parts, strict=True)))
@@ -163,7 +168,9 @@ class PeerApi:
     async def _fetch_chunks(self, exchange: Exchange, request: FetchChunks) -> None:
         addresses = addresses_in(request.addresses, ASK_CHUNKS_MAX)
         if not 0 < request.size_max <= SEALED_BYTES_MAX:
-            raise RemoteProtocolError(f"a request can fetch 1 to {SEALED_BYTES_MAX} bytes, not {request.size_max}")
+            raise RemoteProtocolError(
+                f"malformed request: a peer can fetch 1 to {SEALED_BYTES_MAX} bytes at a time, not {request.size_max}"
+            )
         async with self.window.reserve(exchange.link.peer, request.size_max):
             found = await self._store.get_many(addresses, request.size_max)
             parts = await asyncio.to_thread(intact, addresses, found, request.size_max)
@@ -177,7 +184,7 @@ class PeerApi:
         raw = request.addresses
         if len(raw) % Address.size or len(raw) > ASK_CHUNKS_MAX * Address.size:
             raise RemoteProtocolError(
-                f"a request can contain at most {ASK_CHUNKS_MAX} addresses of {Address.size} bytes"
+                f"malformed request: expected at most {ASK_CHUNKS_MAX} chunk addresses of {Address.size} bytes"
             )
         addresses = [Address(each) for each in split_addresses(raw)]
         await self._fence.wait_for(request.as_of)
@@ -235,7 +242,7 @@ class PeerApi:
 
 
 class CopiesApi:
-    """Handles peers' requests about this node's chunk copies, for audits, repair and rebalancing. Vaults have it too.
+    """Handles peers' requests about this node's chunk copies, for audits, repair and rebalancing. Also runs on vaults.
 
     Peers can list the copies, report missing or misplaced ones, and have copies verified before they delete their own.
     """
@@ -295,7 +302,7 @@ class CopiesApi:
             check_revision(notice.revision, self._members.revision)
         if len(notice.copies) != len(addresses):
             raise RemoteProtocolError(
-                f"the request has {len(addresses)} addresses but {len(notice.copies)} copy counts"
+                f"malformed request: {len(addresses)} chunk addresses but {len(notice.copies)} copy counts"
             )
         await self._pending_copies.add_local(addresses, notice.copies)
 
@@ -330,7 +337,7 @@ class CopiesApi:
 
 def _check_copies(addresses: Sequence[Address], copies: bytes) -> None:
     if copies and len(copies) != len(addresses):
-        raise RemoteProtocolError(f"the request has {len(addresses)} addresses but {len(copies)} copy counts")
+        raise RemoteProtocolError(f"malformed request: {len(addresses)} chunk addresses but {len(copies)} copy counts")
 
 
 def addresses_in(packed: bytes, most: int) -> list[Address]:
@@ -339,5 +346,8 @@ def addresses_in(packed: bytes, most: int) -> list[Address]:
     Raises RemoteProtocolError if its length is not a multiple of 32, or if it has more than `most` addresses.
     """
     if len(packed) % Address.size or len(packed) > most * Address.size:
-        raise RemoteProtocolError(f"expected at most {most} addresses of {Address.size} bytes, got {len(packed)} bytes")
+        raise RemoteProtocolError(
+            f"malformed message: expected at most {most} chunk addresses of {Address.size} bytes,"
+            f" got {len(packed)} bytes"
+        )
     return [Address(each) for each in split_addresses(packed)]

@@ -1,6 +1,7 @@
-"""Routes the events of the mesh (connections, disconnections and one-way messages) to the parts of a node.
+"""Routes events from peers (connections, disconnections and one-way messages) to the parts of a node.
 
-Requests, which have a response, go through `api/dispatch.py` instead.
+The events come from the mesh, which manages the connections to all other nodes. Requests, which have a response, go
+through `api/dispatch.py` instead.
 """
 
 from __future__ import annotations
@@ -33,7 +34,10 @@ from dfs_core.transport.link import Link
 
 @dataclass(frozen=True, kw_only=True)
 class PeerEvents:
-    """Handles the events of the mesh. All methods run in the event loop and must not block."""
+    """Handles connections, disconnections and one-way messages of peers.
+
+    All methods run in the event loop and must not block.
+    """
 
     context: NodeContext
     local: LocalState

@@ -147,7 +147,10 @@ def _cluster_handlers(parts: NodeParts, full: FullParts) -> list[object]:
 
 
 def _redirection(local: LocalState, renewal: CatalogRenewal | None) -> str:
-    """Explain why this node cannot answer requests about files, and name nodes that can. Empty if it can."""
+    """Return an error text that says why this node cannot serve requests about files, and which nodes can.
+
+    Returns "" if this node can serve them.
+    """
     reasons = renewal.alarms() if renewal is not None else []
     text = "; ".join(filter(None, [*reasons, redirect_to_full_node(local.info, local.members, bool(reasons))]))
     return local.info.names.in_text(text)

@@ -1,7 +1,7 @@
-"""A vault's role as a witness: opens its Raft log when the cluster asks it to vote.
+"""Let a vault act as a witness: a Raft voter that breaks the tie in a cluster with only two full nodes.
 
-Any vault may become a witness while it runs. If its log cannot be opened, the vault keeps storing chunks, never votes,
-and raises an alarm.
+Any vault may become a witness while it runs, and opens its Raft log at that point. If the log cannot be opened, the
+vault keeps storing chunks, never votes, and raises an alarm.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ POLL_INTERVAL_S = 1.0
 
 
 class WitnessRole:
-    """Owns the `Witness` of a vault. `witness` is None as long as the vault does not vote."""
+    """Starts and owns a vault's Raft participant (`Witness`). `witness` is None as long as the vault does not vote."""
 
     def __init__(
         self, context: NodeContext, local: LocalState, environment: Environment, stack: AsyncExitStack
@@ -50,7 +50,7 @@ class WitnessRole:
 
     @property
     def log(self) -> OwnLog | None:
-        """The log that this vault describes in HELLO, or None if it has never voted."""
+        """This vault's Raft log, for the handshake with peers, or None if the vault has never voted."""
         return self.witness.log if self.witness is not None else self._unusable
 
     def voters(self) -> tuple[NodeId, ...]:

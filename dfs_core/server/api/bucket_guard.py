@@ -1,8 +1,8 @@
-"""Detect requests that change a bucket's configuration, which requires the permission to manage the cluster.
+"""Detect requests that change an S3 bucket's configuration, which only a client that may manage the cluster can do.
 
-A bucket's policy, versioning state and lifecycle rules are attributes of the folder entry of its top-level folder
-(`model/s3_versioning.py`). The S3 gateway enforces them with full permissions, so anyone who can write them could have
-versions deleted permanently.
+A bucket is a top-level folder. Its policy, versioning state and lifecycle rules are stored as attributes of its folder
+entry, the key that holds the folder's own metadata (`model/s3_versioning.py`). The S3 gateway carries out these rules
+with full permissions. Anyone who can write them could therefore make the gateway delete versions permanently.
 """
 
 from __future__ import annotations
@@ -75,10 +75,10 @@ class BucketGuard:
         return {}
 
     def _versions_since_config(self, entry: str) -> int:
-        """Return how many versions of the folder entry are newer than the one with the bucket's configuration.
+        """Return how many versions of the folder entry `entry` were stored after the bucket's configuration.
 
-        Returns -1 if the bucket has no configuration. Such newer versions come from programs that know nothing about
-        buckets and only store the folder's file mode.
+        Such versions come from programs that know nothing about buckets and only store the folder's file mode. Returns
+        -1 if the bucket has no configuration.
         """
         for spelled in normal_forms(entry):
             for number, version in enumerate(self._catalog.history(spelled, _VERSIONS_SCANNED_MAX, heads=True)):
@@ -99,7 +99,7 @@ def _attributes_in(request: msgspec.Struct) -> list[Iterable[str]]:
 
 
 def _entries_in(request: msgspec.Struct) -> tuple[list[str], list[str]]:
-    """Return the keys of the top-level folder entries that `request` writes, and of those that it removes."""
+    """Return two groups of keys: the top-level folder entries that `request` writes, and those that it removes."""
     written: list[str] = []
     removed: list[str] = []
     if isinstance(request, StoreFile | ComposeFile):

@@ -48,7 +48,7 @@ class FolderCopiesApi:
         await exchange.respond(Done())
 
     def _normal_form(self, path: str) -> str:
-        """Return `path` in the Unicode normal form in which the cluster has it. Does blocking I/O.
+        """Return `path` spelled as the cluster stores it, in Unicode NFC or NFD. Does blocking I/O.
 
         Raises InvalidInput if `path` is not a valid key.
         """
@@ -59,10 +59,10 @@ class FolderCopiesApi:
         return known_normal_form(check_key(path.rstrip("/")), is_known)
 
     def _folders(self, path: str, *, sizes: bool) -> list[FolderCopies]:
-        """Return the number of copies of the folder `path`. Does blocking I/O.
+        """Return the target number of copies of the folder `path`, as a list with one item. Does blocking I/O.
 
-        If `path` is empty, return the cluster's default first, and then every folder that has its own setting. With
-        `sizes`, also count the files and bytes of each, which reads the size of every file.
+        If `path` is empty, the list has the cluster's default first, and then every folder that has its own setting.
+        With `sizes`, each item also counts its files and bytes, which requires reading the size of every file.
         """
         layout, chosen = self._catalog.layout(), self._catalog.folder_copies()
         counts = self._catalog.counts()

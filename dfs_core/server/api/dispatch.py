@@ -1,12 +1,12 @@
 """Route each request, from a peer or a client, to its handler.
 
-Whether the sender's role may send a request is checked earlier, by the link (`transport/roles.py`). One more rule
-applies here: a peer that is further ahead in the log may know that a member was removed while this node does not know
-it yet. Until this node has caught up, it serves such a peer only requests about the log, the member list and encrypted
-chunks. Other requests wait for up to CATCH_UP_TIMEOUT_S and are then refused as stale.
+The connection has already checked that the sender's role may send the request (`transport/roles.py`). One more rule
+applies here. If the sender has a newer member list than this node, a member may have been removed without this node
+knowing it. Until this node has caught up, it therefore serves that sender only requests about the log, the member list
+and encrypted chunks. Other requests wait for up to CATCH_UP_TIMEOUT_S and are then refused as stale.
 
-"Further ahead" compares revisions of the member list, not applied log indexes, because a vault does not follow the log
-and full nodes would reject all its requests. A removal has the same revision on all nodes.
+The rule compares revisions of the member list, which are the same on all nodes. It cannot compare applied log indexes:
+a vault does not follow the log, so full nodes would reject all its requests.
 """
 
 from __future__ import annotations
@@ -137,7 +137,7 @@ class Dispatcher:
         while self._applied() < read_to:
             if self._clock.now() >= deadline:
                 raise StaleLayout(
-                    f"this node has read the log up to entry {self._applied()}, but the requesting node up to "
-                    f"{read_to}: try again in a moment"
+                    f"this node's member list (log entry {self._applied()}) is older than the requesting node's "
+                    f"(log entry {read_to}): try again in a moment"
                 )
             await self._clock.sleep(CATCH_UP_POLL_S)

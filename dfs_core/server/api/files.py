@@ -100,10 +100,11 @@ class RunningTransfer:
         self.task: asyncio.Task[None] | None = None
 
     def moved(self, count: int, holders: Collection[NodeId] = (), copied: int = 0) -> None:
-        """Record that `count` more bytes are done, and that each node in `holders` has confirmed one more chunk.
+        """Record progress: `count` more bytes were transferred, and each node in `holders` has confirmed one more
+        chunk.
 
-        `copied` is how many more bytes have reached their target number of copies. Such updates may still arrive after
-        the upload has ended.
+        `copied` is how many more bytes have reached their target number of copies. Copies are completed in the
+        background, so this method may still be called after the upload has ended.
         """
         self._done += count
         self._copied += copied
@@ -170,7 +171,7 @@ class Transfers:
     ) -> AsyncIterator[RunningTransfer]:
         """Track a transfer for the duration of the block, and record whether it succeeded, failed or was cancelled.
 
-        If anything but the client itself cancels the transfer, the client receives an error with the text `cancelled`.
+        `cancelled` is the error text that the client receives if someone else cancels its transfer.
         """
         transfer = self.begin(direction, key, total, listed=listed)
         try:
@@ -232,13 +233,13 @@ class PassedFileSource:
         self._file.close()
 
     async def confirm(self, content_hash: bytes) -> None:
-        """Let the client confirm that the file did not change while it was read.
+        """Send the client the hash of the data read, and wait for it to confirm that the file did not change meanwhile.
 
-        Raises the client's error if it did change.
+        Raises the error that the client reports if the file did change.
         """
         await self._exchange.event(FileMoved(self._done, content_hash.hex()))
         if await self._exchange.read(1):
-            raise InvalidInput("an upload that passes a file descriptor must not also send data")
+            raise InvalidInput("malformed request: an upload that passes a file descriptor must not also send data")
 
 
 class PassedFileTarget:
@@ -266,7 +267,7 @@ class PassedFileTarget:
 
 
 async def receive_target(exchange: Exchange, passed_files: PassedFiles) -> PassedFileTarget | None:
-    """Receive the client's choice of target for a download, and return the passed file to write to.
+    """Read from the client where a download should go, and return a target for the file descriptor that it passed.
 
     Returns None if the client wants to receive the data over the connection instead.
     """
@@ -275,7 +276,7 @@ async def receive_target(exchange: Exchange, passed_files: PassedFiles) -> Passe
         return None
     token, at = bytes(header[:TOKEN_BYTES]), int.from_bytes(header[TOKEN_BYTES:])
     if at > FILE_BYTES_MAX:
-        raise InvalidInput(f"offset {at} exceeds the maximum file size")
+        raise InvalidInput(f"cannot write the download at offset {at}, which exceeds the maximum file size")
     return PassedFileTarget(passed_files.take(token), at, exchange)
 
 
@@ -349,10 +350,11 @@ class DownloadApi:
     async def _with_contents(
         self, files: list[FoundFile], found: Sequence[OpenVersion | DfsError], size_max: int
     ) -> list[FoundFile]:
-        """Return `files` with the content added to each file that is stored in chunks and has at most `size_max` bytes.
+        """Add the content of small files to the lookup results `files`, to save the client a second request.
 
-        Many callers wait for this one response. So if any content is slow to arrive, none is added, and the client
-        downloads the files individually.
+        This applies to files that are stored in chunks and have at most `size_max` bytes. If any content is slow to
+        arrive, none is added, because many callers wait for this one response. The client then downloads the files
+        individually.
         """
         wanted: list[OpenVersion | None] = []
         bytes_left = MESSAGE_BYTES_MAX // 2  # the rest is for the entries
@@ -477,7 +479,7 @@ class FilesApi(DownloadApi):
     @answers(DescribeStore)
     async def _describe_store(self, exchange: Exchange, request: DescribeStore) -> None:
         if request.id not in self._attributes:
-            raise NotFound("no upload with this id is in progress and accepts attributes")
+            raise NotFound("cannot set attributes: no upload with this id is in progress, or it does not accept any")
         await self._set_attributes(request.id, request.attributes)
         await exchange.respond(Done())
 
@@ -491,7 +493,9 @@ class FilesApi(DownloadApi):
         contents = [memoryview(file.content) for file in request.files]
         sizes = request.sizes or [len(content) for content in contents]
         if not 0 < len(request.files) == len(sizes) <= SMALL_FILES_MAX:
-            raise InvalidInput(f"a request can store 1 to {SMALL_FILES_MAX} files, each with its size")
+            raise InvalidInput(
+                f"malformed request: a batch must have 1 to {SMALL_FILES_MAX} files, and one size per file"
+            )
         size = sum(sizes)
         if min(sizes) < 0 or size > BATCH_BYTES_MAX:
             raise InvalidInput(f"a request can store at most {BATCH_BYTES_MAX} bytes, not {size}")
@@ -539,7 +543,8 @@ class FilesApi(DownloadApi):
     async def _store_valid(self, files: Sequence[NewFile]) -> Sequence[FileStored | DfsError]:
         """Store validated files as one batch, and return the result or the error of each.
 
-        A single file that needs chunks is instead batched with the concurrent uploads of other clients.
+        If there is only one file and it is too large to be stored inline, it shares a batch with the concurrent uploads
+        of other clients.
         """
         # A pooled (writable) buffer must not join a shared batch: it is reused when its client disconnects, while the
         # batch is still being written.

@@ -106,13 +106,16 @@ class KeyDescriber:
     ) -> None:
         """`full_nodes_up()` returns the number of reachable full nodes.
 
-        That is the number of copies of a small file that is stored inline in the catalog.
+        A small file is stored inline in every full node's catalog, so this is also its number of copies.
         """
         self._catalog, self._chunks, self._members = catalog, chunks, members
         self._full_nodes_up = full_nodes_up
 
     def entry(self, version: Version, head: Head | None = None) -> KeyEntry:
-        """Return the listing entry for a version. Its hash and attributes are included only if `head` is given."""
+        """Return the listing entry for a version.
+
+        The file's hash and attributes are included only if `head`, its decrypted metadata, is given.
+        """
         return KeyEntry(
             key=version.key,
             version=version.number,
@@ -130,9 +133,9 @@ class KeyDescriber:
         )
 
     async def with_copies(self, versions: Sequence[Version], entries: Sequence[KeyEntry]) -> list[KeyEntry]:
-        """Return `entries` with `copies` set to the number of copies of each version's least replicated chunk.
+        """Return `entries` with the field `copies` filled in. This queries every reachable node.
 
-        This queries every reachable node.
+        A version counts as having as many copies as its least replicated chunk.
         """
         addresses: dict[bytes, list[Address]] = {}
         chunks_left = COUNTED_CHUNKS_MAX
@@ -275,7 +278,7 @@ class Lookup:
             return error
 
     async def _find(self, key: str, version: int, *, stale: bool) -> OpenVersion:
-        """Find a version under `key` as it is spelled, or failing that under its other Unicode normal form."""
+        """Find a version of `key`. If the key does not exist as spelled, try its other Unicode normal form."""
         first, *others = normal_forms(check_key(key))
         try:
             return await self._reader.find(first, version, stale=stale)
@@ -421,7 +424,7 @@ class KeyListings:
         return text, found[-1] if more else ""
 
     def _head_cache(self) -> HeadCache:
-        """Return the cache of decrypted heads for a listing to read and add to. A full cache is replaced first."""
+        """Return the cache of decrypted file metadata (heads) that listings share. Start a new cache if it is full."""
         if len(self._heads) > CACHED_HEADS_MAX:
             self._heads = {}  # listings in progress keep using the old cache
         return self._heads
@@ -430,8 +433,9 @@ class KeyListings:
         return [self._with_hash(version, heads) for version in versions]
 
     def _with_hash(self, version: Version, heads: HeadCache) -> KeyEntry:
-        """Return the listing entry for a version, with its content hash unless it is a tombstone or its head is
-        damaged.
+        """Return the listing entry for a version, including its content hash.
+
+        The hash is left out if the version is a tombstone or its metadata is damaged.
         """
         head, _ = heads.get(version.version_id, (None, 0))
         if head is None and not version.removed:
@@ -557,9 +561,10 @@ class KeysApi(KeyListings):
         await exchange.respond(KeysRemoved(removed, missing + absent))
 
     async def _below(self, folder: str, *, purge: bool) -> list[str]:
-        """Return the keys to remove in `folder`, choosing the folder's Unicode normal form as `_to_remove` does.
+        """Return the keys to remove below `folder`.
 
-        A purge cannot be undone, so with `purge` a spelling that has any history at all is taken literally.
+        As in `_to_remove`, the folder's other Unicode normal form is tried if the given one is unknown. A purge cannot
+        be undone, so with `purge` the other form is not tried if the given one has any history at all.
         """
         cutoff_ms = 0 if purge else self._retry_cutoff_ms()
 
@@ -569,10 +574,10 @@ class KeysApi(KeyListings):
         return await self._remover.keys_below(await asyncio.to_thread(known_normal_form, folder, is_known), purge=purge)
 
     async def _to_remove(self, key: str) -> str:
-        """Return the key to remove: `key` in the Unicode normal form in which the cluster has it.
+        """Return the key to remove: `key` as the cluster spells it, in Unicode NFC or NFD.
 
-        A key that was removed within the last RETRY_WINDOW_S is taken literally. Otherwise a client that retries a
-        removal after a lost response would remove a second file, the one with the other normal form.
+        If `key` itself was removed within the last RETRY_WINDOW_S, it is returned unchanged. The client may be retrying
+        that removal after a lost response, and the retry must not remove a second file that has the other spelling.
         """
         if len(normal_forms(key)) == 1:
             return key
@@ -589,7 +594,7 @@ class KeysApi(KeyListings):
         return known_normal_form(key, is_known)
 
     def _retry_cutoff_ms(self) -> int:
-        """Return the log time after which a removal is recent enough that its client may still retry it."""
+        """Return the log time RETRY_WINDOW_S ago. A client may still be retrying any removal that is more recent."""
         cluster = self._catalog.cluster()
         return max(cluster.log_ms - 1000 * RETRY_WINDOW_S, 0) if cluster else 0
 
@@ -603,7 +608,7 @@ class KeysApi(KeyListings):
         if request.move and opened.version.key != await self._to_remove(request.source):
             raise KeyNotFound(request.source)
         if request.move and opened.version.key == target:
-            raise InvalidInput(f"{target!r} is already the name of that key")
+            raise InvalidInput(f"nothing to move: the source key is already called {target!r}")
         stored = await self._copier.copy(opened, target, version_id, move=request.move, expects=request.expects)
         await self._lock_new(stored)
         await exchange.respond(stored)
@@ -620,10 +625,10 @@ def _check_limit(limit: int) -> None:
 def _visible_page(
     query: Callable[[str, int], Sequence[Item]], after: str, limit: int, prefix: str = ""
 ) -> Sequence[Item]:
-    """Run `query` for the page after the key `after`, leaving out the hidden parts of multipart uploads.
+    """Run `query` for the page after the key `after`, leaving out hidden keys (the parts of multipart uploads).
 
-    They are included only if `prefix` itself is hidden. The hidden keys are adjacent in sort order, so the page
-    continues after them, and it is empty only at the end of the listing.
+    Hidden keys are kept if `prefix` itself is hidden. Otherwise the page is filled up with the keys that follow them,
+    so an empty page always means the end of the listing.
     """
     found = query(after, limit)
     if is_hidden(prefix):
@@ -640,12 +645,12 @@ def _name(listed: Version | str) -> str:
 
 
 def _head_bytes(version: Version, heads: HeadCache) -> int:
-    """Return how many bytes the version's head, which holds its attributes, adds to its listing entry."""
+    """Return how many bytes the version's attributes add to its listing entry, estimated from its metadata (head)."""
     return heads[version.version_id][1] if version.version_id in heads else len(version.head)
 
 
 def _page_of(found: Sequence[Version], limit: int, heads: HeadCache) -> tuple[Sequence[Version], bool]:
-    """Return as many versions as are certain to fit in one message (keys may be long), and whether more may follow."""
+    """Return the leading versions of `found` that surely fit in one message, and whether more may follow."""
     size = 0
     for index, version in enumerate(found):
         size += len(version.key.encode()) + ENTRY_BYTES + _head_bytes(version, heads)

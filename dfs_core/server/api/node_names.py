@@ -64,7 +64,7 @@ class NameRegistry:
     def sign_own(self, identity: Identity, name: str, boot: int) -> None:
         """Sign a new name record for this node. It supersedes all earlier records of this node.
 
-        `boot` is the node's incarnation number.
+        `boot` is the node's incarnation number, which increases with every start.
         """
         self._own = NameRecord.signed(identity, name, boot * SEQUENCES_PER_INCARNATION + self._signed)
         self._signed += 1
@@ -174,7 +174,7 @@ class _NameOverride(msgspec.Struct, frozen=True, array_like=True):
 
 
 class NamesApi:
-    """Handles requests to rename a node. Vaults have it too."""
+    """Handles requests to rename a node, on full nodes and on vaults."""
 
     def __init__(
         self,
@@ -197,7 +197,10 @@ class NamesApi:
         name = check_name(request.name)
         node = self._names.resolve(request.node)
         if self._names.is_operator(node):
-            raise Refused("operator", f"{node.short} is an operator, whose name is set by 'dfs-core join --name'")
+            raise Refused(
+                "operator",
+                f"cannot rename {node.short}: it is an operator, and its name is set by 'dfs-core join --name'",
+            )
         others = [other for other in self._names.with_name(name) if other != node]
         if others:
             raise Refused("taken", f"another member is called {name!r}: choose another name")
@@ -239,9 +242,10 @@ def saved_name_records(state: NodeState) -> list[bytes]:
 
 
 def choose_name(state: NodeState, name: str, configured: str) -> None:
-    """Save a new name for this node. Does blocking I/O.
+    """Save the name that `dfs-core rename` has given this node. Does blocking I/O.
 
-    The name overrides the setting `name` for as long as that setting keeps its current value, `configured`.
+    `configured` is the current value of the setting `name`. The saved name overrides that setting until the setting is
+    changed.
     """
     state.put(CHOSEN_NAME, msgspec.msgpack.encode(_NameOverride(name, configured)))
 

@@ -1,8 +1,8 @@
 """S3 Object Lock on the node: lock versions on request, and apply a bucket's default retention to new versions.
 
-The S3 gateway locks its own uploads, because an S3 client may request a lock other than the default. The gateway gives
-every version attributes, so a version without attributes came from elsewhere, such as the command line, and gets the
-default lock here.
+The S3 gateway locks its own uploads, because an S3 client may request a lock other than the default. All other uploads,
+such as those from the command line, get the default lock here. They are recognised by having no attributes, since the
+gateway sets attributes on every version that it stores.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class ObjectLockApi:
         self._inline = InlineRunner()
 
     async def lock(self, request: LockKeyVersion) -> None:
-        """Set or change the Object Lock of a version. Raises Refused if that would shorten a lock that forbids it."""
+        """Set or change the Object Lock of a version. Raises Refused if the existing lock may not be shortened."""
         await self._levels.require(LEVEL_OBJECT_LOCK)
         for_ms = max(request.until_ms - int(self._clock.wall() * 1000), 0)
         command = LockVersion(
@@ -51,7 +51,10 @@ class ObjectLockApi:
         await self._writer.propose(command)
 
     async def lock_new(self, *stored: FileStored) -> None:
-        """Apply the default retention of their buckets to newly stored versions that have no attributes."""
+        """Lock each newly stored version for the default retention period of its bucket, if the bucket has one.
+
+        Uploads with attributes are not passed here: they come from the S3 gateway, which locks them itself.
+        """
         rules = await self._inline.run(self._default_retentions, {one.key.partition("/")[0] for one in stored})
         now_ms = int(self._clock.wall() * 1000)
         locks = (

@@ -1,10 +1,10 @@
 """Space reservations: reject an upload before it sends any data if the cluster cannot hold it.
 
-An upload reserves space before it reads its file, and a stream of unknown size before each large section. The leader
-grants a reservation if it fits in the free space minus what other uploads still need. Each node reports that amount
-every second, and the leader counts its own recent grants until the reports include them. A reservation therefore ends
-with its upload, when its node disconnects, or on a restart. Reservations are advisory: without one, an upload that does
-not fit just fails later.
+An upload reserves space before it reads its file. A stream of unknown size reserves again before each large section.
+The leader grants a reservation if it fits in the free space minus what other uploads still need. Every second, each
+node reports how much its uploads still need; the leader adds its own recent grants until the reports include them. A
+reservation therefore needs no release: it ends when its upload ends, or when its node disconnects or restarts.
+Reservations are advisory: without one, an upload that does not fit just fails later.
 
 Small uploads skip the request while there is plenty of free space. A node that cannot reach a leader, or whose leader
 does not support reservations, uploads without one.
@@ -141,7 +141,7 @@ class SpaceReservations:
             self.record_written(size)
 
     async def request(self, size: int, copies: int, least: int, wanted: int = 0) -> int:
-        """Request a reservation of `size` bytes from the leader. Return the bytes granted, at least `least`.
+        """Ask the leader to reserve `size` bytes, or failing that at least `least`. Return the number of bytes granted.
 
         Returns `size` if no leader can be queried. Raises NotEnoughCopies if not even `least` bytes fit.
         """
@@ -196,8 +196,8 @@ class SpaceReservations:
     async def _reclaim_on_all_nodes(self) -> bool:
         """Make all reachable full nodes delete the chunks of their failed uploads and send a fresh report.
 
-        The reports supersede the reservations granted to those nodes, so these are dropped. Returns False if a node did
-        not respond, in which case its reservations still count although they may be unused.
+        A fresh report shows how much space a node really needs, so the earlier grants to that node are dropped. Returns
+        False if a node did not respond. Its grants then still count, although they may be unused.
         """
         peers, here = self._context.peers, self._context.node
         asked = [node for node in peers.alive() if self._context.members.layout.has_role(node, "full")]
@@ -211,7 +211,11 @@ class SpaceReservations:
         return len(responded) == len(able) + 1
 
     async def _may_fit_soon(self, request: PromiseRoom, in_flux: int) -> bool:
-        """Return whether the request could fit at best: in an empty cluster, with `in_flux` more bytes available."""
+        """Return whether it is worth waiting for space for `request`.
+
+        That is the case if it would fit into the cluster's capacity when empty, plus the `in_flux` bytes that are being
+        written or deleted.
+        """
         layout, reports = self._context.members.layout, self._reports()
         whole = await asyncio.to_thread(
             estimate_capacity, layout, spaces_if_empty(layout, reports, layout), request.copies, request.wanted

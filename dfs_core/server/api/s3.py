@@ -213,8 +213,8 @@ class AccessApi:
     async def _find(self, exchange: Exchange, request: FindAccess) -> None:
         """Respond with an access key's secret and permissions, so that the S3 gateway can verify signatures.
 
-        This is on the path of every S3 request, so it reads the local catalog and catches up with the log only if the
-        id is unknown.
+        Every S3 request needs this, so it must be fast. It reads the local catalog, and catches up with the log only if
+        the access key is not found there.
         """
         found = await asyncio.to_thread(self._catalog.access_keys, request.access_key_id or "-")
         if not found:

@@ -97,7 +97,11 @@ class NodeInfo:
         self.served_bytes += served
 
     def record_saved(self, snapshot: int, authority_epoch: int) -> None:
-        """Record the newest snapshot pointer and the recovery authority's epoch that this node has saved durably."""
+        """Update the status after this node has saved its disaster recovery data durably.
+
+        `snapshot` is the number of the newest catalog snapshot that it has a pointer to. `authority_epoch` is the
+        secret epoch of the recovery certificate that it has.
+        """
         self.snapshot, self.authority_epoch = snapshot, authority_epoch
 
     @property
@@ -153,10 +157,12 @@ class StatusSource:
     ) -> None:
         """Most arguments are callbacks that each supply one piece of the status.
 
-        `health()` returns the cluster's health. `pending()` counts the chunks that await deletion, and may block.
-        `awaited` is the log index that the catalog must reach if this node is waiting for one, and otherwise 0.
-        `witnessed()` returns the voters on a vault that votes. Each function in `alarms` returns the problems of one
-        part. `met_voters`, `digests`, `coming` and `left_over` supply the corresponding fields of NodeReport.
+        - `health()` returns the cluster's health.
+        - `pending()` counts the chunks that await deletion, and may block.
+        - `awaited` is 0, unless this node has lost its catalog. Then it is the log index that a new catalog must reach.
+        - `witnessed()` returns the Raft voters, if this node is a vault that votes.
+        - Each function in `alarms` returns the problems of one part of the node.
+        - `met_voters`, `digests`, `coming` and `left_over` supply the corresponding fields of NodeReport.
         """
         self._mesh, self._members, self._clock = context.peers, context.members, context.clock
         full = context if isinstance(context, FullContext) else None
@@ -234,7 +240,7 @@ class StatusSource:
         return info.own_report
 
     def _broken_links(self) -> list[BrokenLink]:
-        """Return the broken connections between nodes that this node can reach, according to their reports."""
+        """Return the connections that are broken between reachable nodes, according to the reports of those nodes."""
         info, alive = self._info, self._mesh.alive()
         reports = {node: report for node, report in info.reports.items() if node in alive}
         unreachable: dict[NodeId, set[NodeId]] = {info.node: set()}
@@ -449,7 +455,7 @@ class StatusApi:
 def comparable(status: NodeStatus) -> NodeStatus:
     """Return `status` without the values that change constantly, such as uptimes, so that two can be compared.
 
-    The time since a peer was last seen is kept if the peer is not up, because users watch that value.
+    The time since a peer was last seen is kept for peers that are not up, because users watch it grow.
     """
     peers = [
         msgspec.structs.replace(
@@ -471,10 +477,10 @@ BAN_S_MIN = 1.0
 
 
 class LinksApi:
-    """Handles clients' requests to disconnect, ban and unban a peer of this node. Vaults have it too.
+    """Handles clients' requests to disconnect, ban and unban a peer of this node, on full nodes and on vaults.
 
-    A ban applies only to this node and is kept in memory. It ends when it expires, with `allow`, or when the process
-    exits. docs/decisions/0063 gives the reasons.
+    A ban applies only to this node and is kept in memory. It ends when it expires, with `dfs-core peers allow`, or when
+    the process exits. docs/decisions/0063 gives the reasons.
     """
 
     def __init__(self, context: NodeContext) -> None:
@@ -525,7 +531,7 @@ class LinksApi:
     def _peer(self, text: str) -> NodeId:
         node = NodeId.parse(text)
         if node == self._node:
-            raise InvalidInput("a node has no connection to itself")
+            raise InvalidInput("a node has no connection to itself: specify one of its peers")
         member = self._members.member(node)
         if member is None or not member.listed or member.role == "operator":
             raise NotFound(f"{node.short} is not a node of this cluster; 'dfs-core peers' lists them")
@@ -547,6 +553,6 @@ class LinksApi:
         if node in voters and left < needed:
             raise Refused(
                 "majority",
-                f"without {node.short}, this node would reach only {left} of {len(voters)} voters and needs {needed}: "
-                "start the others first",
+                f"cannot ban {node.short}: this node would reach only {left} of {len(voters)} voters and needs "
+                f"{needed}; start the others first",
             )

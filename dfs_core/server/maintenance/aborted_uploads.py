@@ -1,16 +1,17 @@
 """Delete the chunks of failed or cancelled uploads, and of multipart uploads that have ended.
 
 These chunks were never part of a file, so the grace period of garbage collection (`replication/workers/gc.py`) does not
-apply. They are deleted immediately if the upload ran out of space, and otherwise after an hour, during which a retry
-need not send them again. Until then they count as free space, and they are deleted as soon as another upload needs it.
+apply. If the upload ran out of space, they are deleted immediately. Otherwise they are kept for an hour, so that a
+retry need not send them again. During that hour they count as free space, and are deleted as soon as another upload
+needs the space.
 
-Another upload of the same content may have found the chunks on their holders and skipped sending them. Every full node
-is therefore asked whether it has pinned them. A node that has not makes new uploads wait until the deletion record is
-in the log; they then send the chunks again. While a full node is unreachable the chunks stay, at most for the grace
-period.
+Another upload of the same content may rely on these chunks, because it found them already stored and did not send them.
+Before deleting, every full node is therefore asked whether one of its uploads has pinned them. A node that agrees to
+the deletion holds back new uploads of these chunks until the deletion is in the log; those uploads then send the chunks
+again. While a full node is unreachable the chunks stay, at most for the grace period.
 
-A bug here cannot remove a chunk from a file: applying `Condemn` checks all references, and the log rejects an upload
-whose chunks were condemned after it had pinned them (`catalog/apply_gc.py`).
+A bug here cannot remove a chunk from a file. The log command that deletes chunks (`Condemn`) skips all referenced ones,
+and the log rejects an upload whose chunks were deleted after it had pinned them (`catalog/apply_gc.py`).
 """
 
 from __future__ import annotations
@@ -80,7 +81,9 @@ class AbortedUploads:
     async def _ask_pinned(self, exchange: Exchange, request: AskRelied) -> None:
         addresses = addresses_in(request.addresses, CONDEMN_BATCH_CHUNKS)
         if request.copies and len(request.copies) != len(addresses):
-            raise RemoteProtocolError(f"{len(addresses)} addresses but {len(request.copies)} copy counts")
+            raise RemoteProtocolError(
+                f"malformed request: {len(addresses)} chunk addresses but {len(request.copies)} copy counts"
+            )
         await exchange.respond(ReliedTold(bytes(await approve_locally(self._chunks, request))))
 
     async def discard(self, chunks: Mapping[bytes, int], *, immediately: bool, insists: bool = False) -> None:
@@ -104,8 +107,9 @@ class AbortedUploads:
             del self._leftover_bytes[delete_now]
 
     async def _delete(self, chunks: Mapping[Address, int], upload: asyncio.Event, *, insists: bool) -> None:
-        """Delete `chunks`, including copies that arrive late. `upload` is the key of their entry in
-        `_leftover_bytes`.
+        """Delete `chunks` on all nodes, and check again later for copies that were still in transit.
+
+        `upload` identifies the aborted upload in `_leftover_bytes`.
         """
         self._chunks.deferred.forget(chunks)
         left = chunks

@@ -67,7 +67,7 @@ def checked_address(kind: str, address: str) -> str:
         complete = False
     if not complete:
         example = "https://ntfy.sh/TOPIC, or only TOPIC" if kind == "ntfy" else "https://HOST/…"
-        raise InvalidInput(f"the address of this {kind} must be like {example}")
+        raise InvalidInput(f"the address of this {kind} receiver must look like {example}")
     if kind == "ntfy":
         topic = url.path.rpartition("/")[2]
         if not _TOPIC.fullmatch(topic) or topic in _RESERVED_TOPICS:
@@ -80,9 +80,9 @@ def _checked_command(command: str) -> str:
     try:
         words = shlex.split(command)
     except ValueError as error:
-        raise InvalidInput(f"cannot parse the command: {str(error).lower()}") from None
+        raise InvalidInput(f"cannot parse the mail command: {str(error).lower()}") from None
     if len(words) == 1 and "@" in words[0] and not _MAILBOX.fullmatch(command):
-        raise InvalidInput("this is neither a mail address nor a command that sends mail")
+        raise InvalidInput("the receiver is neither a valid mail address nor a command that sends mail")
     return command
 
 

@@ -1,12 +1,12 @@
 """Watch the cluster for problems, and send an alert about each to all configured receivers.
 
-Every full node has the list of receivers and of sent alerts (`AlertBook`), and merges it with those of the other full
-nodes. The leader sends the alerts; if it is unreachable or its release does not support alerts, the full node with the
-lowest id does. Each alert is therefore sent once, and a node that takes over knows which problems were already
-reported. During a network partition, both sides may send.
+Every full node has an alert book (`AlertBook`), which lists the receivers and the alerts already sent, and merges it
+with those of the other full nodes. Only one node sends alerts: the leader, or the full node with the lowest id if the
+leader is unreachable or too old to support alerts. Each alert is therefore sent once, and a node that takes over knows
+which problems were already reported. During a network partition, both sides may send.
 
-A receiver that is a shell command stays on the machine where it was added, because anyone who could add one remotely
-could run anything there. If several machines have the same command, only one of them runs it.
+A receiver can be a shell command. Such a command is never copied to other nodes, because that would let anyone who can
+add a receiver run anything on them. If the same command was added on several machines, only one of them runs it.
 """
 
 from __future__ import annotations
@@ -161,7 +161,7 @@ class Alerts:
         return self._book.sent[-1].told if self._book.sent else {}
 
     def _still_applies(self, problem: str) -> bool:
-        """Return whether `problem` still applies: it names no node, or a node that is still a member."""
+        """Return whether `problem` still applies. It does not if it is about a node that is no longer a member."""
         _, _, node = problem.partition(" ")
         return not node or self._is_listed(NodeId.parse(node))
 
@@ -277,7 +277,8 @@ class Alerts:
     def _own_receivers(self, message: AlertSent) -> Iterable[Receiver]:
         """Yield the receivers to which this node must deliver `message`.
 
-        The node that raised the alert delivers it, except to a command, which is run by one of the nodes that have it.
+        Webhooks and ntfy topics get an alert from the node that raised it. A mail receiver gets it from one of the
+        nodes on which that receiver was added.
         """
         capable = {node.digest for node in self._capable_nodes()}
         for receiver in self._receivers():

@@ -45,8 +45,11 @@ class AuditService:
         drilled: Callable[[], Drilled] = Drilled,
         spares: Callable[[], frozenset[NodeId]] = frozenset,
     ) -> None:
-        """`sealed()` returns the newest catalog snapshot that the vaults know of, and `drilled()` the result of the
-        last restore drill. `spares()` returns the nodes that keep their surplus copies for now.
+        """The callbacks supply what the audit cannot find out itself.
+
+        - `sealed()` returns the newest catalog snapshot that the vaults know of.
+        - `drilled()` returns the result of the last restore drill.
+        - `spares()` returns the nodes that keep their surplus copies for now.
         """
         self._consensus, self._catalog = context.consensus, context.catalog
         self._members, self._peers = context.members, context.peers
@@ -94,8 +97,9 @@ class AuditService:
     async def only_on(self, node: NodeId, limit: int) -> ItemsListed:
         """Return up to `limit` versions that would be lost without `node`.
 
-        Nothing would be lost only if both `items` and `key` of the result are empty. Raises NotLeader if the leader has
-        not counted all copies yet, NoMajority if there is no leader, and PeerError if a node did not respond.
+        An empty `items` does not prove that `node` can be removed safely: the result's `key` must be empty too, or else
+        the search is incomplete. Raises NotLeader if the leader has not counted all copies yet, NoMajority if there is
+        no leader, and PeerError if a node did not respond.
         """
         return await self._query_leader(AskItems(limit=limit, only_on=str(node)), ONLY_ON_TIMEOUT_S)
 

@@ -1,12 +1,12 @@
-"""Detect a diverged catalog by comparing its digest with those of the other full nodes.
+"""Detect a diverged catalog by comparing its digest (a hash of all rows) with those of the other full nodes.
 
-The same log entries produce the same rows, and so the same digest. Node reports carry the digest once a second. A node
-that differs from most others at some log index has a damaged catalog or has applied an entry wrongly, and rebuilds its
-catalog. In a tie, each node reads all its rows, and the one whose rows do not match its digest is damaged. Every node
-also does this at startup, because page checksums miss a disk that returns an older page or only zeros.
+The same log entries produce the same rows, and so the same digest. Nodes report their digest once a second. If a node
+differs from most others at some log index, its catalog is damaged or it has applied an entry wrongly, so it rebuilds
+the catalog. In a tie, each node reads all its rows, and the one whose rows do not match its digest is damaged. Every
+node also reads all its rows at startup, because page checksums miss a disk that returns an older page or only zeros.
 
-If a rebuilt catalog still differs, the catalog is correct and the logs have diverged. This happens when a node's disk
-is restored from an image, and the node helps to elect a leader while all nodes with the newer entries are offline.
+If a rebuilt catalog still differs, the logs themselves have diverged. This happens when a node's disk is restored from
+an image, and the node then helps to elect a leader while all nodes with the newer entries are offline.
 """
 
 from __future__ import annotations
@@ -30,20 +30,27 @@ SCAN_INTERVAL_S = 600.0  # the minimum time between two scans of all rows
 REBUILD_INTERVAL_S = 3600.0  # the minimum time between two rebuilds of the catalog
 _DIVERGED_LOGS = (
     "a node's disk was rolled back, and it voted while all up-to-date nodes were offline. Files stored since then are"
-    " on one side only: retrieve them there, and keep all data directories ('Two histories' in emergencies.md)"
+    " on only some of the nodes: retrieve them from those, and keep all data directories ('Two histories' in"
+    " emergencies.md)"
 )
 _rebuilt_at: dict[Path, float] = {}  # by catalog; global, as a rebuild restarts the node within this process
 
 
 def own_digests(applier: Applier) -> list[CatalogDigest]:
-    """Return the catalog digests to report: at the last applied entry, and at the last index that all nodes compare."""
+    """Return this node's catalog digests for its status report.
+
+    One is for the last applied log entry. The other is for the last of the log indexes at which all nodes compare their
+    digests.
+    """
     index = applier.applied_index
     found = {index: applier.digest_at(index), applier.last_compared[0]: applier.last_compared[1]}
     return [CatalogDigest(at, digest) for at, digest in found.items() if digest]
 
 
 class CatalogComparison:
-    """Compare this node's catalog with the peers' reports, and raise FileDamaged to have it rebuilt if it is wrong."""
+    """Compare this node's catalog digest with those that peers report, and trigger a rebuild if the catalog is
+    wrong.
+    """
 
     def __init__(self, context: FullContext, path: Path, applier: Applier) -> None:
         """`path` is the catalog's file."""
@@ -52,7 +59,7 @@ class CatalogComparison:
         self._alarm = ""
 
     def alarms(self) -> list[str]:
-        """Return a warning if the catalogs differ and no damage was found that explains it."""
+        """Return a warning if this node's catalog differs from a peer's, although no damage was found in it."""
         return [self._alarm] if self._alarm else []
 
     async def run(self) -> None:
@@ -100,7 +107,9 @@ class CatalogComparison:
         now = self._context.clock.now()
         if now - _rebuilt_at.get(self._path, float("-inf")) >= REBUILD_INTERVAL_S:
             _rebuilt_at[self._path] = now
-            raise record_damage(self._path, f"{len(others)} nodes have different rows after log entry {index}")
+            raise record_damage(
+                self._path, f"this catalog differs from those of {len(others)} other nodes after log entry {index}"
+            )
         names = ", ".join(node.short for node in others)
         self._set_alarm(
             f"the catalogs of this node and {names} differ, even after this one was rebuilt: {_DIVERGED_LOGS}"

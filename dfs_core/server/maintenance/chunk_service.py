@@ -119,7 +119,11 @@ DAMAGED_TRACKED_MAX = 10_000  # the most damaged copies whose replacement is rep
 
 
 class ChunkService:
-    """Own a node's chunk manager, GC fence, and repair and scrub workers. `worker_pool.run` runs the workers."""
+    """Own a node's chunk manager, its repair and scrub workers, and its GC fence.
+
+    The GC fence is the log index up to which the node has carried out the deletions in the log. `worker_pool.run` runs
+    the workers.
+    """
 
     def __init__(
         self,
@@ -135,7 +139,7 @@ class ChunkService:
     ) -> None:
         """`capacity_bytes` is the capacity that the chunk store was opened with; the layout may have changed it since.
 
-        `replica` is None on a node without a catalog, which asks the voters which chunks to delete.
+        `replica` is None on a node without a catalog. Such a node asks the voters which chunks to delete.
         """
         self._context, self._info, self._capacity_bytes = context, info, capacity_bytes
         self._events, self._peers, self._members = context.events, context.peers, context.members
@@ -288,9 +292,10 @@ class ChunkService:
         await reread(self.store, address, self.damaged_here)
 
     def forward_chunks(self, addresses: Sequence[Address], sender: NodeId | None, copies: int = 0) -> None:
-        """Queue chunks for forwarding to their other holders, except `sender`.
+        """Queue these chunks for sending to the other nodes that should hold them, except `sender`.
 
-        A holder that has a chunk by then is skipped. `copies` has the same meaning as in StoreChunk.
+        A node that has received a chunk in the meantime is skipped. `copies` is the chunks' target number of copies, or
+        0 for the cluster's setting.
         """
         for address in addresses:
             for node in holders(address.digest, self._members.layout, copies):
@@ -341,7 +346,7 @@ class ChunkService:
             self.pending_copies.add(address, holder)
 
     def _slowest_fence(self) -> int:
-        """Return the lowest GC fence among this node and the reachable nodes that store chunks, by their reports."""
+        """Return the log index up to which this node and all reachable storage nodes have carried out deletions."""
         reports = self._info.reports
         others = [
             reports[node].fence if node in reports else 0
@@ -373,6 +378,9 @@ class ChunkService:
 
 
 def _full_node_reports(info: NodeInfo, members: MemberList) -> list[NodeReport]:
-    """Return the reports of the full nodes, going by the member list because a report's own role is not trusted."""
+    """Return the reports of the full nodes.
+
+    Roles are taken from the member list, because the role that a node claims in its report is not trusted.
+    """
     full = {member.node for member in members.layout.members if member.holds_secrets}
     return [report for node, report in info.reports.items() if node in full]

@@ -11,8 +11,8 @@ STUCK_S = 15.0  # longer than a node needs to start, or to receive the most rece
 class FollowerLag:
     """Track how far each follower has come in the log.
 
-    A full node's progress is the applied index in its reports. A witness applies nothing, so its progress is the index
-    that it has acknowledged as durable, which only the leader knows.
+    A full node's progress is the applied index in its reports. A witness (a vault that votes) has no catalog to apply
+    entries to. Its progress is the last index that it has acknowledged as durable, which only the leader knows.
     """
 
     def __init__(self, context: FullContext) -> None:

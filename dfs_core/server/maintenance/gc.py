@@ -42,10 +42,10 @@ class GcService:
         )
 
     def slowest_fence(self) -> int:
-        """Return the log index up to which all storage nodes have carried out deletions, ignoring out and removed
-        nodes.
+        """Return the log index up to which all storage nodes have carried out deletions.
 
-        Returns 0 while one of them has not reported. A reported index stays valid, because the node has it on disk.
+        Nodes that are marked out or removed are ignored. Returns 0 if any other storage node has not reported yet. Even
+        an old report can be used, because a node saves this index on disk and never falls behind it.
         """
         reports, own = self._context.reports, self._context.node
         fences = [self._fence.up_to]

@@ -86,8 +86,8 @@ class HealthBoard:
     async def run(self) -> None:
         """Notify watchers of each change in the health state until cancelled.
 
-        A worse state enters the event log only after it has lasted for a while, because starting or joining nodes are
-        briefly missing. A better state enters it only if the worse one did.
+        A change for the worse is written to the event log only after it has lasted for a while, because nodes that are
+        starting or joining are briefly missing. A recovery is logged only if the change for the worse was logged.
         """
         recorded, worse_at = "", self._clock.now()
         while True:

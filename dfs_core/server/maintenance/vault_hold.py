@@ -1,7 +1,8 @@
 """Run a vault's deletion hold: set its duration, release it on request, and raise the vault's own alarms.
 
-All of this is decided on the vault's machine, from its settings, its running time and its disk. The hold protects
-against an attacker who controls the full nodes, so no message from a full node may shorten it.
+With a deletion hold, a vault keeps chunks for some time after the cluster has deleted them. This protects against an
+attacker who controls the full nodes, so no message from a full node may shorten the hold. Everything is decided on the
+vault's machine, from its settings, its running time and its disk.
 """
 
 from __future__ import annotations
@@ -82,9 +83,10 @@ class VaultHold:
         return list(self._alarms.values())
 
     async def record_known_roots(self, roots: Mapping[Address, int]) -> None:
-        """Record those of `roots` that the vault has but whose arrival it has not recorded yet.
+        """Record the arrival of known catalog snapshots on this vault, unless it is already recorded.
 
-        `roots` maps the root addresses of catalog snapshots to their sizes. `run` searches for any other roots.
+        `roots` maps the address of each snapshot's root chunk to its size. Roots that the vault does not have are
+        skipped. `run` searches the vault for roots that are not listed here.
         """
         await self.store.import_arrival_files()
         for root, size_bytes in roots.items():
@@ -101,7 +103,10 @@ class VaultHold:
                 group.create_task(self._find_roots())
 
     async def _find_roots(self) -> None:
-        """Scan all chunks once for snapshot roots and record them. Without a root, no file can be recovered."""
+        """Scan all chunks once to find and record the root chunks of catalog snapshots.
+
+        A recovery starts from such a root, so without one no file can be recovered.
+        """
         notes = self._index.arrival_files
         notes.begin()
         while not notes.are_complete:

@@ -53,10 +53,11 @@ def own_addresses(listen: str, port: int, advertise: Sequence[str]) -> tuple[str
 
 
 def announced_addresses(listen: str, port: int, advertise: Sequence[str]) -> tuple[str, ...]:
-    """Return the addresses to sign and send to peers: `own_addresses`, without loopback for a wildcard listener.
+    """Return the addresses to sign and send to peers.
 
-    The result is empty if such a machine has no network. Peers would otherwise replace its last good address with a
-    loopback address, and connect to themselves.
+    These are the same as `own_addresses`, except that a node that listens on a wildcard address leaves out loopback.
+    Without a network, the result is then empty. Announcing loopback instead would make peers forget the last good
+    address and connect to themselves.
     """
     found = own_addresses(listen, port, advertise)
     if advertise or listen.rpartition(":")[0].strip("[]") not in _FAMILIES:
@@ -121,7 +122,10 @@ class AddressBook:
             self.receive(record)
 
     def sign_own(self, identity: Identity, addresses: tuple[str, ...], boot: int) -> None:
-        """Sign a new address record for this node. It supersedes all records of this and earlier incarnations."""
+        """Sign a new address record for this node. It supersedes all earlier records of this node.
+
+        `boot` is the node's incarnation number, which increases with every start.
+        """
         self._own = AddressRecord.signed(identity, addresses, boot * SEQUENCES_PER_INCARNATION + self._signed)
         self._signed += 1
         self._records.pop(identity.node_id, None)
@@ -169,8 +173,8 @@ class AddressAnnouncer:
     """Poll this node's addresses, and announce them to all peers when they change.
 
     Laptops move between networks, and machines start before their network is up. Connected peers are notified
-    immediately; others get the new addresses in the next HELLO. Call `announce` once before `run`, as soon as
-    `info.listen` is known.
+    immediately; others get the new addresses in the handshake (HELLO) when they connect. Call `announce` once before
+    `run`, as soon as `info.listen` is known.
     """
 
     def __init__(
@@ -195,8 +199,8 @@ class AddressAnnouncer:
     async def announce(self) -> bool:
         """Sign this node's addresses and send them to its peers. Return False if they are unchanged or there are none.
 
-        The first call sends them too, because some peers may have connected already. The record also proves this node's
-        incarnation number to them.
+        Even the first call sends them, because some peers may have connected already. The signed record also proves to
+        peers how often this node has started (its incarnation number).
         """
         info = self._info
         port = int(info.listen.rpartition(":")[2])

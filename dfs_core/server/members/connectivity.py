@@ -25,7 +25,10 @@ RESPONSE_TIMEOUT_S = 8.0
 
 
 class ConnectivityApi:
-    """Handle a client's request for a connectivity test, and a peer's request to dial it back. Vaults serve both."""
+    """Handle a client's request for a connectivity test, and a peer's request that this node connect back to it.
+
+    Vaults serve both requests too.
+    """
 
     def __init__(
         self,

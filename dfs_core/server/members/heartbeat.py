@@ -4,8 +4,9 @@ If every node reported to all others every second, each node's traffic would gro
 therefore goes to ten peers at a time, round-robin. A report is urgent if a value that other nodes act on has changed,
 and then goes to all peers immediately.
 
-The heartbeat also polls for the member list where the log does not deliver it: on a vault, and on a full node without a
-leader. The leader may be a node that joined while this one was offline.
+The heartbeat also polls peers for the member list on nodes that do not get it from the log. These are vaults, and full
+nodes without a leader. A full node may lack a leader only because the leader joined while it was offline, and so is not
+on its list.
 """
 
 from __future__ import annotations
@@ -112,7 +113,7 @@ class Heartbeat:
 
 
 def _relevant(report: NodeReport) -> NodeReport:
-    """Return `report` reduced to the values that other nodes act on, so that a difference means it is urgent."""
+    """Return `report` with only the values that other nodes act on. A report is urgent if this result has changed."""
     return msgspec.structs.replace(
         report,
         started_s=0.0,

@@ -65,7 +65,7 @@ class LayoutApi:
         )
 
     async def _leader_counts(self) -> HeldBy:
-        """Return a `held_by` function with the leader's chunk counts.
+        """Return a function that gives the number of chunks that a node holds, according to the leader.
 
         Falls back to this node's own `held_by` if the leader is unreachable, or runs an older release that rejects the
         request.
@@ -157,7 +157,7 @@ class LayoutApi:
         before = await asyncio.to_thread(self._catalog.layout)
         if request.revision not in (0, before.revision):
             raise StaleLayout(
-                f"the layout has changed: it is at revision {before.revision}, the request is for {request.revision}. "
+                f"the layout has changed since the preview, from revision {request.revision} to {before.revision}. "
                 "Preview the change again"
             )
         edits = _edits(request.changes)
@@ -209,7 +209,7 @@ def _edits(changes: Sequence[MemberChange]) -> dict[NodeId, MemberEdit]:
                 f"the capacity must be at least 1 byte; 'dfs-core drain {node.short}' moves all chunks off a node"
             )
         if change.away_s is not None and not 0 <= change.away_s <= AWAY_S_MAX:  # also refuses NaN
-            raise InvalidInput(f"a node may be offline for at most {AWAY_S_MAX / 86400:.0f} days")
+            raise InvalidInput(f"the time that a node may be offline must be at most {AWAY_S_MAX / 86400:.0f} days")
         edits[node] = MemberEdit(
             change.zone,
             change.capacity,

@@ -40,7 +40,7 @@ class RemovalCheck:
         self._names, self._only_on = names, only_on
 
     def resolve(self, name: str) -> NodeId:
-        """Return the id of the member, node or operator, that has this name or id prefix.
+        """Return the id of the member (a node or an operator) that has this name or id prefix.
 
         Raises InvalidInput unless exactly one member matches. The error message lists the operators.
         """
@@ -58,11 +58,12 @@ class RemovalCheck:
         """Check that `node` may be removed.
 
         Raises Refused if `node` is this node or not a member, or if the voters would lose their majority. Unless
-        `force` is set, also raises it if files would be lost (the message names some) or if that is not known yet.
+        `force` is set or `node` is an operator, also raises Refused in these cases:
 
-        Missing copies are no obstacle, because the other nodes can restore them. But if the target is more than one
-        copy, the second-to-last storage node must stay, since no node would be left for a second copy. An operator has
-        no copies.
+        - Files would be lost (the message names some), or it is not known yet whether they would.
+        - Only one storage node would be left, although the target is several copies.
+
+        It is no obstacle that files would be under-replicated for a while, because the other nodes restore the copies.
         """
         name = node.short
         member = self._members.member(node)
@@ -74,7 +75,8 @@ class RemovalCheck:
             raise Refused(
                 "majority",
                 with_advice(
-                    f"nothing could be stored without {name}, since too many other voters are offline", START(it="them")
+                    f"cannot remove {name}: too many other voters are offline, so nothing could be stored without it",
+                    START(it="them"),
                 ),
             )
         if force or member.role == "operator":
@@ -85,7 +87,7 @@ class RemovalCheck:
             raise Refused(
                 "not_counted",
                 with_advice(
-                    f"it is not known yet which files only {name} has ({error or 'copies are being counted'})",
+                    f"it is not known yet which files exist only on {name} ({error or 'copies are being counted'})",
                     RETRY_SOON(),
                 ),
             ) from error
@@ -164,7 +166,7 @@ class ClusterApi:
 
     @answers(AskLogPlace)
     async def _ask_log_position(self, exchange: Exchange, _: AskLogPlace) -> None:
-        """Send a witness the log position that every full voter has reached."""
+        """Tell a witness (a vault that votes) the log position that every voting full node has reached."""
         assert exchange.link.peer is not None
         full = {member.node.digest for member in self._members.layout.members if member.holds_secrets}
         await exchange.respond(self._consensus.answer_log_place(exchange.link.peer, full))

@@ -104,7 +104,7 @@ class PortMapping:
     async def _map_through(self, router: UpnpRouter) -> None:
         address = await router.external_address()
         if not ipaddress.ip_address(address).is_global:
-            raise OSError(f"the router's address {address} is not public either: the ISP shares one among customers")
+            raise OSError(f"the router's external address {address} is not public: the ISP shares one among customers")
         self._external_port, self._router = await self._map_port(router), router
         self.addresses = (f"{address}:{self._external_port}",)
 
@@ -159,10 +159,11 @@ async def find_router() -> UpnpRouter:
 
 
 def check_router(location: str, sender: str) -> None:
-    """Check that a router's description URL points to `sender`, the private address that responded to the search.
+    """Check that a router found by UPnP search is safe to contact. Raises OSError if it is not.
 
-    Raises OSError otherwise. Any machine can respond, and could make this node send requests to other hosts or to
-    services on this machine.
+    `location` is the URL in the search response, and `sender` the address that the response came from. Both must name
+    the same private address. Any machine can respond to the search, and could otherwise make this node send requests to
+    other hosts or to services on this machine.
     """
     host = urlsplit(location).hostname or ""
     with suppress(ValueError):
@@ -170,7 +171,7 @@ def check_router(location: str, sender: str) -> None:
         is_local = address.is_loopback or address.is_link_local or address.is_unspecified
         if address == ipaddress.ip_address(sender) and address.is_private and not is_local:
             return
-    raise OSError(f"{host} is not a home network address, or not the one that responded ({sender})")
+    raise OSError(f"ignoring a router: {host} is not a home network address, or not the one that responded ({sender})")
 
 
 class UpnpRouter:

@@ -1,8 +1,8 @@
 """Keep surplus copies for a grace period after a node returns, so that a nightly absence causes little traffic.
 
-While a node is marked out, its copies are recreated on other nodes. If those were deleted as soon as it returned, a
-laptop's share of the data would be copied again every night. They therefore stay for some days after a return, on nodes
-with enough free space.
+When a node has been unreachable for long, it is marked out and its copies are recreated on other nodes. When it
+returns, the recreated copies are surplus. If they were deleted at once, a laptop's share of the data would be copied
+again every night. They therefore stay for some days, on nodes with enough free space.
 """
 
 from __future__ import annotations

@@ -1,9 +1,11 @@
-"""Refuse members whose incarnation or log went backwards: disks restored from a backup, and clones of a running node.
+"""Refuse connections from members that run on a disk restored from a backup, or on a clone of a running node.
 
-Such a node has lost votes and log entries. It gets no link, so it neither votes nor counts as a holder of copies.
-Within a second, every node that learns of the newer incarnation refuses it too. The goodbye message carries the reason,
-and both sides show it in `status` and `peers`. New incarnations are saved within a second; the peers' log progress is
-saved every ten seconds and at shutdown.
+Such a node has forgotten votes and log entries, which would make Raft unsafe. It is recognised because its log or its
+incarnation number (a count of its starts) went backwards. Without a connection, it neither votes nor counts as a holder
+of copies. Nodes report the newest incarnations that they have seen, so the others refuse it too within a second. The
+reason is sent when the connection is closed, and both sides show it in `status` and `peers`.
+
+New incarnations are saved within a second. The peers' log progress is saved every ten seconds and at shutdown.
 
 Nodes of other releases search the reason for REFUSED, GIVEN_UP and TWICE, so those texts must not change.
 """
@@ -69,10 +71,10 @@ _decoder = msgspec.msgpack.Decoder(list[_SavedIncarnation])
 
 
 class RollbackCheck:
-    """Track the incarnations of peers, refuse rolled-back or cloned ones, and notice when this node is refused.
+    """Refuse rolled-back or cloned peers by tracking their incarnations (starts), and notice if this node is refused.
 
-    `check_hello` is called for each HELLO. `run` compares the known incarnations with the peers' reports and saves
-    changes.
+    `check_hello` is called for the handshake of each new connection. `run` compares the known incarnations with the
+    peers' reports and saves changes.
     """
 
     def __init__(self, state: NodeState, info: NodeInfo, nonce: bytes, members: MemberList) -> None:
@@ -96,10 +98,10 @@ class RollbackCheck:
         self._expelled, self._expelled_why, self._expelled_checks = asyncio.Event(), "", 0
 
     def hello_fields(self, log: OwnLog | None) -> dict[str, Any]:
-        """Return the HELLO fields that describe this node's log.
+        """Return the fields that describe this node's log in the handshake (HELLO).
 
-        A node that knows it has lost entries reports KNOWN_LOSS, so that peers do not take it for a restored disk.
-        Older releases compare that value as an ordinary log index.
+        A node that knows it has lost entries reports KNOWN_LOSS as the end of its log, so that peers do not mistake it
+        for a node restored from a backup. Older releases treat that value as an ordinary log index.
         """
         number, id_ = self._generation
         fields: dict[str, Any] = {"generation": number, "generation_id": id_}
@@ -113,8 +115,8 @@ class RollbackCheck:
     def _generation_refusal(self, node: NodeId, hello: Hello) -> str:
         """Return why `node` is refused because of its log generation, or "" if it is not.
 
-        Full nodes of different generations have different logs and must not connect. A vault follows the later
-        generation.
+        Each forced recovery starts a new generation of the log. Full nodes of different generations have different logs
+        and must not connect. A vault follows the later generation.
         """
         member = self._members.member(node)
         theirs, (number, id_) = hello.generation, self._generation
@@ -132,10 +134,10 @@ class RollbackCheck:
             return ""
         fact = f"this node is of generation {number} of the log, and {GIVEN_UP} as generation {theirs} ({node.short})"
         self._left_behind = with_advice(fact, MOVE_AWAY())
-        return f"this node has generation {number} of the log, which was abandoned"
+        return f"this node has generation {number} of the log, which was abandoned in a forced recovery"
 
     def check_hello(self, node: NodeId, hello: Hello) -> str:
-        """Return why the incarnation of `node` that sent `hello` must be refused, or "" if it may connect."""
+        """Check the handshake `hello` of `node`. Return why the node must be refused, or "" if it may connect."""
         if reason := self._generation_refusal(node, hello):
             return reason
         if not hello.boot_nonce:
@@ -149,7 +151,9 @@ class RollbackCheck:
         )
 
     def alarms(self) -> list[str]:
-        """Return warnings about this node's identity: refusals by peers, a clone, or an abandoned or split log."""
+        """Return warnings that peers refuse this node, that it has a running clone, or that its log was abandoned or
+        split.
+        """
         return [*self._refusals, *filter(None, (self._clone, self._left_behind, self._split))]
 
     def voter_incarnations(self, voters: Sequence[bytes]) -> list[Met]:
@@ -203,14 +207,14 @@ class RollbackCheck:
         """Wait until the cluster permanently refuses this node, and return the reason.
 
         More than half of the other full nodes must refuse it for several seconds, because a single node may be mistaken
-        and other refusals end by themselves. After a forced recovery without this node, one full node is enough,
-        because files stored here from then on would be lost.
+        and some refusals are temporary. There is one exception: if a forced recovery has left this node out, one
+        refusal is enough. Any file stored here after that recovery would be lost.
         """
         await self._expelled.wait()
         return self._expelled_why
 
     def _later_generation(self, mesh: Mesh) -> str:
-        """Return why this node was left behind by a later generation of the log, or "" if it was not."""
+        """Return the reason if a forced recovery has started a new log without this node, and otherwise ""."""
         if self._left_behind:
             return self._left_behind
         others = [each.node for each in self._members.layout.members if each.holds_secrets]
@@ -226,7 +230,10 @@ class RollbackCheck:
         return reasons[0].removeprefix(REFUSED) if 2 * len(reasons) > len(others) else ""
 
     def _handle_split(self, mesh: Mesh) -> None:
-        """Handle two logs of the same generation: a full node stops, and a vault refuses both sides with the reason."""
+        """React to two forced recoveries having each started their own log, with the same generation number.
+
+        A full node stops by raising StoreError. A vault refuses all full nodes, and tells them why.
+        """
         if self._info.role == "full":
             raise StoreError(self._split)
         for member in self._members.layout.members:

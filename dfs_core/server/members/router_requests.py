@@ -21,7 +21,9 @@ class RouterRequester(UpnpRequester):
 
     async def async_http_request(self, http_request: HttpRequest) -> HttpResponse:
         if urlsplit(http_request.url).hostname != self._host:
-            raise UpnpConnectionError(f"refusing to request {http_request.url!r}, which is on another machine")
+            raise UpnpConnectionError(
+                f"refusing to request {http_request.url!r}, which is on another machine than the router"
+            )
         try:
             async with (
                 ClientSession(timeout=_TIMEOUT) as http,

@@ -1,9 +1,9 @@
 """`recovery force-quorum`: let one full node continue alone after a majority of the voters was permanently lost.
 
 Every entry in this node's log is treated as committed and applied to the catalog, because it may contain acknowledged
-files. A new log then starts in a new generation, far above any index that a lost node can have used, with this node as
-its only voter. Nodes of the old generation are refused. All other full nodes are removed, and whatever they committed
-without this node is lost; they must join again with empty data directories.
+files. A new log then starts, with this node as its only voter and at an index far above any that a lost node can have
+used. The new log has a higher generation number, and nodes of the old generation are refused. All other full nodes are
+removed and must join again with empty data directories. Whatever they committed without this node is lost.
 
     apply the whole log → write `log.next` → advance the catalog to its start → rename `log.next` to be the log
 
@@ -74,14 +74,14 @@ def force_quorum(
     last_voter: bool = False,
     token: Callable[[int], bytes] = random_bytes.token_bytes,
 ) -> ForceResult:
-    """Make the stopped node in `data_dir` the only voter of a new log generation. The change is durable on return.
+    """Make the stopped node in `data_dir` the only voter of a new log. The change is durable on return.
 
     `destroyed` must identify every other voter, by name, id or id prefix. `agree` receives the plan and returns whether
     to continue. `last_voter` means that no other voter is left, so this one may continue even if its log has lost
     entries.
 
-    Raises InvalidInput if the user declines, `destroyed` omits a voter or names another node, there is no other voter,
-    or the log has lost entries. Raises StoreError if the data directory is in use.
+    Raises InvalidInput if the user declines, if `destroyed` does not list exactly the other voters, if there is no
+    other voter, or if the log has lost entries. Raises StoreError if the data directory is in use.
     """
     with DataDir.open(data_dir) as directory:
         if directory.marker.role != "full":
@@ -148,9 +148,10 @@ def _is_rolled_back(data_dir: Path, node: NodeId, log: LogStore) -> bool:
 
 
 def _voter(name: str, voters: Sequence[NodeId], labels: Mapping[str, str]) -> NodeId:
-    """Return the voter that `name` refers to. Raises InvalidInput unless it matches exactly one member, a voter.
+    """Return the voter that `name` refers to.
 
-    `labels` covers all members, so that another member's name is not mistaken for a voter's id prefix.
+    `labels` maps the ids of all members to their names, so that another member's name is not mistaken for a voter's id
+    prefix. Raises InvalidInput unless `name` matches exactly one member and that member is in `voters`.
     """
     matches = resolve_node(name, labels.items())
     found = [voter for voter in voters if str(voter) in matches]
@@ -168,8 +169,8 @@ def _refusal(plan: Plan) -> str:
     witness = plan.named(", ".join(node.short for node in plan.witnesses if node in plan.missing))
     hint = f"{witness} is a witness: if it can run, start it and this node, and nothing is lost. Otherwise: "
     return (hint if witness else "") + (
-        "a voter that is still running may go on committing, which would split the cluster in two. Make sure that none"
-        f" of them ever runs again, and name all of them: {missing}"
+        "a voter that is still running may go on committing, which would split the cluster in two. Make sure that the"
+        f" other voters never run again, and confirm that by adding: {missing}"
     )
 
 
@@ -201,7 +202,11 @@ def _begin_generation(
 
 
 def _finish_interrupted(data_dir: Path) -> bool:
-    """Finish an interrupted call that had passed its commit point and return True; otherwise discard its files."""
+    """Clean up after an interrupted `force_quorum`, and return whether that completed the recovery.
+
+    If the interrupted call had passed its commit point, its remaining step is carried out. Otherwise its files are
+    deleted.
+    """
     path = data_dir / NEXT_LOG_NAME
     if not path.exists():
         return False

@@ -1,11 +1,13 @@
 """Store the cluster's secrets in a full node's data directory.
 
+Each rotation of the cluster secret starts a new epoch, which has a number and its own secret.
+
     secrets/cluster             all epochs that existed when the node was created
     secrets/epoch-NNNNNN-HASH   the secret of one later epoch, written before that epoch can begin
 
-Files are only added, never changed or removed. A cancelled rotation leaves a file whose hash is not in the log, and
-which is not used. The log determines the current epoch. A node that lacks the current secret can read files but not
-store them.
+Files are only added, never changed or removed. The log determines the current epoch. A cancelled rotation leaves a file
+behind, which is never used because its hash is not in the log. A node that lacks the current secret can read files but
+not store them.
 """
 
 from __future__ import annotations
@@ -48,7 +50,7 @@ def read_secrets(data_dir: SecretFiles, name: str) -> ClusterSecrets:
 
 
 class Keyring:
-    """The secrets that a full node has, matched against the epochs in the log.
+    """The cluster secrets that a full node has, matched against the epochs (one per rotation) that the log lists.
 
     The constructor and `save` do blocking I/O.
     """
@@ -74,7 +76,10 @@ class Keyring:
 
     @property
     def secrets(self) -> ClusterSecrets:
-        """The secrets for decrypting: those that this node has and the log lists. The newest is marked as current."""
+        """The secrets for decrypting: all that are both on this node and listed in the log.
+
+        The newest is marked as current.
+        """
         return self._secrets
 
     @property
@@ -94,7 +99,10 @@ class Keyring:
 
     @property
     def authority(self) -> tuple[int, bytes]:
-        """The current epoch and its recovery authority's certificate, or (0, b"") if the log has no epoch yet."""
+        """The current epoch's number, and the certificate that authenticates the holder of its recovery sheet.
+
+        The value is (0, b"") if the log has no epoch yet.
+        """
         return (self._epochs[-1].number, self._epochs[-1].authority) if self._epochs else (0, b"")
 
     def for_sealing(self) -> ClusterSecrets:
@@ -108,10 +116,10 @@ class Keyring:
         return self._secrets
 
     def follow(self, epochs: Sequence[SecretEpochRecord]) -> bool:
-        """Update the keyring to match the log's `epochs`, the current one last. Return False if there was nothing to
-        do.
+        """Update the keyring to match `epochs`, the secret epochs in the log with the current one last.
 
-        Raises StoreError if none of this node's secrets belongs to these epochs.
+        Returns False if there was nothing to do. Raises StoreError if none of this node's secrets belongs to these
+        epochs.
         """
         if tuple(epochs) == self._epochs and not self._lacking:
             return False
@@ -137,7 +145,10 @@ class Keyring:
         return self._held.get((number, secret_hash))
 
     def ahead(self) -> list[ClusterSecrets]:
-        """Return the secrets that this node has but has not seen in the log; unapplied entries may list them."""
+        """Return the secrets that this node has saved but not yet seen in the log.
+
+        They may belong to log entries that this node has not applied yet.
+        """
         known = set(self._secrets.epochs.values())
         return [
             ClusterSecrets({number: secret}, number)

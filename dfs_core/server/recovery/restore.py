@@ -247,10 +247,10 @@ def restore(
     ignores_full_nodes: bool = False,
     progress: Callable[[int, int], None] = lambda done, states: None,
 ) -> RestoreResult | ClusterAlive:
-    """Create a full node in `data_dir` that continues the cluster from a catalog snapshot, durable on return.
+    """Create a full node in `data_dir` that continues the cluster from a catalog snapshot. It is durable on return.
 
-    The newest snapshot is used, unless it differs from an earlier one only by many removed files; then the earlier one
-    is used. With `at_ms`, the newest snapshot that existed at that time is used.
+    The newest snapshot is normally used. But if the latest change was only the removal of many files, the snapshot from
+    before that removal is used. With `at_ms`, the newest snapshot that existed at that time is used.
 
     `addresses` lists HOST:PORT of surviving nodes. `progress(done, states)` is called during the search for earlier
     snapshots. `agree` receives a summary and returns whether to continue. If a full node responds, nothing is created
@@ -260,7 +260,7 @@ def restore(
     and StoreError if the data directory is in use.
     """
     if not addresses:
-        raise InvalidInput("name the remaining nodes, vaults included, with --from HOST:PORT for each")
+        raise InvalidInput("no node to restore from: add --from HOST:PORT for each remaining node, vaults included")
     check_zone(zone)
     own = {"listen": listen} if listen else {}
     config, capacity = NodeConfig.load(data_dir, own), capacity_to_offer(data_dir, capacity)
@@ -301,16 +301,16 @@ def restore(
 
 
 def restore_secrets(sheet: RecoverySheet, data_dir: Path) -> bool:
-    """Write the sheet's secrets into the data directory of a full node that lost them. Return False if it had not.
+    """Write the recovery sheet's secrets into the data directory of a full node that has lost them.
 
-    Damaged files are moved to quarantine/. Raises InvalidInput if the directory belongs to another cluster or not to a
-    full node, and StoreError if it is in use.
+    Returns False if no secret was missing or damaged. Damaged files are moved to quarantine/. Raises InvalidInput if
+    the directory does not belong to a full node of the sheet's cluster, and StoreError if it is in use.
     """
     with DataDir.open(data_dir) as directory:
         if directory.marker.cluster != sheet.cluster or directory.marker.role != "full":
             raise InvalidInput(
                 f"{data_dir} belongs to a {directory.marker.role} node of cluster {directory.marker.cluster}, but this"
-                f" sheet is for cluster {sheet.cluster}: choose a new or empty directory"
+                f" recovery sheet is for cluster {sheet.cluster}: choose a new or empty directory"
             )
         damaged = [name for name in directory.secret_names("secrets") if _is_damaged(directory, name)]
         for name in damaged:
@@ -349,7 +349,10 @@ class _RestoreRequest(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class _InstalledSnapshot:
-    """The installed snapshot, and the highest log index, term and generation known to it or to any surviving node."""
+    """The snapshot that a restore has installed, and the position above which the new log must start.
+
+    `index`, `term` and `generation` are the highest values found in the snapshot or on any surviving node.
+    """
 
     snapshot: SnapshotSummary
     index: int
@@ -415,8 +418,8 @@ async def _before_removal(
     """Find the last snapshot before a mass removal, and return it with the number of files removed since.
 
     A mass removal means that more than a tenth of the files were removed, and none added or changed. Returns (None, 0)
-    if there was none. All snapshots are searched, because an attacker can take so many new ones that the vaults keep no
-    pointers to older ones.
+    if there was none. The vaults keep pointers only to the newest snapshots, and an attacker could push out the good
+    ones by taking many more. All snapshots on the vaults are therefore searched.
     """
     with tempfile.TemporaryDirectory(dir=directory) as name:
         snapshots = VaultSnapshots(sheet, VaultSources([vaults]), Path(name))

@@ -3,8 +3,9 @@
 This is `recovery drill` run inside a full node, which has everything that is on the recovery sheet. The last result is
 part of the health report, so every node shows it and a new leader continues the schedule.
 
-The drill verifies what `health` claims. It therefore does not run before the vaults have everything, or without a vault
-that this node can dial: a failure would only mean that data is still being copied, or that a vault is behind a router.
+The drill runs only when the health report says that the vaults have everything, and this node can connect to a vault.
+Otherwise it would raise false alarms: it would fail merely because data is still being copied, or because a vault is
+behind a router.
 """
 
 from __future__ import annotations
@@ -117,7 +118,7 @@ class DrillWorker:
         """
         needed = _SPACE_FACTOR * (self._data_dir / "catalog.sqlite").stat().st_size
         if shutil.disk_usage(self._data_dir).free < needed:
-            raise StoreError(f"the restore test needs {needed:,} free bytes on the leader's disk")
+            raise StoreError(f"the leader's disk is too full for the restore test, which needs {needed:,} free bytes")
         shutil.rmtree(work_dir, ignore_errors=True)
         work_dir.mkdir()
 

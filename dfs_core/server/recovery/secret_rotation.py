@@ -1,10 +1,10 @@
-"""Rotate the cluster secret by starting a new secret epoch.
+"""Rotate the cluster secret. Each rotation starts a new epoch, a numbered period with its own secret.
 
-A majority of the voters first saves the new secret durably, and only then does a log entry activate it, so the failure
-of a minority cannot lose a secret that is in use. The secret is sent only to full nodes on the member list. Nodes that
-were offline request it when they see the epoch in the log; removed nodes cannot connect to do so. An interrupted
-rotation leaves some nodes with a secret that is not in the log. It is never used, and the next rotation creates
-another.
+A majority of the voters first saves the new secret durably, and only then does a log entry activate it. The failure of
+a minority therefore cannot lose a secret that is in use. The secret is sent only to full nodes on the member list.
+Nodes that were offline request it when they see the epoch in the log; removed nodes cannot connect to do so. An
+interrupted rotation leaves some nodes with a secret that is not in the log. That secret is never used, and the next
+rotation creates another.
 """
 
 from __future__ import annotations

@@ -1,8 +1,11 @@
-"""Keep a running cluster recoverable: secret epochs, recovery sheets, and catalog snapshots on vaults.
+"""Keep a running cluster recoverable by managing its secrets, recovery sheets, and catalog snapshots on vaults.
 
-The catalog is the source of truth for all of these. This module propagates it to the keyring, to `status` (which shows
-a reminder until the recovery sheet is confirmed), to the snapshot pointers, and to peers. Peers report what they have,
-so only those that are behind receive updates.
+The catalog is the source of truth for all of these. When it changes, this module updates:
+
+- the keyring, which has one secret per epoch (each rotation starts a new epoch);
+- `status`, which shows a reminder until the user confirms that the recovery sheet is in a safe place;
+- the snapshot pointers, signed records that tell a recovery where each catalog snapshot starts;
+- the peers whose reports show that they lack the newest pointer or epoch.
 """
 
 from __future__ import annotations
@@ -60,9 +63,10 @@ from dfs_core.transport.tls import recovery_context
 
 
 class PointersApi:
-    """Handle requests from the owner of the recovery sheet: list snapshot pointers, or accept a new member list.
+    """Handle requests from the owner of the recovery sheet: list pointers to catalog snapshots, or accept a member
+    list.
 
-    The TLS handshake has already proved that the sender has the recovery authority's key.
+    The TLS handshake has already proved that the sender has the key that is derived from the recovery sheet.
     """
 
     def __init__(self, context: NodeContext, pointers: PointerRegistry, *, arrivals: bool) -> None:
@@ -82,7 +86,7 @@ class PointersApi:
     @answers(Introduce)
     async def _introduce(self, exchange: Exchange, request: Introduce) -> None:
         if self._follows_log:
-            raise NotAllowed("a full node accepts member lists only from its log")
+            raise NotAllowed("the member list was refused: a full node accepts member lists only from its log")
         if request.members.revision < self._members.revision:
             raise Refused("stale", f"this node has a newer member list, of revision {self._members.revision}")
         if self._members.offer(request.members):
@@ -104,13 +108,13 @@ AUTHORITIES_TRIED = 3  # a vault that was offline during rotations knows only an
 class Introducer:
     """Send the member list to vaults that know none of the current full nodes.
 
-    A vault accepts connections only from listed members. If all full nodes on its list were lost or replaced while it
-    was offline, no member can send it the new list. A full node then authenticates as the recovery authority, whose key
-    every full node has, and sends the list.
+    A vault accepts connections only from members on its list. If all full nodes on that list were lost or replaced
+    while the vault was offline, no member can send it the new list. But a vault also accepts the recovery authority, a
+    key pair derived from the cluster secret. A full node therefore connects with that key and sends the list.
     """
 
     def __init__(self, context: FullContext, keyring: Keyring, bootstrap: Sequence[str]) -> None:
-        """`bootstrap` lists further addresses to try, for which the node is not known."""
+        """`bootstrap` lists further addresses at which to look for vaults, besides those known for each vault."""
         self._context, self._members, self._peers = context, context.members, context.peers
         self._keyring, self._bootstrap = keyring, tuple(bootstrap)
         self._tls_contexts: dict[int, tuple[NodeId, ssl.SSLContext]] = {}  # by epoch; a vault may be offline for weeks
@@ -176,7 +180,9 @@ class Introducer:
             await link.close("introduced")
 
     async def _credentials(self, epoch: int) -> tuple[NodeId, ssl.SSLContext]:
-        """Return the id of an epoch's recovery authority, and a TLS context that authenticates as it."""
+        """Return the id and a TLS context for connecting as the holder of the recovery sheet of secret epoch
+        `epoch`.
+        """
         if epoch not in self._tls_contexts:
             identity = recovery_authority(self._keyring.secrets, epoch)
             self._tls_contexts[epoch] = identity.node_id, await asyncio.to_thread(recovery_context, identity)
@@ -287,9 +293,9 @@ class RecoveryService:
             await self._context.clock.sleep(SHARE_PAUSE_S)
 
     def newest_snapshot_on(self, node: NodeId) -> int:
-        """Return the number of the newest snapshot that `node` has a saved pointer to, according to its last report.
+        """Return the number of the newest catalog snapshot that `node` knows of, according to its last report.
 
-        Returns 0 if it has none or is unreachable.
+        Returns 0 if it has saved no snapshot pointer or is unreachable.
         """
         if node == self._info.node:
             return self._info.snapshot
@@ -388,7 +394,9 @@ class RecoveryService:
     async def _hold(self, exchange: Exchange, request: HoldSecret) -> None:
         self._check_full(exchange)
         if request.number <= self.keyring.current:
-            raise Refused("epoch", f"epoch {self.keyring.current} has already begun on this node")
+            raise Refused(
+                "epoch", f"the new secret is outdated: epoch {self.keyring.current} has already begun on this node"
+            )
         await asyncio.to_thread(self.keyring.save, request.number, request.secret)
 
     @answers(AskSecret)

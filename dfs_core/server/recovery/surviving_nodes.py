@@ -87,8 +87,8 @@ class Survivors:
     """Connections to the surviving nodes of a lost cluster. Use it with `async with`, which closes them.
 
     The nodes' keys are not known in advance, so a connection does not prove that the other side is a member. Nothing
-    secret is therefore sent, and every response is verified: a chunk by its address, and a snapshot's root by
-    decrypting it. The authoritative member list is inside the snapshot.
+    secret is therefore sent, and every response is verified: a chunk against its hash, and the root chunk of a snapshot
+    by decrypting it. The authoritative member list is inside the snapshot.
     """
 
     def __init__(self, sheet: RecoverySheet) -> None:
@@ -114,8 +114,8 @@ class Survivors:
                 "--from",
                 # A sheet of another cluster and an outdated sheet are refused alike, so the message covers both.
                 f"none of these nodes accepts this recovery sheet: {why}. Start one of them, and use the newest sheet"
-                f" of their cluster: this one belongs to cluster {self._sheet.cluster}, and 'dfs-core rotate' makes"
-                " older ones invalid",
+                " of their cluster ('dfs-core rotate' makes older sheets invalid). This sheet belongs to cluster"
+                f" {self._sheet.cluster}",
             )
         await self.connect(self.addresses_of("vault"), timeout_s=UNNAMED_TIMEOUT_S)
 
@@ -125,12 +125,14 @@ class Survivors:
         await self.keep_role("vault")
         if not self.found:
             raise NotFound(
-                "no vault responded: name running vaults with --from, or add one with 'dfs-core invite --role vault'"
+                "no vault responded: pass the address of a running vault with --from, or add a vault with"
+                " 'dfs-core invite --role vault'"
             )
 
     async def connect(self, addresses: Sequence[str], *, timeout_s: float = 5.0) -> None:
-        """Connect to the nodes at `addresses` and fetch their member lists and pointers. Record failures in
-        `silent`.
+        """Connect to the nodes at `addresses`, and fetch their member lists and snapshot pointers.
+
+        Addresses that fail are recorded in `silent`, with the reason.
         """
         tried = {survivor.address for survivor in self.found} | self.silent.keys()
         fresh = [address for address in dict.fromkeys(addresses) if address not in tried]
@@ -228,9 +230,9 @@ class Survivors:
         return [known[rank] for rank in sorted(known, reverse=True)]
 
     async def arrivals(self) -> list[Arrival]:
-        """Return the snapshot roots that the nodes have, with their arrival times where those are known.
+        """Return the root chunks of the catalog snapshots on these nodes, with their arrival times if known.
 
-        Nodes that do not record arrivals contribute only the newest snapshots, from their pointers.
+        A node that does not record arrival times contributes only the newest snapshots, to which it has pointers.
         """
         numbers = {pointer.root: pointer.number for pointer in self.pointers()}
         found = [Arrival(root, 0, number) for root, number in numbers.items()]
@@ -290,11 +292,12 @@ class Survivors:
             if isinstance(answer, ChunksHeld):
                 left -= {address for address, held in zip(addresses, answer.held, strict=False) if held}
             elif not isinstance(answer, DfsError):
-                raise RemoteProtocolError(f"unexpected response to AskChunks: {answer!r}")
+                raise RemoteProtocolError(f"a node sent a malformed response to AskChunks: {answer!r}")
         return left
 
     async def drop_unlisted(self) -> None:
-        """Disconnect from full nodes that no vault lists, because any machine may respond at an old address.
+        """Disconnect from full nodes that are on no vault's member list, because any machine may respond at an old
+        address.
 
         If no vault responded, this cannot be checked and all full nodes are kept.
         """

@@ -1,11 +1,13 @@
 """Find and read the catalog snapshots that a cluster's vaults still have, using only the recovery sheet.
 
-No pointer, signature or member list is trusted, because anyone with the cluster's secrets can forge them. What counts
-is the vault's own record of when a snapshot's root arrived: **a snapshot that has been on the vault since time T
-contains nothing that was done after T.** A forged snapshot shows up in its differences from the previous one.
+A snapshot is stored as chunks, and is read starting from its root chunk. No snapshot pointer, signature or member list
+is trusted, because anyone with the cluster's secrets can forge them. What counts is the vault's own record of when a
+root arrived: **a snapshot that has been on the vault since time T contains nothing that was done after T.** A forged
+snapshot can be recognised by comparing it with the previous one.
 
-A root can be decrypted only with its snapshot number. Numbers increase, so those just above the last known one are
-tried first. The oldest roots are processed first, because an attacker can add false roots but cannot backdate them.
+Decrypting a root requires its snapshot number, which has to be found by trial. Numbers increase, so those just above
+the last known one are tried first. The oldest roots are processed first, because an attacker can add false roots but
+cannot backdate them.
 """
 
 from __future__ import annotations
@@ -44,7 +46,7 @@ _EPOCH = struct.Struct(f">{len(ROOT_MARKER)}xI")
 
 @dataclass(frozen=True, slots=True)
 class VaultSnapshot:
-    """A catalog snapshot on a vault whose root could be decrypted with the recovery sheet."""
+    """A catalog snapshot that was found on a vault and can be decrypted with the recovery sheet."""
 
     root: Address
     number: int
@@ -57,7 +59,11 @@ class VaultSnapshot:
 
 
 class SnapshotComparison(NamedTuple):
-    """A snapshot (`state`), its file totals, and the changes since an earlier one; `since` is None if there is none."""
+    """A catalog snapshot compared with an earlier one.
+
+    `state` is the snapshot and `totals` counts its files. `since` has the changes, or is None if there is no earlier
+    snapshot.
+    """
 
     state: VaultSnapshot
     totals: Totals
@@ -94,7 +100,7 @@ class VaultSources:
         raise failed
 
     async def arrivals(self) -> list[Arrival]:
-        """Return the earliest arrival of each snapshot root, oldest first."""
+        """Return the root chunks of all snapshots, oldest first, each with the time when it first reached any vault."""
         found: dict[Address, Arrival] = {}
         for source in self._sources:
             for each in await source.arrivals():
@@ -152,7 +158,10 @@ class VaultSnapshots:
             return b""
 
     async def _number_of(self, sealed: bytes | bytearray, last: int, *, thorough: bool) -> int:
-        """Find a root's snapshot number by trial decryption. Raises IntegrityError if no number that was tried fits."""
+        """Find the snapshot number of the encrypted root chunk `sealed`, by trying to decrypt it with each candidate.
+
+        Raises IntegrityError if none of the candidates fits.
+        """
         for numbers in (range(last + 1, last + NUMBERS_NEAR), range(1, NUMBERS_MAX if thorough else last)):
             found = await asyncio.to_thread(
                 number_of_root, sealed, numbers, secrets=self._sheet.secrets, cluster=self._sheet.cluster
@@ -167,14 +176,17 @@ class VaultSnapshots:
     def _why_none(self, roots: int) -> str:
         if self.later:
             return (
-                "this sheet is too old for all snapshots found: 'dfs-core rotate' was run after it was printed."
-                " Look for a newer sheet"
+                "this recovery sheet is too old for all snapshots found: 'dfs-core rotate' was run after it was"
+                " printed. Look for a newer sheet"
             )
         if roots:
-            return "this sheet decrypts no snapshot here: it belongs to another cluster. Look for this cluster's sheet"
+            return (
+                "this recovery sheet decrypts no snapshot on these vaults: it belongs to another cluster. Look for this"
+                " cluster's sheet"
+            )
         return (
-            "there is no catalog snapshot here, and without one no file can be found. Name the other vaults, too, each"
-            " with --from"
+            "there is no catalog snapshot on these vaults, and without one no file can be found. Add each of the other"
+            " vaults with --from"
         )
 
     async def catalog(self, state: VaultSnapshot) -> Path:
@@ -213,9 +225,9 @@ class VaultSnapshots:
     ) -> list[SnapshotComparison]:
         """Compare a selection of snapshots, and return them oldest first.
 
-        The selection has the newest snapshots, fewer of the older ones, and both sides of each mass change. A snapshot
-        with an incomplete catalog is replaced by the previous one. `progress` is called with each snapshot before it is
-        read.
+        The selection has the newest snapshots, fewer of the older ones, and the snapshots just before and after each
+        mass change of files. A snapshot with an incomplete catalog is replaced by the previous one. `progress` is
+        called with each snapshot before it is read.
         """
         found: list[SnapshotComparison] = []
         usable = list(self.snapshots)
@@ -277,7 +289,7 @@ class _SizeLimitedFile:
         free = shutil.disk_usage(directory).free - SPARE_BYTES
         if size > free:
             raise StoreFull(
-                f"the list of files needs {size:,} bytes in {directory.parent}, but only {max(0, free):,} are"
+                f"unpacking the list of files needs {size:,} bytes in {directory.parent}, but only {max(0, free):,} are"
                 " available: set TMPDIR to a directory on a larger disk"
             )
 

@@ -19,7 +19,7 @@ from dfs_core.store.vault_reader import BucketVaultReader, VaultReader, open_vau
 
 @dataclass(frozen=True, slots=True)
 class Arrival:
-    """The root of a catalog snapshot, and when it arrived at a vault by that vault's clock (0 if unknown)."""
+    """The root chunk of a catalog snapshot, and when it arrived at a vault by that vault's clock (0 if unknown)."""
 
     root: Address
     arrived_ms: int
@@ -66,7 +66,7 @@ class DirectVaultSource:
 
 
 def _wrong_cluster(location: str, owner: str, cluster: ClusterId) -> InvalidInput:
-    return InvalidInput(f"{location} belongs to cluster {owner}, but this sheet to cluster {cluster}")
+    return InvalidInput(f"{location} belongs to cluster {owner}, but this recovery sheet is for cluster {cluster}")
 
 
 def check_data_dir(directory: Path, cluster: ClusterId) -> None:
@@ -81,8 +81,8 @@ def check_data_dir(directory: Path, cluster: ClusterId) -> None:
             raise _wrong_cluster(str(directory), str(owner), cluster)
     if (directory / OBJECTS_NAME).exists():
         raise InvalidInput(
-            "the chunks of this vault are in object storage: pass the URL of the setting 'chunks' in"
-            f" {directory / CONFIG_NAME} instead, in quotes"
+            "the chunks of this vault are in object storage: instead of its directory, pass their URL in quotes. It is"
+            f" the setting 'chunks' in {directory / CONFIG_NAME}"
         )
     if not (directory / "chunks").is_dir():
         raise InvalidInput(
