@@ -1,17 +1,17 @@
 """The Raft state machine: apply committed log entries to the catalog, with the same result on every full node.
 
-An entry contains one Batch: the elapsed log time, followed by commands in order. A command whose id was already applied
-or voided returns its original outcome again. Otherwise it is either executed, or refused with a reason and without any
-change, and its outcome is stored. A command that is proposed twice, by a retrying client or by two leaders, is
-therefore applied only once.
+An entry contains one Batch: a list of commands, and an increment of *log time* (a clock that advances only with the
+log). A new command is either executed, or refused with a reason and without any change, and its outcome is stored under
+its id. If that id already has an outcome, the outcome is returned and nothing is executed. A command that is proposed
+twice, by a retrying client or by two leaders, is therefore applied only once.
 
 **Determinism.** An outcome depends only on the rows and on the entry's index and log time: no clock, no randomness, no
 hash order, no floats, no locale, and nothing that differs between releases of Python or SQLite. docs/catalog.md lists
-the rules. It must not depend on how entries are grouped into transactions either.
+the rules. An outcome must not depend on how entries are grouped into transactions either.
 
 **Crashes.** A *run* of consecutive entries is applied in one transaction, which also updates the log position (index,
-term) and the digest. `synchronous=NORMAL` is enough: the entries are durable in the log, so after a power cut the node
-applies the last ones again.
+term) and the *digest* (a hash of all rows, which nodes compare). `synchronous=NORMAL` is enough: the entries are
+durable in the log, so after a power cut the node applies the last ones again.
 
 **Failures.** An entry that cannot be decoded, a command that this release does not know, and any unexpected exception
 raise CatalogHalted, and the whole run is rolled back. Skipping the entry would make this node's catalog diverge
@@ -130,9 +130,13 @@ class Applier:
 
     All methods do blocking I/O. They may be called from any thread, but only one at a time.
 
-    These attributes describe the last committed transaction and may be read from any thread: `applied_index`,
-    `applied_term`, `digest`, `condemned_at` (the log index of the newest deletion record), `horizon` (deletion records
-    up to this index have been dropped), and `chooses_copies` (whether any folder has its own number of copies).
+    These attributes describe the last committed transaction and may be read from any thread:
+
+    - `applied_index`, `applied_term`: the last applied entry.
+    - `digest`: the hash of all rows.
+    - `condemned_at`: the log index of the newest deletion record (a row that lets nodes delete a chunk).
+    - `horizon`: the log index up to which deletion records have been dropped.
+    - `chooses_copies`: whether any folder has its own number of copies.
     """
 
     def __init__(self, path: Path | str) -> None:
@@ -188,7 +192,10 @@ class Applier:
             self._references.touched.clear()
 
     def digest_at(self, index: int) -> bytes | None:
-        """Return the digest after entry `index`, or None unless a recent transaction ended at exactly that entry."""
+        """Return the catalog's digest as of log entry `index`.
+
+        Returns None unless a recent transaction ended at exactly that entry.
+        """
         compared, digest = self.last_compared
         return digest if compared == index and digest else self._digests.get(index)
 
@@ -206,7 +213,9 @@ class Applier:
         return 0
 
     def is_short(self, entries: Sequence[LogEntry]) -> bool:
-        """Return whether applying `entries` will be quick: they are small, and no checkpoint or lock is in the way."""
+        """Return whether applying `entries` will be quick: they are small, the lock is free, and no checkpoint is
+        due.
+        """
         return (
             self._wal_pages < CHECKPOINT_PAGES
             and not self._applying.locked()
@@ -253,7 +262,7 @@ class Applier:
                     self._check_known(entry)
                     continue
                 if entry.index != index + 1:
-                    raise ValueError(f"entry {entry.index} does not follow {index}")
+                    raise ValueError(f"internal error: log entry {entry.index} does not follow entry {index}")
                 index, term = entry.index, entry.term
                 self._apply_entry(entry, results)
             if index != self.applied_index:
@@ -303,11 +312,11 @@ class Applier:
 
     @staticmethod
     def _needs_outcome_row(command: AnyCommand, outcome: Outcome) -> bool:
-        """Return whether the outcome needs a row in the `outcome` table.
+        """Return whether a command's outcome must be stored in the `outcome` table.
 
-        A successful commit usually does not, since `Outcomes.find` reads the version that it created. Neither does a
-        Commit or Refer that was refused because of condemned chunks: the same command is proposed again after the
-        holders have been queried again.
+        A successful commit usually needs no row, since `Outcomes.find` derives its outcome from the version that it
+        created. A Commit or Refer gets no row if it was refused because its chunks may have been garbage-collected. The
+        uploader will check the chunks and retry with the same id, and a stored refusal would make that retry fail.
         """
         if isinstance(command, Commit) and not outcome.reason:
             return command.id != command.version_id
@@ -331,7 +340,10 @@ class Applier:
             return Outcome(refused.reason, str(refused), 0, context.index, bytes.fromhex("".join(addresses)))
 
     def _settle(self, context: ApplyContext, command: Settle) -> Outcome:
-        """Return the outcome of the target command. If it has none yet, void it so that it can never be applied."""
+        """Return the outcome of the command whose id is `command.target`.
+
+        If that command has not been applied, it is marked as void, so that it never will be.
+        """
         outcome = self._outcomes.find(command.target)
         if outcome is None:
             outcome = Outcome(reason=VOID, text="the command was not applied and never will be", revision=context.index)
@@ -357,7 +369,10 @@ class Applier:
             (index,) = source.execute("SELECT log_index FROM applied").fetchone()
         with self._applying:
             if index <= self.applied_index:
-                raise StoreError(f"{snapshot.name} ends at entry {index}, but {self.applied_index} is already applied")
+                raise StoreError(
+                    f"cannot install the snapshot {snapshot.name}: it ends at log entry {index}, but the catalog has"
+                    f" already applied entry {self.applied_index}"
+                )
             replace_content(self._connection, snapshot)
             self._reload()
             with self._touched_lock:

@@ -1,4 +1,4 @@
-"""Apply cluster commands: members, settings, feature level, access keys, secret epochs and catalog snapshots.
+"""Apply cluster commands: members, settings, feature level, access keys, secret rotation and catalog snapshots.
 
 The proposer has already done the cryptographic checks: that a node id matches its certificate, that a joining node has
 the private key, and that an invitation's secret has the given hash. The remaining rules are enforced here, in log
@@ -102,7 +102,7 @@ def create_cluster(context: ApplyContext, command: Found) -> Outcome:
     """Create the cluster, with `command.founder` as its first member."""
     if context.rows.get(CLUSTER, 1) is not None:
         raise Refused("founded", "the cluster has already been created")
-    require(len(command.cluster) == ClusterId.size, "a cluster id must be 16 bytes")
+    require(len(command.cluster) == ClusterId.size, "malformed command: a cluster id must be 16 bytes")
     _check_member(command.founder)
     require(command.founder.role == "full", "the first node must be a full node")
     for name, value in (("copies", command.copies), ("chunk_bytes", command.chunk_bytes)):
@@ -118,7 +118,9 @@ def admit(context: ApplyContext, command: Admit) -> Outcome:
     """Add a member and mark its invitation as used. Idempotent."""
     record = command.member
     _check_member(record)
-    require(16 <= len(command.secret_hash) <= 64, "an invitation's secret hash must be 16 to 64 bytes")
+    require(
+        16 <= len(command.secret_hash) <= 64, "malformed command: an invitation's secret hash must be 16 to 64 bytes"
+    )
     spent = context.rows.get(SPENT, command.secret_hash)
     if spent is not None and spent[1] != record.node:
         raise Refused("spent", "this invitation was already used by another node; ask for a new one")
@@ -165,13 +167,13 @@ def set_member(context: ApplyContext, command: SetMember) -> Outcome:
             return context.applied()
         raise Refused("removed", "this node was removed from the cluster; its id cannot be used again")
     if command.expects not in ("", member[_STATE]):
-        raise Refused("state", f"this node's state is now {member[_STATE]}, not {command.expects}")
+        raise Refused("state", f"the node's state has changed: it is now {member[_STATE]}, not {command.expects}")
     if command.state == REMOVED and member[_ROLE] == "full":
         (others,) = context.rows.execute(
             "SELECT count(*) FROM member WHERE role = 'full' AND state <> 'removed' AND node <> ?", (command.node,)
         ).fetchone()
         if others == 0:
-            raise Refused("last_full", "this is the last full node: without it, no file could be read or stored")
+            raise Refused("last_full", "cannot remove the last full node: without it, no file could be read or stored")
     columns = dict(zip(MEMBER.names, member, strict=True))
     requested = {"zone": command.zone, "capacity": command.capacity, "state": command.state}
     columns.update({name: value for name, value in requested.items() if value})
@@ -187,9 +189,9 @@ def set_member(context: ApplyContext, command: SetMember) -> Outcome:
 
 
 def _revoke_grants_of(context: ApplyContext, operator: bytes) -> None:
-    """Revoke what a removed operator granted: the operators that it invited, recursively, and all their access keys.
+    """Remove the operators that the removed `operator` invited, recursively, and delete the access keys of all of them.
 
-    Vaults are kept, since they may have the only copy of a chunk.
+    Vaults that they invited are kept, since a vault may have the only copy of a chunk.
     """
     revoked = [operator] if context.rows.counter("level") >= LEVEL_PERMISSIONS else []
     for creator in revoked:  # the list grows during the loop
@@ -244,10 +246,10 @@ def layout_changed(context: ApplyContext, node: bytes) -> None:
 
 
 def _check_member(record: MemberRecord) -> None:
-    require(len(record.node) == NodeId.size, "a node id must be 32 bytes")
+    require(len(record.node) == NodeId.size, "malformed command: a node id must be 32 bytes")
     require(
         0 < len(record.certificate) <= CERTIFICATE_BYTES_MAX,
-        f"a certificate must have 1 to {CERTIFICATE_BYTES_MAX} bytes",
+        f"malformed command: a certificate must have 1 to {CERTIFICATE_BYTES_MAX} bytes",
     )
     require(record.role in ROLES, f"a role must be one of {', '.join(ROLES)}")
     require(0 <= record.capacity <= CAPACITY_BYTES_MAX, f"a capacity must be 0 to {CAPACITY_BYTES_MAX} bytes")
@@ -327,12 +329,12 @@ def grant_access(context: ApplyContext, command: GrantAccess) -> Outcome:
     require_level(context, LEVEL_S3)
     _check_text(command.access_key_id, "an access key's id")
     _check_text(command.name, "an access key's name")
-    require(0 <= command.wall_ms <= INTEGER_MAX, "a timestamp must not be negative")
+    require(0 <= command.wall_ms <= INTEGER_MAX, "malformed command: a timestamp must not be negative")
     if command.bucket:
         require_valid(lambda: check_key(command.bucket))
         require("/" not in command.bucket, "a bucket name must not contain '/'")
     if context.rows.get(SECRET_EPOCH, command.epoch) is None:
-        raise Refused("epoch", f"there is no secret epoch {command.epoch}")
+        raise Refused("epoch", f"there is no cluster secret with the epoch number {command.epoch}")
     taken = context.rows.execute(
         "SELECT 1 FROM access WHERE access_key_id = ? OR name = ?", (command.access_key_id, command.name)
     ).fetchone()
@@ -413,11 +415,11 @@ _CONFIRMED = SECRET_EPOCH.names.index("confirmed")
 
 
 def secret_epoch(context: ApplyContext, command: SecretEpoch) -> Outcome:
-    """Start a new secret epoch, whose recovery sheet is not confirmed yet."""
-    require(len(command.hash) == HASH_BYTES, f"a secret's hash must be {HASH_BYTES} bytes")
+    """Record a new cluster secret under the next epoch number. Its recovery sheet counts as not yet printed."""
+    require(len(command.hash) == HASH_BYTES, f"malformed command: a secret's hash must be {HASH_BYTES} bytes")
     require(
         0 < len(command.authority) <= CERTIFICATE_BYTES_MAX,
-        f"a certificate must have 1 to {CERTIFICATE_BYTES_MAX} bytes",
+        f"malformed command: a certificate must have 1 to {CERTIFICATE_BYTES_MAX} bytes",
     )
     (newest,) = context.rows.execute("SELECT coalesce(max(number), 0) FROM secret_epoch").fetchone()
     if command.number != newest + 1:
@@ -428,10 +430,10 @@ def secret_epoch(context: ApplyContext, command: SecretEpoch) -> Outcome:
 
 
 def confirm_sheet(context: ApplyContext, command: ConfirmSheet) -> Outcome:
-    """Record that the recovery sheet of this epoch was printed. Idempotent."""
+    """Record that the recovery sheet (the paper backup) of a cluster secret was printed. Idempotent."""
     epoch = context.rows.get(SECRET_EPOCH, command.epoch)
     if epoch is None:
-        raise Refused("epoch", f"there is no secret epoch {command.epoch}")
+        raise Refused("epoch", f"there is no cluster secret with the epoch number {command.epoch}")
     if not epoch[_CONFIRMED]:
         context.rows.replace(SECRET_EPOCH, epoch, (*epoch[:_CONFIRMED], 1, *epoch[_CONFIRMED + 1 :]))
         context.changes.append(RecoveryChanged())
@@ -444,23 +446,28 @@ def keep_snapshot(context: ApplyContext, command: KeepSnapshot) -> Outcome:
     The chunks are listed in manifest pages like those of a version, so they are placed, repaired, scrubbed and garbage
     collected like all others. A snapshot has a number instead of a key.
     """
-    require(len(command.snapshot_id) == VersionId.size, "a snapshot's id must be 16 bytes")
-    require(0 < command.taken_at < context.index, "a snapshot's log index must precede this entry")
-    require(0 < command.size <= INTEGER_MAX, "a snapshot must not be empty")
-    require(0 < command.page_count <= PAGES_MAX, f"a snapshot must have 1 to {PAGES_MAX} pages")
-    require(bool(command.pages), "the command must include the page that lists the root chunk")
+    require(len(command.snapshot_id) == VersionId.size, "malformed command: a snapshot's id must be 16 bytes")
+    require(
+        0 < command.taken_at < context.index,
+        "malformed command: a snapshot must be older than the log entry that registers it",
+    )
+    require(0 < command.size <= INTEGER_MAX, "malformed command: a snapshot must not be empty")
+    require(
+        0 < command.page_count <= PAGES_MAX, f"malformed command: a snapshot must have 1 to {PAGES_MAX} manifest pages"
+    )
+    require(bool(command.pages), "malformed command: it lacks the manifest page with the snapshot's root chunk")
     numbers = [page.number for page in command.pages]
-    require(numbers == sorted(set(numbers)), "pages must be in order, without duplicates")
+    require(numbers == sorted(set(numbers)), "malformed command: manifest pages must be in order, without duplicates")
     for page in command.pages:
         check_page(page)
     root = command.pages[-1]
     require(
         root.number == command.page_count and len(root.addresses) == ADDRESS_BYTES,
-        "the last page must list only the root chunk",
+        "malformed command: a snapshot's last manifest page must list only its root chunk",
     )
     require(
         context.rows.get(SECRET_EPOCH, command.epoch) is not None,
-        "a snapshot must be encrypted with the secret of a known epoch",
+        "malformed command: a snapshot must be encrypted with a cluster secret that the catalog knows",
     )
     if is_committed(context, command.snapshot_id):
         raise Refused("committed", "this upload is already committed")
@@ -490,7 +497,7 @@ def keep_snapshot(context: ApplyContext, command: KeepSnapshot) -> Outcome:
 def drop_snapshot(context: ApplyContext, command: DropSnapshot) -> Outcome:
     """Delete a catalog snapshot and its references. Raises Refused("kept") if it is one of the newest SNAPSHOTS_KEPT.
 
-    The proposer has checked that every node knows a newer snapshot.
+    The node that proposed the command has checked that every node knows a newer snapshot.
     """
     row = context.rows.get(SNAPSHOT, command.number)
     if row is None:

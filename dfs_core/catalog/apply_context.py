@@ -29,9 +29,7 @@ class ApplyContext:
     changes: list[Change] = field(default_factory=list)
 
     def applied(self, version: int = 0) -> Outcome:
-        """Return the outcome of a successful command. `version` is the number of the version that it created, if
-        any.
-        """
+        """Return the outcome of a successful command. `version` is the number of any version that it created."""
         return Outcome(version=version, revision=self.index)
 
 
@@ -45,7 +43,7 @@ def require_level(context: ApplyContext, level: int) -> None:
     """Refuse the command if the cluster's feature level is below `level`."""
     if context.rows.counter("level") < level:
         raise Refused(
-            "level", f"this needs feature level {level}, but the cluster is at {context.rows.counter('level')}"
+            "level", f"this command needs feature level {level}, but the cluster is at {context.rows.counter('level')}"
         )
 
 
@@ -104,14 +102,14 @@ class UploadEnded:
 
 @dataclass(frozen=True, slots=True)
 class ChunksUnreferenced:
-    """Notification that these chunks lost their last reference, and may be condemned after the grace period."""
+    """Notification that these chunks lost their last reference, so they may be deleted after the grace period."""
 
     addresses: tuple[bytes, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class DeletionRecorded:
-    """Notification that the log entry at `index` condemned chunks, which their holders may now delete."""
+    """Notification that the log entry at `index` marked chunks for deletion, so nodes may now delete their copies."""
 
     index: int
     chunks: int
@@ -120,7 +118,10 @@ class DeletionRecorded:
 
 @dataclass(frozen=True, slots=True)
 class RecoveryChanged:
-    """Notification that the secret epochs, recovery sheets, catalog snapshots or the log's generation changed."""
+    """Notification that something relevant to disaster recovery has changed.
+
+    That is a cluster secret, its recovery sheet, the list of catalog snapshots, or the state after a forced recovery.
+    """
 
 
 Change = (
@@ -161,7 +162,7 @@ _FIND_OUTCOME = (
 
 
 def find_outcome(execute: Callable[[str, tuple[bytes]], Cursor], command: bytes) -> Outcome | None:
-    """Return the outcome of the command with this id, or None if it was never applied or voided, or has expired."""
+    """Return the stored outcome of the command with this id, or None if there is none yet or it has expired."""
     row = execute(_FIND_OUTCOME, (command,)).fetchone()
     return Outcome(*row) if row is not None else None
 
@@ -177,7 +178,7 @@ class Outcomes:
         ).fetchone()
 
     def find(self, command: bytes) -> Outcome | None:
-        """Return the outcome of the command with this id, or None if it was never applied or voided, or has expired."""
+        """Return the stored outcome of the command with this id, or None if there is none yet or it has expired."""
         return find_outcome(self._rows.execute, command)
 
     def add(self, command: bytes, outcome: Outcome, log_ms: int) -> None:
@@ -190,12 +191,20 @@ class Outcomes:
             self._oldest = (ordinal, log_ms)
 
     def add_ended(self, version_id: bytes, number: int, index: int, log_ms: int) -> None:
-        """Store the outcome of the commit that created a version. Call this before the version is deleted."""
+        """Store the outcome of the commit that created a version. Call this before the version is deleted.
+
+        While the version exists, that outcome is derived from it. Without the stored outcome, a retry of the commit
+        would create the version again.
+        """
         if self._rows.execute("SELECT 1 FROM outcome WHERE command = ?", (version_id,)).fetchone() is None:
             self.add(version_id, Outcome(version=number, revision=index), log_ms)
 
     def delete_expired(self, log_ms: int) -> None:
-        """Delete expired outcomes. Call this after each entry, since transaction boundaries differ between nodes."""
+        """Delete expired outcomes.
+
+        Call this after each log entry, not after each transaction. Nodes group entries into transactions differently,
+        so their catalogs would diverge.
+        """
         while self._oldest is not None and self._is_expired(*self._oldest, log_ms):
             row = self._rows.get(OUTCOME, self._oldest[0])
             assert row is not None, "the oldest outcome must exist"

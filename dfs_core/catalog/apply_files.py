@@ -1,8 +1,9 @@
 """Apply file commands: reference chunks, commit and remove versions, and expire old versions.
 
-A reference is a chunk address in a stored manifest page of a version or an upload. `Refer` stores pages before the
-version exists. `Commit` stores the remaining pages and adopts the earlier ones. When a version is deleted or an upload
-is abandoned, the references in its pages are removed.
+A version's *manifest* lists its chunks, and is split into *pages*. Each address in a stored page is a *reference*,
+which protects the chunk from garbage collection. During an upload, `Refer` stores pages before the version exists.
+`Commit` stores the remaining pages and creates the version from all of them. When a version is deleted or an upload is
+abandoned, the references in its pages are removed.
 
     upload ──Refer──▶ upload ──Commit──▶ version (current) ──Commit, Remove──▶ history ──purge, Expire──▶ deleted
        └──────────────Abandon──▶ deleted
@@ -57,9 +58,12 @@ GOVERNANCE, COMPLIANCE = "governance", "compliance"  # the retention modes of S3
 
 
 def refer(context: ApplyContext, command: Refer) -> Outcome:
-    """Store a manifest page of an upload in progress. Repeating a page only keeps the upload from timing out."""
+    """Store a manifest page (a part of the chunk list) of an upload in progress.
+
+    If the page is already stored, this only resets the upload's timeout.
+    """
     rows = context.rows
-    require(len(command.upload) == VersionId.size, "an upload's id must be 16 bytes")
+    require(len(command.upload) == VersionId.size, "malformed command: an upload's id must be 16 bytes")
     check_page(command.page)
     if is_committed(context, command.upload):
         raise Refused("committed", "this upload is already committed")
@@ -107,7 +111,7 @@ def commit(context: ApplyContext, command: Commit) -> Outcome:
     context.changes.append(KeyChanged(command.key, number, removed=False))
     if command.moves:
         source = current_of(context, command.source_key)
-        assert source is not None, "_check_expected has verified the source"
+        assert source is not None, "_check_expected has verified that the source version exists"
         add_tombstone(context, command.source_key, source, command.wall_ms)
     return context.applied(number)
 
@@ -158,7 +162,7 @@ def set_current(context: ApplyContext, key: str, before: tuple[int, int] | None,
 def remove(context: ApplyContext, command: Remove) -> Outcome:
     """Remove a key by adding a tombstone or, if `command.purge` is set, permanently delete all its versions."""
     require_valid(lambda: check_key(command.key))
-    require(0 <= command.wall_ms <= INTEGER_MAX, "a timestamp must not be negative")
+    require(0 <= command.wall_ms <= INTEGER_MAX, "malformed command: a timestamp must not be negative")
     current = current_of(context, command.key)
     if command.purge:
         return _purge(context, command.key, current)
@@ -267,19 +271,22 @@ def _check_expected(context: ApplyContext, command: Commit, current: tuple[int, 
 
 def _check_commit(command: Commit, level: int) -> None:
     head_bytes_max = HEAD_BYTES_MAX if level < LEVEL_S3 else LARGE_HEAD_BYTES_MAX
-    require(len(command.version_id) == VersionId.size, "a version id must be 16 bytes")
+    require(len(command.version_id) == VersionId.size, "malformed command: a version id must be 16 bytes")
     require_valid(lambda: check_key(command.key))
     require(0 <= command.size <= FILE_BYTES_MAX, f"a file must have 0 to {FILE_BYTES_MAX} bytes")
     require(-INTEGER_MAX <= command.mtime_ns <= INTEGER_MAX, "a modification time must fit in 64 bits")
     require(0 <= command.mode < 2**32, "a file mode must fit in 32 bits")
-    require(0 <= command.wall_ms <= INTEGER_MAX, "a timestamp must not be negative")
-    require(0 < len(command.content_token) <= 64, "a content token must be 1 to 64 bytes")
-    require(0 < len(command.head) <= head_bytes_max, f"an encrypted manifest head must be 1 to {head_bytes_max} bytes")
-    require(len(command.stored_by) in (0, NodeId.size), "a node id must be 32 bytes")
-    require(0 <= command.page_count <= PAGES_MAX, f"a manifest must have 0 to {PAGES_MAX} pages")
-    require(-1 <= command.expects <= INTEGER_MAX, "an expected version must be at least -1")
+    require(0 <= command.wall_ms <= INTEGER_MAX, "malformed command: a timestamp must not be negative")
+    require(0 < len(command.content_token) <= 64, "malformed command: a content token must be 1 to 64 bytes")
+    require(
+        0 < len(command.head) <= head_bytes_max,
+        f"malformed command: an encrypted manifest head must be 1 to {head_bytes_max} bytes",
+    )
+    require(len(command.stored_by) in (0, NodeId.size), "malformed command: a node id must be 32 bytes")
+    require(0 <= command.page_count <= PAGES_MAX, f"malformed command: a manifest must have 0 to {PAGES_MAX} pages")
+    require(-1 <= command.expects <= INTEGER_MAX, "malformed command: an expected version must be at least -1")
     numbers = [page.number for page in command.pages]
-    require(len(set(numbers)) == len(numbers), "page numbers must be unique")
+    require(len(set(numbers)) == len(numbers), "malformed command: manifest page numbers must be unique")
     for page in command.pages:
         check_page(page)
     if command.source_key:
@@ -305,7 +312,10 @@ def expire(context: ApplyContext, command: Expire) -> Outcome:
     check_gc_not_paused(context)
     require_valid(lambda: check_key(command.key))
     numbers = command.numbers
-    require(0 < len(numbers) <= EXPIRE_VERSIONS_MAX, f"a command can expire 1 to {EXPIRE_VERSIONS_MAX} versions")
+    require(
+        0 < len(numbers) <= EXPIRE_VERSIONS_MAX,
+        f"malformed command: it must list 1 to {EXPIRE_VERSIONS_MAX} versions to expire",
+    )
     require(all(0 < number <= INTEGER_MAX for number in numbers), "a version number must be at least 1")
     expirable = set(expired(_history(context, command.key), _policy(context), context.log_ms))
     ending = [number for number in sorted(expirable.intersection(numbers)) if not is_locked(context, number)]
@@ -351,16 +361,19 @@ def is_committed(context: ApplyContext, version_id: bytes, *, as_version: bool =
 
 def check_page(page: ManifestPage) -> None:
     """Refuse the command if the manifest page is invalid."""
-    require(0 < page.number <= PAGES_MAX, f"a page's number must be 1 to {PAGES_MAX}")
+    require(0 < page.number <= PAGES_MAX, f"malformed command: a manifest page's number must be 1 to {PAGES_MAX}")
     count, rest = divmod(len(page.addresses), ADDRESS_BYTES)
     require(
-        rest == 0 and 0 < count <= PAGE_CHUNKS_MAX, f"a page must list 1 to {PAGE_CHUNKS_MAX} addresses of 32 bytes"
+        rest == 0 and 0 < count <= PAGE_CHUNKS_MAX,
+        f"malformed command: a manifest page must list 1 to {PAGE_CHUNKS_MAX} chunk addresses of 32 bytes",
     )
     require(
-        0 < page.tail_bytes <= page.chunk_bytes <= SEALED_BYTES_MAX, f"a chunk must have 1 to {SEALED_BYTES_MAX} bytes"
+        0 < page.tail_bytes <= page.chunk_bytes <= SEALED_BYTES_MAX,
+        f"malformed command: a chunk must have 1 to {SEALED_BYTES_MAX} bytes",
     )
     require(
-        0 < len(page.sealed) <= PAGE_SEALED_BYTES_MAX, f"an encrypted page must be 1 to {PAGE_SEALED_BYTES_MAX} bytes"
+        0 < len(page.sealed) <= PAGE_SEALED_BYTES_MAX,
+        f"malformed command: an encrypted manifest page must be 1 to {PAGE_SEALED_BYTES_MAX} bytes",
     )
 
 
@@ -377,26 +390,32 @@ def new_pages(
         if stored is None:
             fresh.append(page)
         elif stored != _row(version_id, page):
-            raise Refused("page_differs", f"page {page.number} of this upload already exists with different content")
+            raise Refused(
+                "page_differs", f"manifest page {page.number} of this upload already exists with different content"
+            )
     if fresh:
         _check_as_of(context, fresh, as_of, copies)
     return fresh
 
 
 def _check_as_of(context: ApplyContext, pages: Sequence[ManifestPage], as_of: int, copies: int) -> None:
-    """Refuse pages whose chunks may have been deleted since their holders confirmed them.
+    """Refuse manifest pages whose chunks may have been deleted since the uploader checked that they exist.
 
-    The holders had applied the log up to `as_of` when they responded. A chunk that was condemned later may be deleted
-    by now, and deletion records before the horizon are no longer known. A chunk that has since been referenced again
-    has new copies and no deletion record. But those copies are not enough if that upload had a smaller write quorum; in
-    that case `as_of` must not be older than the newest deletion record.
+    The nodes that confirmed the chunks had applied the log up to index `as_of`. The pages are refused in three cases:
+
+    - A chunk was marked for deletion after `as_of`.
+    - `as_of` is so old that the deletion records from that time were dropped, so the first case cannot be ruled out.
+    - A chunk may have been deleted after `as_of` and then stored again by an upload with a smaller write quorum. That
+      upload would have cleared the deletion record, but may have left too few copies.
     """
-    require(0 <= as_of < context.index, "as_of must be a log index before this entry")
+    require(0 <= as_of < context.index, "malformed command: as_of must be the index of an earlier log entry")
     if as_of < context.rows.counter("horizon"):
-        raise ChunksCondemned("stale", "the confirmations of the chunks' holders are too old; query them again")
+        raise ChunksCondemned(
+            "stale", "the uploader checked its chunks too long ago; it must check again that they still exist"
+        )
     if as_of < context.rows.counter("condemned_at") and had_smaller_quorum(context, pages, copies):
         raise ChunksCondemned(
-            "stale", "another upload stored a chunk with a smaller write quorum; query its holders again"
+            "stale", "another upload may have replaced a chunk with too few copies; the uploader must check again"
         )
     if not context.rows.counter("condemned"):
         return
@@ -416,10 +435,11 @@ def adopt_pages(
     as_of: int,
     copies: int = 0,
 ) -> int:
-    """Store the last pages of a manifest and adopt those already stored by its upload. Return the number of chunks.
+    """Complete the manifest of an upload by storing its last `pages`. Return the number of chunks in the whole
+    manifest.
 
-    `copies` is the target number of copies for the chunks in `pages`; 0 means the cluster setting. Raises Refused if
-    the manifest does not then have exactly `page_count` pages.
+    `copies` is the target number of copies for the chunks in `pages`; 0 means the cluster setting. Raises Refused
+    unless `pages` and the pages stored earlier add up to exactly `page_count`.
     """
     rows = context.rows
     fresh = new_pages(context, version_id, pages, as_of, copies)

@@ -1,15 +1,16 @@
-"""Apply garbage collection commands, which allow chunks to be deleted, and the GC pause after a forced recovery.
+"""Apply garbage collection (GC) commands, and pause or resume GC after a forced recovery.
 
-A *deletion record* is a row of the table `condemned`: from the log entry with this index on, every holder may delete
-the chunk. Applying `Condemn` checks that nothing references the chunk at that entry. The record is dropped when the
-chunk is referenced again, which requires fresh copies (`apply_files.py` checks this), or by `Forget` once all nodes
-have carried out the deletion.
+To *condemn* a chunk is to write a *deletion record* for it, a row of the table `condemned`. From that log entry on,
+every node may delete its copy. `Condemn` writes the record only if nothing references the chunk at that entry. `Forget`
+drops the record once all nodes have deleted their copies. The record is also dropped when an upload references the
+chunk again, for which it must have stored fresh copies (`apply_files.py` checks this).
 
     unknown, or count 0 ──Condemn──▶ condemned ──Refer, Commit──▶ referenced
                                          └───────Forget──▶ unknown
 
 A chunk never has a deletion record and a reference at the same time. It is safe for a new reference to drop the record:
-the copies that its upload counted existed at that time, and only a newer record can condemn the chunk again.
+the upload counted only copies that still existed after the record was written, and only a newer record can condemn
+them.
 """
 
 from __future__ import annotations
@@ -30,18 +31,25 @@ _QUERY_ROWS = 1024  # rows per query
 
 
 def condemn(context: ApplyContext, command: Condemn) -> Outcome:
-    """Write deletion records for those of the listed chunks that are unreferenced, so that holders may delete them.
+    """Mark the listed chunks for deletion by writing deletion records. Chunks that are still referenced are skipped.
 
     Raises Refused("referenced") if all of them are referenced.
     """
     check_gc_not_paused(context)
     count, rest = divmod(len(command.addresses), Address.size)
-    require(rest == 0 and 0 < count <= CONDEMN_CHUNKS_MAX, f"a command can condemn 1 to {CONDEMN_CHUNKS_MAX} chunks")
-    addresses = split_addresses(command.addresses)
-    require(all(one < other for one, other in pairwise(addresses)), "addresses must be in ascending order")
-    require(len(command.sizes) == count, "every address must have a size")
     require(
-        all(0 < size <= SEALED_BYTES_MAX for size in command.sizes), f"a chunk must have 1 to {SEALED_BYTES_MAX} bytes"
+        rest == 0 and 0 < count <= CONDEMN_CHUNKS_MAX,
+        f"malformed command: it must list 1 to {CONDEMN_CHUNKS_MAX} chunks to delete",
+    )
+    addresses = split_addresses(command.addresses)
+    require(
+        all(one < other for one, other in pairwise(addresses)),
+        "malformed command: chunk addresses must be in ascending order",
+    )
+    require(len(command.sizes) == count, "malformed command: every chunk address must have a size")
+    require(
+        all(0 < size <= SEALED_BYTES_MAX for size in command.sizes),
+        f"malformed command: a chunk must have 1 to {SEALED_BYTES_MAX} bytes",
     )
     proposed_sizes = dict(zip(addresses, command.sizes, strict=True))
     taken = take_unreferenced(context, addresses)
@@ -59,22 +67,26 @@ def condemn(context: ApplyContext, command: Condemn) -> Outcome:
 
 
 def take_unreferenced(context: ApplyContext, addresses: Sequence[bytes]) -> dict[bytes, int | None]:
-    """Remove those of the chunks that are unreferenced from the `reference` table, and return their sizes by address.
+    """Delete the rows of these chunks from the `reference` table, skipping chunks that are still referenced.
 
-    The size is None for a chunk that the catalog does not know.
+    Returns the size of each unreferenced chunk by address. The size is None for a chunk that the catalog does not know.
     """
     return context.references.remove_unreferenced(addresses)
 
 
 def forget(context: ApplyContext, command: Forget) -> Outcome:
-    """Drop the deletion records up to `command.horizon`. From then on, uploads with an older `as_of` are refused."""
+    """Drop the deletion records up to the log index `command.horizon`, which all nodes have carried out.
+
+    From then on, an upload is refused if it checked its chunks before that index, since the catalog can no longer tell
+    whether they were deleted.
+    """
     rows = context.rows
     require(
         0 < command.horizon <= rows.counter("condemned_at"),
-        "the horizon must not be later than the newest deletion record",
+        "malformed command: cannot drop deletion records beyond the newest one",
     )
     if command.horizon <= rows.counter("horizon"):
-        raise Refused("forgotten", "the deletion records up to this horizon were already dropped")
+        raise Refused("forgotten", "the deletion records up to this log index were already dropped")
     rows.set_counter("horizon", command.horizon)
     query = f"SELECT * FROM condemned WHERE log_index <= ? ORDER BY log_index, address LIMIT {_QUERY_ROWS}"
     while found := rows.execute(query, (command.horizon,)).fetchall():
@@ -113,8 +125,10 @@ def _drop(context: ApplyContext, found: Sequence[Row]) -> None:
 
 
 def begin_generation(context: ApplyContext, command: BeginGeneration) -> Outcome:
-    """Start a new generation of the log after a forced recovery, with garbage collection paused."""
-    require(len(command.generation_id) == ID_BYTES, f"a generation's id must be {ID_BYTES} bytes")
+    """Record a forced recovery by starting a new generation of the log, with garbage collection paused."""
+    require(
+        len(command.generation_id) == ID_BYTES, f"malformed command: a log generation's id must be {ID_BYTES} bytes"
+    )
     newest = _newest_generation(context)
     if command.number != newest + 1:
         raise Refused("generation", f"the log's generation is {newest}, so the next one must be {newest + 1}")
@@ -124,7 +138,7 @@ def begin_generation(context: ApplyContext, command: BeginGeneration) -> Outcome
 
 
 def lift_hold(context: ApplyContext, command: LiftHold) -> Outcome:
-    """End the GC pause of the newest generation, so that deletions can resume. Idempotent."""
+    """Resume garbage collection, which the latest forced recovery has paused. Idempotent."""
     row = context.rows.get(GENERATION, command.number)
     if row is None or command.number != _newest_generation(context):
         raise Refused("generation", f"the log's generation is {_newest_generation(context)}, not {command.number}")

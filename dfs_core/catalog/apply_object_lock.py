@@ -1,7 +1,8 @@
 """Apply commands that the S3 gateway needs: Object Lock, and tombstones for keys that do not exist.
 
-A lock expires by log time, so a wrong or adjusted clock cannot shorten it; log time stands still while the cluster is
-off. A locked version is kept even if its key is removed and its history would otherwise have expired.
+Locks expire by *log time*, a clock that advances with the log and stands still while the cluster is off. A wrong or
+adjusted wall clock therefore cannot shorten a lock. A locked version is kept even if its key is removed and its history
+would otherwise have expired.
 """
 
 from __future__ import annotations
@@ -23,8 +24,8 @@ def mark_removed(context: ApplyContext, command: MarkRemoved) -> Outcome:
     """Add a tombstone (an S3 delete marker), even if the key does not exist or is already removed."""
     require_level(context, LEVEL_OBJECT_LOCK)
     require_valid(lambda: check_key(command.key))
-    require(0 <= command.wall_ms <= INTEGER_MAX, "a timestamp must not be negative")
-    require(-1 <= command.expects <= INTEGER_MAX, "an expected version must be at least -1")
+    require(0 <= command.wall_ms <= INTEGER_MAX, "malformed command: a timestamp must not be negative")
+    require(-1 <= command.expects <= INTEGER_MAX, "malformed command: an expected version must be at least -1")
     current = current_of(context, command.key)
     number = current[0] if current is not None else 0
     if command.expects >= 0 and command.expects != number:

@@ -1,11 +1,11 @@
-"""Find versions by their content token.
+"""Find versions by their content token, a keyed hash of a file's content.
 
-Content tokens are random, so an ordinary index on them would dirty a different database page for each new version. With
-a million versions, that would be most of the work of storing a small file. The newest versions are therefore scanned in
-log order, and added to the table `content` only in large batches, sorted by token.
+Content tokens look random, so an ordinary index on them would dirty a different database page for each new version.
+With a million versions, that would be most of the work of storing a small file. New versions are therefore added to the
+table `content` only in large batches, sorted by token. A lookup scans the versions that have not been added yet.
 
-The table is not part of the catalog's logical content. Older releases do not maintain it: rows may be missing after
-`content_upto`, and rows of deleted versions may remain, so each match is checked against its version.
+The table is not part of the catalog's logical content, and older releases do not maintain it. It may thus lack versions
+newer than `content_upto`, and may still list deleted versions, so each match is checked against its version.
 """
 
 from __future__ import annotations

@@ -6,9 +6,9 @@ and the chunk needs the largest number among all its references, including those
 two folders thus keeps the larger number until the last reference from that folder is gone. `chunk_copies` counts the
 references that have an override; `page_copies` records under which number each manifest page was counted.
 
-`SetCopies` itself changes no chunks, since a folder may have millions. It adds the folder to the table `recount`, and
-each `Recount` entry then recounts some pages until all are done. Each page gets the number that its key has at that
-entry, so uploads, moves and further changes in the meantime do no harm.
+`SetCopies` itself changes no chunks, since a folder may have millions. It adds the folder to the table `recount`. Each
+`Recount` entry then updates a few manifest pages (the parts of a version's chunk list), until all are done. A page gets
+the number that applies to its key at that moment, so uploads, moves and further changes in the meantime do no harm.
 """
 
 from __future__ import annotations
@@ -55,20 +55,23 @@ def set_copies(context: ApplyContext, command: SetCopies) -> Outcome:
 
 
 def schedule_recount(context: ApplyContext, path: str) -> None:
-    """Schedule a recount, from the beginning, of all manifest pages of the key `path` and the keys below it."""
+    """Schedule a pass that updates the target number of copies for all chunks of the key or folder `path`.
+
+    If such a pass is already under way, it starts over.
+    """
     _write(context.rows, RECOUNT, context.rows.get(RECOUNT, path), (path, path, 0, 0))
 
 
 def recount(context: ApplyContext, command: Recount) -> Outcome:
-    """Recount the next manifest pages under their keys' current number of copies.
+    """Update the target number of copies for the next batch of chunks, after `SetCopies` changed it for their folder.
 
-    Raises Refused("counted") if no recount is pending.
+    Raises Refused("counted") if no such update is pending.
     """
     require_level(context, LEVEL_FOLDER_COPIES)
     rows = context.rows
     before: Row | None = rows.execute("SELECT * FROM recount ORDER BY path LIMIT 1").fetchone()
     if before is None:
-        raise Refused("counted", "the references of all chunks are counted")
+        raise Refused("counted", "nothing to recount: the target number of copies of every chunk is up to date")
     path, key, number, page = before
     left = PAGE_CHUNKS_MAX  # one page of a large file, or as many small files
     while left > 0:
@@ -109,7 +112,7 @@ def effective_copies(context: ApplyContext, key: str) -> int:
 
 
 def count_page(context: ApplyContext, version_id: bytes, number: int, addresses: Sequence[bytes], copies: int) -> None:
-    """Move the chunk references of manifest page `number` to the target `copies`; 0 means the cluster setting."""
+    """Record that the chunks in page `number` of a version's manifest need `copies` copies (0: the cluster setting)."""
     rows = context.rows
     before = rows.get(PAGE_COPIES, version_id, number) if rows.counter(PAGE_COPIES.name) else None
     known = before[2] if before else 0
@@ -126,9 +129,10 @@ def count_page(context: ApplyContext, version_id: bytes, number: int, addresses:
 
 
 def had_smaller_quorum(context: ApplyContext, pages: Sequence[ManifestPage], copies: int) -> bool:
-    """Return whether an earlier upload of a chunk in `pages` may have had a smaller write quorum than `copies` needs.
+    """Return whether another upload may have stored a chunk in `pages` with fewer copies than this upload requires.
 
-    The write quorum for N copies is ⌊N/2⌋ + 1.
+    `copies` is this upload's target number of copies. An upload with a target of N requires ⌊N/2⌋ + 1 (its write
+    quorum).
     """
     rows = context.rows
     if not rows.counter(FOLDER_COPIES.name) + rows.counter(CHUNK_COPIES.name):

@@ -28,10 +28,10 @@ class FolderSum(NamedTuple):
 def sum_folders(
     connection: Connection, prefix: str, after: str, keys: int, at_ms: int = 0
 ) -> tuple[list[FolderSum], str]:
-    """Add up about `keys` keys following `after`, grouped by the folders directly below `prefix`.
+    """Return the file count and size of each folder directly below `prefix`, and the key to continue after.
 
-    Returns the totals and the last key read, which is empty if no key follows. Files directly in `prefix` are counted
-    under the name `prefix`.
+    One call reads about `keys` keys, starting after the key `after`. The returned key is empty at the end. Files
+    directly in `prefix` are counted under the name `prefix`.
     """
     found: dict[str, FolderSum] = {}
     while keys > 0:
@@ -63,9 +63,10 @@ def count_hidden(connection: Connection) -> tuple[int, int]:
 def changes(
     connection: Connection, prefix: str, after: str, from_ms: int, to_ms: int = 0
 ) -> Generator[tuple[Row | None, Row | None], None, None]:
-    """Yield the newest row at `from_ms` and at `to_ms` for each key that was stored or removed between the two.
+    """Yield the (old, new) version rows of each key that was stored or removed between `from_ms` and `to_ms`.
 
-    Only keys that start with `prefix` and follow `after` are considered. A `to_ms` of 0 means now.
+    Each row is the key's newest at that time, or None. Only keys that start with `prefix` and follow `after` are
+    considered. A `to_ms` of 0 means now.
     """
     where, values = key_range(prefix, after)
     until = f" AND stored_ms <= {to_ms:d}" if to_ms else ""

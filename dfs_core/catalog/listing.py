@@ -86,7 +86,7 @@ def prefix_upper_bound(prefix: str) -> str | None:
 
 
 def stale_multipart_parts(connection: Connection, latest_ms: int, limit: int) -> list[str]:
-    """Return up to `limit` part keys of multipart uploads that have had no new part since log time `latest_ms`."""
+    """Return up to `limit` part keys of multipart uploads that got no new part after `latest_ms` (in log time)."""
     found: list[str] = []
     uploads = list(rows_with_delimiter(connection, select_versions(), UPLOADS, "", "/"))
     for upload in uploads:

@@ -5,7 +5,7 @@
     hard_state     one row: the highest term seen, and the vote in that term
     seal           the hash of each entry
     cut            one row: the first index kept, the term of the entry before it, and the configuration there
-    lost           only after damage: the term from which the log is complete again, and the possible voters before
+    lost           only after damage: the term from which the log is complete again, and who may have voted earlier
 
 Raft requires entries and votes to be durable, so every `save` is one fsynced transaction (WAL, `synchronous=FULL`).
 Callers batch entries into one `save`; after a crash either all or none of them are present.
@@ -191,7 +191,7 @@ class LogStore:
     def begin_after_loss(
         self, place: SnapshotPlace, term: int, voters: Collection[bytes], entries: Sequence[LogEntry] = ()
     ) -> None:
-        """Start a replacement for a lost log, following the catalog's last applied entry (`place`).
+        """Start a new log to replace a lost one. It begins after `place`, the last entry that the catalog has applied.
 
         `term` must be a term in which this node has acknowledged nothing. `voters` are all nodes that may have been
         voters when the old log was lost. `entries` are any salvaged entries that follow `place`.
@@ -207,10 +207,11 @@ class LogStore:
             self._write_end_markers(self.reached)
 
     def mark_possibly_incomplete(self, voters: Collection[bytes], term: int) -> None:
-        """Record that this log may be missing votes and entries, and skip ahead to a term in which it cannot have any.
+        """Record that this log may have lost votes and entries, and skip ahead to a much later term.
 
-        `term` is a term that this node is known to have reached. `voters` are all nodes that may have the missing
-        entries; it is empty if the loss is only suspected.
+        The jump keeps the node from voting twice in a term whose vote it has forgotten. `term` is a term that this node
+        is known to have reached. `voters` are all nodes that may have the missing entries; it is empty if the loss is
+        only suspected.
         """
         with self._writing, translate_errors(self._path):
             term = max(term, self.term) + TERMS_SKIPPED
@@ -226,7 +227,8 @@ class LogStore:
         self._writer.execute("INSERT OR REPLACE INTO lost VALUES (1, ?, ?)", (term, b"".join(sorted(voters))))
 
     def begin_start(self, number: int, also: Path) -> None:
-        """Record in the end marker that incarnation `number` of the node uses this log.
+        """Record the node's start counter, `number`, in the end marker (the file that notes how far the log has
+        reached).
 
         `also` is the path of a second end marker, which is kept up to date from now on.
         """
@@ -312,7 +314,10 @@ class LogStore:
 
     def _check(self, entries: Sequence[LogEntry]) -> None:
         if entries and not self.first_index <= entries[0].index <= self._last_index + 1:
-            raise ValueError(f"entry {entries[0].index} does not fit a log of {self.first_index} to {self._last_index}")
+            raise ValueError(
+                f"internal error: cannot write entry {entries[0].index} to a log that holds the entries"
+                f" {self.first_index} to {self._last_index}"
+            )
         if any(later.index != earlier.index + 1 for earlier, later in pairwise(entries)):
             raise ValueError("entries are not contiguous")
 
@@ -363,15 +368,17 @@ class LogStore:
         return start
 
     def cut(self, index: int) -> None:
-        """Compact the log: delete all entries up to and including `index`, but keep their newest configuration.
+        """Compact the log by deleting all entries up to and including `index`. Idempotent.
 
-        Idempotent. Raises ValueError if `index` is beyond the end of the log.
+        The Raft configuration in force at `index` is kept. Raises ValueError if `index` is beyond the end of the log.
         """
         with self._writing, translate_errors(self._path):
             if index < self.first_index:
                 return
             if index > self._last_index:
-                raise ValueError(f"the log ends at {self._last_index}, so it cannot be compacted up to {index}")
+                raise ValueError(
+                    f"internal error: the log ends at {self._last_index}, so it cannot be compacted up to {index}"
+                )
             with transaction(self._writer):
                 (term,) = self._writer.execute('SELECT term FROM entry WHERE "index" = ?', (index,)).fetchone()
                 change = self._writer.execute(
@@ -444,8 +451,9 @@ class LogStore:
         return entries
 
     def check(self) -> None:
-        """Verify all pages and entries. Raises FileDamaged if one is damaged, and StoreError if the file is
-        unusable.
+        """Verify all database pages and log entries.
+
+        Raises FileDamaged if one is damaged, and StoreError if the file is unusable.
         """
         with closing(open_readonly(self._path, marker=MARKER, schema_version=SCHEMA_VERSION)) as connection:
             check_pages(connection, self._path)
@@ -481,7 +489,11 @@ def hash_of(entry: LogEntry) -> bytes:
 
 
 def _lost(connection: Connection) -> tuple[int, frozenset[bytes]]:
-    """Return `HardState.whole_from` and `LogStart.voters_before`, which are 0 and empty if nothing was ever lost."""
+    """Return what is recorded about lost entries, or 0 and an empty set if none were ever lost.
+
+    The values are the term from which the log is complete again (`HardState.whole_from`), and the nodes that may have
+    been voters before that term (`LogStart.voters_before`).
+    """
     if connection.execute("SELECT 1 FROM sqlite_schema WHERE name = 'lost'").fetchone() is None:
         return 0, frozenset()
     whole_from, voters = connection.execute("SELECT whole_from, voters FROM lost").fetchone()

@@ -1,9 +1,12 @@
 """The end marker: a small file next to the log that records how far the log has reached.
 
 SQLite cannot detect that the end of its write-ahead log is missing, or that the file was restored from an older backup.
-The log would then lack entries and votes that this node has acknowledged. The marker is written after each change to
-the log, but not fsynced: it is still useful if a power cut leaves it behind the log. Only before the log is truncated
-must it be fsynced, because a stale marker would then look like lost entries.
+The log would then lack entries and votes that this node has acknowledged. A marker that is ahead of the log reveals
+such a loss.
+
+The marker is written after each change to the log, but not fsynced, since a marker that lags behind does no harm. It
+is fsynced only before the log is truncated. Otherwise a power cut could leave the old marker ahead of the shortened
+log, which would look like lost entries.
 
     entry 8 | term 8 | voted 1 | check 8 | start 8 | check 8
 
@@ -36,7 +39,7 @@ _BYTES = _POSITION_BYTES + _START.size + _CHECK_BYTES
 class LogPosition(NamedTuple):
     """The end of a log: its newest entry, its newest term, and whether the node voted in that term.
 
-    `start` is the node's last incarnation.
+    `start` is the value of the node's start counter (its incarnation) when it last used the log.
     """
 
     entry: int
@@ -63,7 +66,7 @@ class LogEndMarker:
         try:
             return _decode(os.pread(self._file, _BYTES, 0))
         except OSError as error:  # a bad sector: the next write replaces it
-            _log.warning("%s cannot be read (%s) and counts as damaged", self._path, error.strerror)
+            _log.warning("cannot read the log's end marker %s (%s); ignoring it", self._path, error.strerror)
             return None
 
     def write(self, position: LogPosition) -> None:

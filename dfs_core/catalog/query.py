@@ -74,7 +74,7 @@ class CatalogReader:
         """Borrow a connection from the pool and yield it in a read transaction."""
         with self._lock:
             if self._closed:
-                raise StoreError(f"the reader of {self._path} is closed")
+                raise StoreError(f"cannot query {self._path}: the catalog was already closed")
             connection = self._idle.pop() if self._idle else None
         if connection is None:
             connection = self._open()
@@ -209,7 +209,7 @@ class CatalogReader:
     # -- recovery
 
     def secret_epochs(self) -> list[SecretEpochRecord]:
-        """Return all secret epochs, oldest first. The last one is current."""
+        """Return the records of all cluster secrets (one per epoch), oldest first. The last one is current."""
         with self._borrowed() as connection:
             rows = connection.execute("SELECT * FROM secret_epoch ORDER BY number").fetchall()
         return [
@@ -217,7 +217,7 @@ class CatalogReader:
         ]
 
     def generation(self, at: int = _NUMBER_MAX) -> GenerationRecord:
-        """Return the generation of the log that was current at log index `at`."""
+        """Return the log's generation at log index `at`. Each forced recovery starts a new generation."""
         query = "SELECT number, generation_id, lifted = 0 FROM generation WHERE log_index <= ? ORDER BY number DESC"
         with self._borrowed() as connection:
             row = connection.execute(query, (at,)).fetchone()
@@ -253,7 +253,7 @@ class CatalogReader:
     # -- keys and versions
 
     def current(self, key: str) -> Version | None:
-        """Return the current version of a key, including its head, or None if the key does not exist."""
+        """Return the current version of a key with its head (encrypted metadata), or None if the key does not exist."""
         return self._version(f"{_WITH_HEAD} JOIN current USING (key, number) WHERE key = ?", key)
 
     def currents(self, keys: Sequence[str]) -> list[Version | None]:
@@ -327,8 +327,9 @@ class CatalogReader:
             return [key for (key,) in rows]
 
     def names_with_history(self, prefix: str, after: str, limit: int) -> Sequence[str]:
-        """Return up to `limit` keys that start with `prefix` and follow `after`, including removed ones with
-        history.
+        """Return up to `limit` keys that start with `prefix` and follow `after`.
+
+        Removed keys are included as long as they have a history.
         """
         where, values = key_range(prefix, after)
         query = f"SELECT DISTINCT key FROM version WHERE {where} ORDER BY key LIMIT ?"
@@ -495,15 +496,17 @@ class CatalogReader:
             return counts | by_address(connection, "SELECT address, count FROM reference", counts)
 
     def chunk_copies(self, first: bytes, last: bytes) -> dict[bytes, int]:
-        """Return the target number of copies of the chunks from address `first` to `last` that have a folder override.
+        """Return the target number of copies, by address, for the chunks from address `first` to `last`.
 
-        Chunks that are not in the result use the cluster setting.
+        The result has only chunks in folders with their own number of copies. All others use the cluster setting.
         """
         with self._borrowed() as connection:
             return self._chunk_copies(connection, "BETWEEN ? AND ?", (first, last))
 
     def copies_of(self, addresses: Iterable[bytes]) -> dict[bytes, int]:
-        """Return the target number of copies of those of these chunks that have a folder override."""
+        """Return the target number of copies, by address, for these chunks. Omits chunks that use the cluster
+        setting.
+        """
         found: dict[bytes, int] = {}
         with self._borrowed() as connection:
             for among, batch in batched_in_clauses(addresses):
@@ -544,7 +547,7 @@ class CatalogReader:
             return counter(connection, "recount") > 0
 
     def known_chunks(self, addresses: Iterable[bytes]) -> set[bytes]:
-        """Return those of these chunks that are referenced, or that are unreferenced but not yet condemned."""
+        """Return those of these chunks that are referenced, or are unreferenced but not yet marked for deletion."""
         with self._borrowed() as connection:
             return set(by_address(connection, "SELECT address, count FROM reference", addresses))
 
@@ -575,14 +578,17 @@ class CatalogReader:
             return [Upload(*row) for row in connection.execute("SELECT * FROM upload ORDER BY version_id")]
 
     def stale_multipart_parts(self, latest_ms: int, limit: int) -> list[str]:
-        """Return up to `limit` part keys of multipart uploads that have had no new part since log time `latest_ms`."""
+        """Return up to `limit` part keys of multipart uploads that got no new part after `latest_ms` (in log time)."""
         with self._borrowed() as connection:
             return stale_multipart_parts(connection, latest_ms, limit)
 
     # -- garbage collection
 
     def unreferenced(self, limit: int) -> list[tuple[bytes, int, int]]:
-        """Return up to `limit` unreferenced chunks, oldest first, as (address, size, unreferenced since log time)."""
+        """Return up to `limit` unreferenced chunks, oldest first.
+
+        Each is (address, size, the log time at which it lost its last reference).
+        """
         query = (
             "SELECT address, bytes, unreferenced_ms FROM reference WHERE count = 0 AND unreferenced_ms >= 0"
             " ORDER BY unreferenced_ms, address LIMIT ?"
@@ -591,9 +597,9 @@ class CatalogReader:
             return connection.execute(query, (limit,)).fetchall()
 
     def next_deletion_record(self, after: int) -> DeletionRecord:
-        """Return the chunks condemned by the first log entry after index `after` that still has deletion records.
+        """Return the next batch of chunks to delete: those that one log entry after index `after` marked for deletion.
 
-        If there is no such entry, the result has no addresses.
+        The earliest entry that still has deletion records is chosen. If there is none, the result has no addresses.
         """
         with self._borrowed() as connection:
             (index,) = connection.execute(
@@ -605,14 +611,17 @@ class CatalogReader:
             return DeletionRecord(index, tuple(address for (address,) in rows))
 
     def condemned(self, addresses: Iterable[bytes]) -> dict[bytes, int]:
-        """Return those of these chunks that are condemned, each with the log index of its deletion record."""
+        """Return those of these chunks that are marked for deletion, each with the index of the log entry that did
+        so.
+        """
         with self._borrowed() as connection:
             return by_address(connection, "SELECT address, log_index FROM condemned", addresses)
 
     def next_horizon(self, up_to: int) -> int:
-        """Return a horizon for `Forget`, at most `up_to`, that drops a bounded number of deletion records.
+        """Return the log index up to which the next `Forget` command should drop deletion records, or 0 if there are
+        none.
 
-        Returns 0 if there are none to drop.
+        The index is at most `up_to`, and low enough that the command drops a bounded number of records.
         """
         with self._borrowed() as connection:
             rows = connection.execute(
@@ -622,9 +631,9 @@ class CatalogReader:
         return int(rows[-1][0]) if rows else 0
 
     def collectable(self, latest_ms: int) -> tuple[int, int]:
-        """Return the number and size of chunks that have been unreferenced since log time `latest_ms` or earlier.
+        """Return the number and total size of the chunks that became unreferenced at or before `latest_ms`.
 
-        Scans all of those chunks.
+        `latest_ms` is in log time, the clock that advances with the log. Scans all of those chunks.
         """
         query = "SELECT count(*), coalesce(sum(bytes), 0) FROM reference WHERE count = 0 AND unreferenced_ms <= ?"
         with self._borrowed() as connection:
@@ -632,8 +641,9 @@ class CatalogReader:
         return chunks, size_bytes
 
     def pending(self, carried_out: int) -> PendingDeletions:
-        """Return the totals of chunks awaiting deletion, assuming that deletions up to log index `carried_out` are
-        done.
+        """Return the totals of the chunks that await deletion.
+
+        Chunks that were marked for deletion up to log index `carried_out` count as already deleted.
         """
         with self._borrowed() as connection:
             condemned, condemned_bytes = connection.execute(
@@ -688,7 +698,10 @@ class CatalogReader:
 
 
 def _heads(connection: Connection, rows: Iterable[tuple[Any, ...]], known: Container[bytes]) -> Mapping[int, bytes]:
-    """Return the sealed heads of these version rows by version number, skipping versions whose ids are in `known`."""
+    """Return the encrypted manifest heads of these version rows by version number.
+
+    Versions whose ids are in `known` are skipped.
+    """
     found: dict[int, bytes] = {}
     for among, batch in batched_in_clauses(row[_NUMBER] for row in rows if row[_ID] not in known):
         found.update(connection.execute(f"SELECT number, sealed FROM head WHERE number {among}", batch))
@@ -767,8 +780,8 @@ class ClusterInfo:
 def _lost_versions(counters: Mapping[str, int]) -> tuple[VersionsLost, ...]:
     """Return the ranges of version numbers that were lost in recoveries, in order.
 
-    If there are any, a last range covers all numbers far above the newest. Those can only come from another restored
-    cluster that was also lost before other nodes contacted it.
+    If there are any, one more range is appended, for all numbers far above the newest version. Such a number can only
+    come from another restore of this cluster, which was itself lost before other nodes contacted it.
     """
     found = sorted(
         VersionsLost(first, int(match[2]) - 1, first - 1 if match[1] == LOST_BEFORE else 0)
@@ -807,9 +820,10 @@ class Counts:
 
 @dataclass(frozen=True, slots=True)
 class DeletionRecord:
-    """The chunks that the log entry at `index` condemned and that are still condemned, sorted by address.
+    """The chunks that the log entry at `index` marked for deletion, sorted by address.
 
-    If `addresses` is empty, `index` is the index of the newest entry that condemned any chunks.
+    Chunks whose mark has since been dropped are left out. If `addresses` is empty, `index` is the index of the newest
+    entry that marked any chunks.
     """
 
     index: int
@@ -818,9 +832,10 @@ class DeletionRecord:
 
 @dataclass(frozen=True, slots=True)
 class SecretEpochRecord:
-    """A secret epoch, as recorded in the catalog.
+    """The catalog's record of one cluster secret. Each rotation creates a secret with the next number, its epoch.
 
-    `authority` is the certificate of its recovery authority. `confirmed` is set once its recovery sheet was printed.
+    `authority` is the certificate with which the owner of the secret's recovery sheet (its paper backup) authenticates.
+    `confirmed` is set once that sheet was printed.
     """
 
     number: int
@@ -847,7 +862,11 @@ class KeptSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class PendingDeletions:
-    """Totals of the chunks awaiting deletion: those in their grace period, and condemned ones that may still exist."""
+    """Totals of the chunks that await deletion.
+
+    `unreferenced` chunks are still in their grace period. `condemned` ones are marked for deletion, but copies may
+    still exist.
+    """
 
     unreferenced: int
     unreferenced_bytes: int  # one copy of each

@@ -1,4 +1,6 @@
-"""The catalog's tables, and the classes that write their rows and maintain the digest while entries are applied.
+"""The catalog's tables, and the classes that write their rows while log entries are applied.
+
+These classes also maintain the *digest*, a hash of all rows that nodes compare to verify that their catalogs agree.
 
 All logical tables are STRICT (values have the column's type) and WITHOUT ROWID (there is no hidden row number, and text
 and blobs sort by their bytes), and no column is NULL. Two catalogs with the same content are therefore equal row by
@@ -369,7 +371,8 @@ _Row = tuple[int, int, int]  # count, bytes, unreferenced_ms
 class References:
     """The reference counts of chunks, updated within the caller's transaction. Call `flush` before the commit.
 
-    A chunk that loses its last reference keeps its row, with a count of zero and the log time, until it is condemned.
+    A chunk that loses its last reference keeps its row until garbage collection marks it for deletion. The row then has
+    a count of zero, and records when the last reference was lost.
     """
 
     def __init__(self, rows: Rows) -> None:
@@ -411,9 +414,9 @@ class References:
         return unreferenced
 
     def remove_unreferenced(self, addresses: Sequence[bytes]) -> dict[bytes, int | None]:
-        """Delete the rows of those of these chunks that are unreferenced, and return their sizes by address.
+        """Delete the rows of these chunks, skipping chunks that are still referenced.
 
-        The size is None for a chunk that had no row.
+        Returns the size of each unreferenced chunk by address. The size is None for a chunk that had no row.
         """
         self._load(addresses)
         now = self._now
@@ -531,4 +534,4 @@ def check_rows(connection: Connection, name: str) -> None:
         raise StoreError(f"{name} is damaged: {result}")
     (digest,) = connection.execute("SELECT digest FROM applied").fetchone()
     if recompute(connection) != digest:
-        raise StoreError(f"{name} does not match its digest")
+        raise StoreError(f"{name} is damaged: its content does not match its digest")

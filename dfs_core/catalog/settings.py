@@ -102,14 +102,17 @@ def user_refusal(name: str, value: int) -> str:
 
 
 def user_minimums(setting: Setting) -> tuple[int, ...]:
-    """Return the lowest value that users may choose for a setting, preceded by 0 if that is also allowed."""
+    """Return the lowest values that users may choose for a setting.
+
+    The result is (minimum,), or (0, minimum) if 0 is allowed although the values between the two are not.
+    """
     if setting.least == 0 and setting.sensible:
         return 0, setting.sensible
     return (max(setting.least, setting.sensible),)
 
 
 def format_setting(name: str, value: int) -> str:
-    """Format a setting's value, adding it in a larger unit in parentheses if it is an exact multiple of one."""
+    """Format a setting's value, such as "4,194,304 (4 MiB)". The larger unit is added only for an exact multiple."""
     units: tuple[tuple[int, str], ...] = ()
     if name.endswith("_ms"):
         units = ((_DAY_MS, "d"), (_MINUTE_MS, "min"), (1000, "s"))

@@ -1,7 +1,8 @@
 """Catalog snapshots: the whole catalog at one log index, in a single file that can be sent to another node.
 
 A snapshot is a SQLite file with the catalog's schema. It contains all tables, the log position (index, term) and the
-digest. It does not contain a node's local state: its identity, queues, GC fence and log.
+digest (a hash of all rows). It does not contain a node's local state: its identity, queues, log, and progress in
+garbage collection.
 
 Writing a snapshot blocks neither the applier nor readers. Installing one copies its pages into the open catalog in one
 transaction, so a crash leaves no intermediate state. A snapshot that does not match its digest is rejected before
@@ -129,7 +130,10 @@ def first_free_index(seen: int) -> int:
 
 
 def first_free_version(newest: int, begins: BeginGeneration) -> int:
-    """Return the first version number of a new generation, above `newest` and all numbers of earlier generations."""
+    """Return the first version number to use after a recovery.
+
+    It is above `newest`, and above all numbers that were used after earlier recoveries, so that none is used twice.
+    """
     jumps = max(begins.number, newest // VERSIONS_GAP + 1)
     return jumps * VERSIONS_GAP + int.from_bytes(begins.generation_id) % (VERSIONS_GAP - GAP)
 
@@ -139,9 +143,9 @@ def move_catalog(
 ) -> None:
     """Prepare a restored catalog, which must not be in use, for a new log that starts after `index`.
 
-    `begins` is the command that starts the new generation. `founder` becomes the only voter, so that a snapshot of this
-    catalog never lists the lost nodes as voters. `is_chosen` means that the owner deliberately discarded later
-    snapshots. Raises StoreError if the catalog cannot be written.
+    `begins` is the command that records the recovery. `founder` becomes the only voter, so that a snapshot of this
+    catalog never lists the lost nodes as voters. `is_chosen` means that the cluster's owner deliberately restored an
+    older snapshot than the newest. Raises StoreError if the catalog cannot be written.
     """
     with (
         closing(

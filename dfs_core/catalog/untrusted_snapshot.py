@@ -2,7 +2,7 @@
 
 A SQLite file can contain triggers, views and expressions that run when it is queried, and page links that form cycles.
 `check_untrusted` therefore accepts only the exact table and index definitions that dfs creates, and a valid page
-structure. The rows may still be false, but then they merely name other files.
+structure. An attacker may still have falsified the rows, but that only changes which files the catalog lists.
 """
 
 from __future__ import annotations
@@ -73,7 +73,9 @@ def _check_statements(path: Path) -> None:
     with translate_errors(path), closing(page_checksums.connect(path, mode="ro", checked=False)) as connection:
         for (statement,) in connection.execute("SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL"):
             if statement not in _known_statements():
-                raise IntegrityError(f"it contains something that dfs never creates: {str(statement)[:80]!r}")
+                raise IntegrityError(
+                    f"its SQL schema contains something that dfs never creates: {str(statement)[:80]!r}"
+                )
 
 
 @cache
@@ -115,9 +117,9 @@ def difference(before: Path, after: Path) -> Difference:
 
 
 def has_given_up(path: Path, other: Path) -> bool:
-    """Return whether the catalog at `path` descends from a restore that deliberately discarded the state in `other`.
+    """Return whether the catalog `other` has changes that were deliberately discarded from the catalog at `path`.
 
-    Does blocking I/O.
+    That happens when the cluster's owner restores an older snapshot on purpose. Does blocking I/O.
     """
     with _opened(other) as connection:
         (newest,) = connection.execute("SELECT coalesce(max(value), 0) FROM counter WHERE name = 'version'").fetchone()

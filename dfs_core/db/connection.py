@@ -359,7 +359,7 @@ def _check_header(connection: Connection, path: Path, marker: int, schema_versio
     if found_marker != marker:
         raise StoreError(
             f"{path} is not the expected kind of database (marker {found_marker:08x}, expected {marker:08x}):"
-            " move it away, it is in the wrong place"
+            " it does not belong there, so move it away"
         )
     newest = max(schema_version, newest_version)
     if found_version > newest:
@@ -368,7 +368,8 @@ def _check_header(connection: Connection, path: Path, marker: int, schema_versio
         )
     if found_version < schema_version:
         raise StoreError(
-            f"{path} has schema {found_version}, which no released dfs ever wrote; expected {schema_version}"
+            f"cannot open {path}: it has schema {found_version}, which no released dfs ever wrote; expected"
+            f" {schema_version}"
         )
 
 

@@ -79,7 +79,10 @@ class Wal:
                     commit.clear()
 
     def ends_in_commit(self) -> bool:
-        """Return whether the first invalid frame is a commit frame, as when the process died while writing it."""
+        """Return whether the first frame with a wrong checksum is the last frame of a transaction (a commit frame).
+
+        That is what a process leaves behind if it dies while writing that frame.
+        """
         at = self._end
         before = os.pread(self._file, 8, at - self._step + 16 if at > _HEADER_BYTES else 24)
         while len(frame := os.pread(self._file, self._step, at)) == self._step:

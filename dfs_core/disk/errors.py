@@ -85,8 +85,8 @@ def read_or_empty(path: str | Path, size_max: int = SMALL_BYTES_MAX) -> bytes:
 def skip_damaged_file(path: str | Path, error: OSError, *, deleting: bool = False, others_work: bool = False) -> None:
     """Skip a file that is damaged or cannot be deleted, and log a warning once per file.
 
-    Re-raises `error` unless it affects only this file. A permission or busy error counts as such only if the caller was
-    `deleting` the file, or if `others_work` is true, meaning that other files in the directory are accessible.
+    Re-raises `error` if it may affect more than this file. A "permission denied" or "busy" error is skipped only if the
+    caller was `deleting` the file, or has found that other files are accessible (`others_work`).
     """
     if not is_damage(error) and not ((deleting or others_work) and error.errno in _REFUSED):
         raise error

@@ -87,10 +87,10 @@ def boot_id() -> str:
 
 
 def disk_id(directory: Path) -> str:
-    """Return an id that is equal for all directories that share their free space, even across machines.
+    """Return an id for the disk that holds `directory`. Directories that share their free space get the same id.
 
-    The file system's UUID would not do, since machines cloned from one image have the same UUID. Does blocking I/O.
-    Raises OSError if the directory cannot be examined.
+    Ids from different machines can be compared. The file system's UUID would not do, since machines cloned from one
+    image have the same UUID. Does blocking I/O. Raises OSError if the directory cannot be examined.
     """
     _, kind, source, *_ = next(iter(mounts_of(directory)), Mount(directory, ""))
     machine = boot_id() or os.uname().nodename

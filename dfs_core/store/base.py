@@ -1,7 +1,7 @@
 """The chunk store interface, which every backend implements.
 
-A chunk store maps addresses to encrypted chunks. Chunks are immutable and their address is their hash, so there are no
-updates, locks or transactions: a chunk exists completely or not at all.
+A chunk store holds encrypted chunks and finds them by address, which is the hash of a chunk's bytes. Chunks are
+immutable, so there are no updates, locks or transactions: a chunk exists completely or not at all.
 
 Backends verify a chunk in the thread that reads or writes it, since hashing 1 MiB takes only about 0.15 ms. `put`
 rejects data that does not match its address, and `get` returns correct data or raises. Pass `verify=False` only for
@@ -143,7 +143,7 @@ class ChunkStore(Protocol):
         ...
 
     async def which_here(self, addresses: Sequence[Address]) -> list[bool]:
-        """Return for each of `addresses` whether there is a copy, counting chunks under a deletion hold as present."""
+        """Return for each of `addresses` whether there is a copy, even a deleted one that a vault still retains."""
         return await self.which(addresses)
 
     async def which_packed(self, addresses: Sequence[Address]) -> list[bool]:
@@ -153,15 +153,15 @@ class ChunkStore(Protocol):
     async def list_packed(self, after: bytes, limit: int) -> list[tuple[bytes, Address, int]]:
         """Return (position, address, size in bytes) for up to `limit` chunks stored in packs, in their order on disk.
 
-        Reading all chunks in this order is faster than reading them in address order. `after` is the last position of
-        the previous page, or empty for the first page. Positions are evenly distributed. Chunks that are stored or
-        moved during the listing may be missing or appear twice. A backend without packs returns nothing, as this
-        default does.
+        Reading all chunks in this order is faster than reading them in address order. A position is a cursor: pass the
+        last one as `after` to continue, or b"" to start. Positions are evenly distributed, so they can serve to
+        estimate progress. Chunks that are stored or moved during the listing may be missing or appear twice. A backend
+        without packs returns nothing, as this default does.
         """
         return []
 
     async def delete(self, address: Address) -> bool:
-        """Delete a chunk. Return False if there is no copy, or if this particular file cannot be deleted and stays.
+        """Delete a chunk. Return False if there is no copy, or if the file system refuses to delete this one file.
 
         A deleted chunk does not reappear after a power cut. Works on a full disk. Cancellation is as for `put`.
         """
@@ -234,7 +234,7 @@ def size_of(data: Buffer) -> int:
     """Return the size of `data` in bytes. Raises ValueError if it is larger than any encrypted chunk can be."""
     size_bytes = memoryview(data).nbytes
     if size_bytes > SEALED_BYTES_MAX:
-        raise ValueError(f"a sealed chunk has at most {SEALED_BYTES_MAX} bytes, got {size_bytes}")
+        raise ValueError(f"an encrypted chunk can have at most {SEALED_BYTES_MAX} bytes, got {size_bytes}")
     return size_bytes
 
 
@@ -244,7 +244,10 @@ def reserve_bytes(capacity_bytes: int) -> int:
 
 
 def free_above_reserve(disk: os.statvfs_result, capacity_bytes: int) -> int:
-    """Return the free disk space minus the reserve, or 0 if few inodes are left (tiny files use those up first)."""
+    """Return the free disk space minus the reserve.
+
+    Returns 0 if few inodes are left, since tiny files can use up the inodes before the disk is full.
+    """
     if disk.f_files and disk.f_favail < disk.f_files * RESERVE_PERCENT // 100:
         return 0
     capacity_bytes = min(capacity_bytes, disk.f_blocks * disk.f_frsize)  # the configured value may be a typo
@@ -252,9 +255,10 @@ def free_above_reserve(disk: os.statvfs_result, capacity_bytes: int) -> int:
 
 
 def intact(addresses: Sequence[Address], found: Sequence[Buffer | None], size_max: int = sys.maxsize) -> list[Buffer]:
-    """Verify the result of `get_many`.
+    """Verify the chunks that `get_many` has read (`found`) against their `addresses`.
 
-    Return the chunks that match their addresses, up to `size_max` bytes in total, and b"" in place of all others.
+    Returns one item per address: the chunk, or b"" if it is missing, is damaged, or would bring the total above
+    `size_max` bytes.
     """
     parts: list[Buffer] = []
     for address, data in zip(addresses, found, strict=True):

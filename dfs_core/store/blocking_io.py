@@ -85,10 +85,10 @@ async def finish_future(running: asyncio.Future[T]) -> T:
 class InlineRunner:
     """Runs short blocking calls, such as the lookup of a key, directly on the event loop while they stay fast.
 
-    Handing such a call to a thread costs more than the call itself, and each of its SQL statements then has to wait for
-    the event loop. But a slow disk must not delay heartbeats repeatedly, so after a slow call the following calls run
-    in threads for a cooldown period. The cooldown is proportional to the delay, because on a busy machine many calls
-    are slightly slow.
+    A thread would cost more than the call itself, and after each SQL statement it would have to wait for the event
+    loop's thread. But on a slow disk, calls on the event loop would delay heartbeats again and again. After a slow
+    call, the following calls therefore run in threads for a cooldown period. The cooldown is proportional to the delay,
+    because on a busy machine many calls are slightly slow.
     """
 
     def __init__(self) -> None:

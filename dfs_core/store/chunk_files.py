@@ -75,7 +75,7 @@ class ChunkFiles:
         disk: Disk,
         others: Callable[[], Count] = lambda: Count(0, 0),
     ) -> None:
-        """`others` returns the count of chunks stored elsewhere in the data directory (in packs), for `usage`."""
+        """`others` is a callback that counts the chunks in packs, so that `usage` can include them."""
         self._data_dir = str(data_dir)
         self._chunks = f"{data_dir}/chunks"
         self._tmp = f"{data_dir}/tmp"
@@ -151,9 +151,9 @@ class ChunkFiles:
     def reserve_space(self, size_bytes: int, *, waits: bool = True) -> Iterator[None]:
         """Reserve `size_bytes` of space while a chunk is being written. Raises StoreFull if there is not enough.
 
-        A write in progress counts twice: as bytes already on disk, and as reserved space. If that may be why space is
-        lacking and `waits` is set, wait for other writes to finish. A thread that already holds a reservation must not
-        wait.
+        While a write is in progress, its bytes count twice: as used on disk, and as reserved. The disk may therefore
+        look fuller than it is. If `waits` is set and the chunk might fit once other writes have finished, this waits
+        for them. A thread that already holds a reservation must pass `waits=False`, or it could wait for itself.
         """
         with self._condition:
             while size_bytes > (usage := self.usage()).free_bytes:
@@ -183,7 +183,7 @@ class ChunkFiles:
             check_content(address, data)
         with translate_os_errors(self._data_dir), self._changing(address):
             if address in self._blocked:
-                raise StoreError(f"{self._path(address)} is damaged and cannot be replaced")
+                raise StoreError(f"the chunk file {self._path(address)} is damaged and cannot be replaced")
             if sync and self._settle(address):
                 return True
             try:
@@ -230,7 +230,7 @@ class ChunkFiles:
         return True
 
     def _forget_unsynced(self, address: Address) -> str:
-        """Remove a chunk from those awaiting fsync, and return the path of its temporary file."""
+        """Stop tracking a chunk that is waiting for its fsync, and return the path of its temporary file."""
         with self._condition:
             return self._unsynced.pop(address)[0]
 

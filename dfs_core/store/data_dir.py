@@ -167,7 +167,7 @@ class DataDir:
     def commit(self, marker: Marker) -> None:
         """Finish `create` by writing the marker."""
         if self._marker is not None:
-            raise ValueError("the data directory already has a marker")
+            raise ValueError("internal error: the data directory already has a marker file")
         self._write_locked(self._path / MARKER_NAME, marker.encode())
         with translate_os_errors(self._path):
             (self._path / UNFINISHED_NAME).unlink(missing_ok=True)  # if a crash undoes this, `open` repeats it
@@ -224,7 +224,7 @@ class DataDir:
     def marker(self) -> Marker:
         """The marker, which identifies this directory's node and cluster. Raises ValueError before `commit`."""
         if self._marker is None:
-            raise ValueError("the data directory has no marker yet: its creation is not finished")
+            raise ValueError("internal error: the data directory is still being created, so it has no marker file yet")
         return self._marker
 
     def has_secret(self, kind: SecretKind, name: str) -> bool:
@@ -287,7 +287,7 @@ class DataDir:
 
     def _secret_path(self, kind: SecretKind, name: str) -> Path:
         if kind not in ("identity", "secrets") or not _NAME.fullmatch(name):
-            raise ValueError(f"invalid secret name: {kind!r}, {name!r}")
+            raise ValueError(f"internal error: invalid secret name: {kind!r}, {name!r}")
         return self._path / kind / name
 
     def _write_locked(self, path: Path, content: bytes) -> None:
@@ -313,9 +313,9 @@ def _write_atomically(data_dir: Path, path: Path, content: bytes, disk: Disk) ->
 
 
 def raise_format(data_dir: Path, number: int, disk: Disk) -> None:
-    """Durably raise the marker's format to `number`, so that releases that do not know it refuse the directory.
+    """Durably raise the format version in the marker file to `number`, so that older releases refuse the directory.
 
-    A higher format is left unchanged. Raises StoreError if the marker is damaged, and OSError if it cannot be written.
+    A higher version is left unchanged. Raises StoreError if the marker is damaged, and OSError if it cannot be written.
     """
     if (data_dir / MARKER_NAME).exists():  # otherwise this is not a node's data directory
         marker = _read_marker(data_dir)[0]
@@ -324,9 +324,9 @@ def raise_format(data_dir: Path, number: int, disk: Disk) -> None:
 
 
 def mark_unpacked(data_dir: Path, disk: Disk) -> None:
-    """Lower the marker's format once all packs are gone, so that older releases can use the data directory again.
+    """Lower the format version in the marker file, so that older releases accept the data directory again.
 
-    Raises StoreError if the marker is damaged, and OSError if it cannot be written.
+    Call this once all packs are gone. Raises StoreError if the marker is damaged, and OSError if it cannot be written.
     """
     marker = _read_marker(data_dir)[0]
     if marker.format == FORMAT_PACKED:
@@ -378,7 +378,7 @@ def read_private(path: Path) -> bytes:
             raise StoreError(f"{path} is missing: restore it, or replace this node with a new one") from error
         if content and stat.S_IMODE(path.stat().st_mode) & 0o077:
             raise StoreError(
-                f"{path} is accessible to other users: run 'chmod 600 {path}', and consider whether anyone has read it"
+                f"{path} is accessible to other users: run 'chmod 600 {path}', and check who may have read it"
             )
         return content
 
@@ -401,7 +401,7 @@ def _read_marker(path: Path) -> tuple[Marker, bool]:
             ) from error
         raise StoreError(
             f"{path} is not a node's data directory, or its disk is not mounted (it has no marker file)."
-            f" Mount it; for a new node run 'dfs-core init' or 'dfs-core join'{_restore_advice(path)}"
+            f" Mount the disk, or for a new node run 'dfs-core init' or 'dfs-core join'{_restore_advice(path)}"
         ) from error
     try:
         return Marker.decode(data, path / MARKER_NAME), False
@@ -612,5 +612,5 @@ def _format(data: bytes) -> int:
 
 
 def _checksum(body: bytes, number: int) -> bytes:
-    """Return the marker's checksum. From format 2 on it covers the format digit, to detect a bit flip there."""
+    """Return the checksum of a marker file. From format 2 on, it also covers the format version `number`."""
     return blake3(body if number == FORMAT_PLAIN else b"%d" % number + body).digest(_CHECK_BYTES)

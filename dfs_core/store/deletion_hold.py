@@ -42,7 +42,7 @@ _log = logging.getLogger(__name__)
 class DeletionHoldStore(ChunkStore):
     """A chunk store wrapper that delays deletions until the vault's deletion hold has expired.
 
-    The owner must keep `run` running, or held chunks are never freed.
+    Keep `run` running in a background task, or deleted chunks are never freed.
     """
 
     def __init__(
@@ -116,20 +116,24 @@ class DeletionHoldStore(ChunkStore):
         return new
 
     async def _record_if_root(self, address: Address, data: Buffer) -> None:
-        """Record the chunk's arrival if it is the root of a catalog snapshot. Recovery starts from these roots."""
+        """If the chunk is the root (index chunk) of a catalog snapshot, record its arrival, so recovery can find it."""
         if bytes(memoryview(data).cast("B")[: len(ROOT_MARKER)]) == ROOT_MARKER:
             size_bytes = memoryview(data).nbytes
             await asyncio.to_thread(self.index.add_root, address, size_bytes, self.up_s, self._clock.wall())
 
     async def record_older_roots(self, arrivals: Mapping[Address, RootArrival]) -> None:
-        """Record the earlier arrival times of snapshot roots, skipping roots that this vault does not have."""
+        """Record snapshot roots that arrived in the past, with their original arrival times.
+
+        A root is the chunk that lists the other chunks of a catalog snapshot. Roots that this vault does not store are
+        skipped.
+        """
         roots, now_s = list(arrivals), self._clock.wall()
         here = compress(roots, await self._store.which(roots))
         arrived = [(root, self.up_s - max(0.0, now_s - arrivals[root].wall_s), arrivals[root]) for root in here]
         await asyncio.to_thread(self.index.add_roots, arrived)
 
     async def import_arrival_files(self) -> None:
-        """Add snapshot roots that the index lacks from the arrival files, for example after the index was lost."""
+        """Restore missing snapshot roots to `held.sqlite` from the backup files in snapshots/ (`ArrivalFiles`)."""
         if arrivals := await asyncio.to_thread(self.index.reconcile_arrival_files):
             await self.record_older_roots(arrivals)
 
@@ -163,7 +167,7 @@ class DeletionHoldStore(ChunkStore):
 
     async def _check_stored(self, address: Address) -> None:
         if await self._is_held(address):
-            raise ChunkNotFound(str(address), "this node was ordered to delete its copy")
+            raise ChunkNotFound(str(address), "the cluster has told this vault to delete its copy")
 
     async def _is_held(self, address: Address) -> bool:
         return (await self._which_held([address]))[0]

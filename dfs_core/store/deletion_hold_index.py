@@ -1,9 +1,9 @@
-"""A vault's `held.sqlite`: the chunks under a deletion hold, and the arrival times of chunks and snapshots.
+"""A vault's `held.sqlite`: which deleted chunks it still retains (holds), and when chunks and snapshots arrived.
 
 All times are *running time*: the seconds for which this vault has run, measured by its monotonic clock and summed over
-all its starts. It is saved periodically, so a killed vault loses some, and a start never adds any. A hold can therefore
-last longer than configured, but never shorter. Wall clocks do not affect holds. The table `clock` samples the wall
-clock only so that a date given by the vault's owner can be converted to running time.
+all its starts. The running time is saved periodically, so a vault that is killed loses a little of it, but it never
+jumps ahead. A hold can therefore last longer than configured, but never shorter. Wall clocks do not affect holds. The
+table `clock` samples the wall clock only so that a date given by the vault's owner can be converted to running time.
 
 If this file is lost or damaged, no data is lost: the chunks are still in place. The cluster finds them, deletes them
 once more, and their hold starts again. The arrivals of catalog snapshots are also recorded in separate files
@@ -55,7 +55,7 @@ class HeldCount(NamedTuple):
 
 
 class SnapshotRoot(NamedTuple):
-    """The root chunk of a catalog snapshot on a vault, and when it arrived there."""
+    """A catalog snapshot on a vault: its root (the chunk that lists all its other chunks), and when that arrived."""
 
     address: Address
     size_bytes: int
@@ -85,8 +85,9 @@ class DeletionHoldIndex(SharedDatabase):
 
     @contextmanager
     def _changing(self) -> Iterator[list[HeldCount]]:
-        """Run a transaction. Counts that the caller appends to the yielded list are added to `held` after the
-        commit.
+        """Run a transaction, and update the totals in `held` once it has committed.
+
+        Yields a list, to which the caller appends the changes to those totals.
         """
         deltas: list[HeldCount] = []
         with self.reading() as connection:
@@ -125,8 +126,8 @@ class DeletionHoldIndex(SharedDatabase):
     def running_time_at(self, wall_s: float) -> float:
         """Convert a wall clock time to the vault's running time.
 
-        If the wall clock was adjusted and showed that time more than once, use the last occurrence: a chunk that
-        arrived after that certainly arrived after `wall_s`.
+        If the clock was set back, it may have shown `wall_s` more than once. The last occurrence is used, so that a
+        chunk with a later running time certainly arrived after `wall_s`.
         """
         with self.reading():
             samples = self._connection.execute("SELECT up_s, wall_s FROM clock ORDER BY up_s DESC").fetchall()
@@ -252,7 +253,10 @@ class DeletionHoldIndex(SharedDatabase):
                     self.arrival_files.add(root, arrival)
 
     def reconcile_arrival_files(self) -> dict[Address, RootArrival]:
-        """Write the arrival files that are missing, and return the roots that have a file but are not in this index."""
+        """Bring the backup files in snapshots/ up to date with this index, by writing those that are missing.
+
+        Returns the snapshot roots that are recorded only in those files, for the caller to add to the index.
+        """
         on_disk = self.arrival_files.read()
         with self.reading():
             rows = self._connection.execute("SELECT address, size, wall_s FROM root").fetchall()
@@ -276,7 +280,7 @@ def open_hold_index(path: Path) -> DeletionHoldIndex:
     try:
         return DeletionHoldIndex(path)
     except FileDamaged as error:
-        _log.error("the deletion hold index is damaged, so held chunks count as stored again: %s", error)
+        _log.error("the vault's list of deleted but held chunks is damaged, so they count as stored again: %s", error)
         with translate_os_errors(path):
             for name in (path.name, f"{path.name}-wal", f"{path.name}-shm"):
                 with suppress(FileNotFoundError):

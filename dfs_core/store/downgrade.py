@@ -22,7 +22,7 @@ def downgrade(path: Path) -> int:
     with DataDir.open(path) as data_dir:
         if data_dir.marker.format == FORMAT_DELETION_HOLD:
             raise InvalidInput(
-                f"{path} belongs to a vault with a deletion hold: an older release would delete the held chunks"
+                f"cannot downgrade {path}, a vault with a deletion hold: an older release would delete the held chunks"
                 " immediately. Join a new vault that runs that release instead"
             )
         chunks = BlockingChunkStore(

@@ -71,9 +71,7 @@ class Disk:
         os.unlink(path)
 
     def fsync_tree(self, directory: str) -> None:
-        """Flush all files and directory entries below `directory` to disk, including those written by other
-        processes.
-        """
+        """Flush all files and directory entries below `directory` to disk, whichever process wrote them."""
         fsync_tree(directory)
 
     def write_new(self, path: str, data: Buffer, *, sync: bool = True) -> None:
@@ -121,11 +119,10 @@ class Disk:
             self.fsync_directory(os.path.dirname(path))
 
     def skip_damaged_file(self, path: str, error: OSError, *, temporary: str, deleting: bool = False) -> None:
-        """Log and skip a damaged file, but raise `error` if the whole disk is offline, or was a moment ago.
+        """Log and skip a damaged file, but raise `error` if its cause is that the whole disk is, or just was, offline.
 
-        An offline disk returns the same errors as a damaged file, but for all files. To tell them apart, a probe file
-        is written to `temporary`, a directory for temporary files on that disk. Reading other files would prove
-        nothing, since much of a disk is cached.
+        An offline disk returns the same errors as a damaged file. To tell the two cases apart, this writes a probe file
+        to `temporary`, a directory on the same disk. Reading other files would prove nothing, since they may be cached.
         """
         if probed := may_affect_whole_disk(error):
             probe = f"{temporary}/{secrets.token_hex(32)}.0"

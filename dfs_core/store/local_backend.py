@@ -310,7 +310,10 @@ class BlockingChunkStore:
     def _prepare_request(
         self, request: _PutRequest, chunks: dict[Address, Buffer], reservations: contextlib.ExitStack
     ) -> list[bool]:
-        """Verify one call's chunks, reserve space for the new ones and add them to `chunks`. Return which are new."""
+        """Verify the chunks of one put request, reserve space for the new ones, and add those to the batch `chunks`.
+
+        Returns for each chunk of the request whether it is new.
+        """
         if request.verify:
             for address, data in request.chunks:
                 check_content(address, data)

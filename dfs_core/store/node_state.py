@@ -1,14 +1,15 @@
-"""A node's local state in state.sqlite: small documents, incarnation, invitations, peer addresses, resync queue.
+"""A node's local state in state.sqlite: small documents, start counter, invitations, peer addresses, resync queue.
 
-**Invitations** expire by the inviting node's running time, not by the wall clock, since setting a clock back would make
-an expired invitation valid again. While invitations are open, the node records the elapsed time (`add_running_time`),
-at first every `UPTIME_SAVE_PERIOD_S` and later less often. Each start adds one such period, so that invitations expire
-even on a node that is killed repeatedly. While the node is down, its invitations cannot be used. Each restart may
-shorten an invitation by one period; a kill may extend it by an eighth of the running time.
+**Invitations** (one-time tokens for joining) expire by the inviting node's running time, not by the wall clock, since
+setting a clock back would make an expired invitation valid again. While invitations are open, the node records the
+elapsed time (`add_running_time`), at first every `UPTIME_SAVE_PERIOD_S` and later less often. Each start adds one such
+period, so that invitations expire even on a node that is killed repeatedly. While the node is down, its invitations
+cannot be used. Each restart may shorten an invitation by one period; a kill may extend it by an eighth of the running
+time.
 
-**Damage.** The incarnation (start number), open invitations, and the documents that no other node could supply are also
-written to a small backup file, `state.copy`. A newly created state.sqlite is filled from it, and so is one that was
-restored from an older backup. `replication.log.start_counter` detects the case that both files were rolled back.
+**Damage.** The start counter (the node's *incarnation*), open invitations, and the documents that no other node could
+supply are also written to a small backup file, `state.copy`. If state.sqlite is lost or rolled back, they are restored
+from that file. `replication.log.start_counter` detects the case that both files were rolled back.
 """
 
 from __future__ import annotations
@@ -64,7 +65,10 @@ _STARTED = "started"  # the document that holds the last incarnation of a releas
 
 
 def was_used_by_older_release(path: Path) -> bool:
-    """Return whether a release without page checksums has used this file since the last start of one with them."""
+    """Return whether the node was last started by an older release, which does not maintain page checksums.
+
+    `path` is the node's state.sqlite. The result stays True until a start has brought all checksums up to date.
+    """
     query = "SELECT boot > ifnull((SELECT CAST(value AS INTEGER) FROM kept WHERE name = ?), 0) FROM life"
     with translate_errors(path), closing(page_checksums.connect(path, mode="ro", checked=False)) as connection:
         return bool(connection.execute(query, (_STARTED,)).get)
@@ -144,7 +148,7 @@ class NodeState:
         return backup
 
     def _back_up_invitations(self) -> None:
-        """Write the open invitations, and the running time by which they expire, to `state.copy`."""
+        """Write the open invitations to `state.copy`, with the node's running time, against which they expire."""
         with self._backup_lock:
             with self.file.reading() as connection:
                 (self._backup.up_s,) = connection.execute("SELECT up_s FROM life").fetchone()
@@ -166,12 +170,15 @@ class NodeState:
     # -- incarnation and running time
 
     def next_boot(self, after: int = 0, *, may_be_older: bool = False) -> int:
-        """Increment and return the incarnation (start number): 1, 2, … No number is reused, even after a power cut.
+        """Increment and return the node's start counter (incarnation). No number is reused, even after a power cut.
 
-        `after` is the highest incarnation recorded in the node's other files. If it is higher than the one stored here,
-        this file and `state.copy` were restored from a backup. In that case, or if `may_be_older` is set, two documents
-        are cleared. With an outdated `fence`, deletion records would be applied again to chunks that have since been
-        stored again. With an outdated generation in `witness`, a witness would restart its log.
+        `after` is the highest start number recorded in the node's other files. If it is higher than the one stored
+        here, this file and `state.copy` were restored from a backup. In that case, or if `may_be_older` is set, two
+        documents are cleared, because outdated values would do harm:
+
+        - `fence`, the progress of garbage collection. The node would repeat old deletions, even of chunks that have
+          since been stored again.
+        - `witness`, the state of a voting vault. With an outdated log generation, the vault would restart its log.
         """
         with self.file.writing() as connection:
             if may_be_older or connection.execute("SELECT 1 FROM life WHERE boot < ?", (after,)).fetchone():
@@ -290,9 +297,7 @@ class ResyncQueue:
     """
 
     def __init__(self, state: NodeState) -> None:
-        """Use the queue stored in `state`. Create only one instance, since it tracks the items in progress in
-        memory.
-        """
+        """Use the queue stored in `state`. Create only one instance: the items in progress are tracked in memory."""
         self._file = state.file
         self._in_progress: set[Item] = set()
         self._in_progress_lock = threading.Lock()
@@ -324,8 +329,9 @@ class ResyncQueue:
     def take(self, now: float, limit: int, least: int = 0, most: int = COPIES_MAX) -> list[Item]:
         """Return up to `limit` due items and mark them as in progress, longest overdue first.
 
-        Only chunks with `least` to `most` copies are considered, and among those only the ones with the fewest copies.
-        The items are not returned again until `done`, `failed` or `requeue` is called for them.
+        Only chunks that have `least` to `most` copies are considered. Chunks with fewer copies are more urgent, so all
+        returned items have the lowest number of copies for which any item is due. An item is not returned again until
+        `done`, `failed` or `requeue` is called for it.
         """
         with self._in_progress_lock:
             self._handle_clock_set_back(now)
@@ -396,16 +402,14 @@ class ResyncQueue:
             )
 
     def requeue(self, items: Sequence[Item]) -> None:
-        """Mark items as no longer in progress, so that they are due again. Writes nothing, so it works on a full
-        disk.
-        """
+        """Put items that are in progress back in the queue. Writes nothing, so it works on a full disk."""
         with self._in_progress_lock:
             self._in_progress.difference_update(items)
 
     def retry_now(self, holder: NodeId | None, now: float) -> None:
-        """Make all items of `holder` due immediately, because it or a source of its chunks is reachable again.
+        """Make the items for the node `holder` due immediately, or all items if `holder` is None.
 
-        If `holder` is None, this applies to all items.
+        Call this when that node, or a node that has the chunks, becomes reachable again.
         """
         with self._file.writing() as connection:
             if holder is None:
@@ -441,14 +445,16 @@ class ResyncQueue:
             return dict(self._cached_counts)
 
     def _update_counts(self, deltas: Mapping[int, int]) -> None:
-        """Add `deltas` to the cached number of items per number of copies."""
+        """Update the cached item counts. `deltas` maps a number of copies to the change in its count of items."""
         with self._counts_lock:
             assert self._cached_counts is not None, "the counts must be loaded before the queue is changed"
             for copies, count in deltas.items():
                 self._cached_counts[copies] = self._cached_counts.get(copies, 0) + count
 
     def _copy_counts(self, least: int, most: int) -> list[int]:
-        """Return the distinct numbers of copies among queued chunks, from `least` to `most`, in ascending order."""
+        """Return, in ascending order, each number from `least` to `most` that is some queued chunk's number of
+        copies.
+        """
         return sorted(copies for copies, count in self._counts().items() if count and least <= copies <= most)
 
     def _handle_clock_set_back(self, now: float) -> None:

@@ -78,7 +78,7 @@ class ObjectClient(Protocol):
         """Return an object's size in bytes, or None if it does not exist."""
 
     def fsync(self, name: str) -> None:
-        """Make an object durable that was written before a restart. Objects written since are already durable."""
+        """Make sure that an object from before the node's last restart is durable. Newer objects already are."""
 
     def put(self, name: str, data: Buffer) -> None:
         """Create or replace an object atomically."""
@@ -136,7 +136,7 @@ def owner_of(objects: ObjectClient) -> Owner | None:
         owner, version = Owner(str(fields["node"]), str(fields.get("cluster", ""))), int(fields["format"])
     except (ValueError, TypeError, KeyError):
         raise StoreError(
-            f"{OWNER_NAME} is damaged: restore it, or delete it so that a new node can take over"
+            f"{OWNER_NAME} in the object storage is damaged: restore it, or delete it so that a new node can take over"
         ) from None
     if version > FORMAT:
         raise StoreError(f"{OWNER_NAME} was written by a newer dfs (format {version}): upgrade dfs")
@@ -272,9 +272,7 @@ class ObjectChunkStore(ChunkStore):
         return [entry is not None and await self._confirmed(entry) is not None for entry in found]
 
     async def _confirmed(self, entry: Entry) -> Entry | None:
-        """Return the entry, checking with the service first if it is unconfirmed. Returns None if the chunk is
-        absent.
-        """
+        """Return an index entry, or None if its chunk is absent. An unconfirmed entry is checked with the service."""
         return entry if entry.confirmed else await self._in_thread(self._chunks.confirm, entry.address)
 
     async def delete(self, address: Address) -> bool:
@@ -310,7 +308,10 @@ class ObjectChunkStore(ChunkStore):
 
 
 def recorded_roots(objects: ObjectClient) -> dict[Address, float]:
-    """Return the roots of catalog snapshots, each with its upload time according to the service's clock."""
+    """Return the root chunks of the catalog snapshots in object storage, with their upload times.
+
+    The times come from the service's clock.
+    """
     found = [each for page in objects.list(SNAPSHOTS) for each in page]
     return {Address.parse(each.name.rpartition("/")[2]): each.stored_s for each in found}
 

@@ -128,10 +128,11 @@ class ObjectIndex(SharedDatabase):
             )
 
     def end_listing(self, location: str, changed: Callable[[], Collection[Address]]) -> list[Address]:
-        """Update the index from the listing of `location`. Return the indexed chunks that the listing lacks.
+        """Update the index from the finished listing of `location`. Return the indexed chunks that were not listed.
 
-        Those chunks are marked as unconfirmed. `changed` returns the chunks whose write or deletion began since
-        `begin_listing`; their entries are left alone. It is called while no other entry can change.
+        The returned chunks are marked as unconfirmed. `changed` is a callback that returns the chunks whose write or
+        deletion began since `begin_listing`. The listing may be outdated for them, so their entries are left alone. No
+        entry can change while the callback runs.
         """
         with self.writing():
             run = self._connection.execute

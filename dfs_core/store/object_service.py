@@ -126,7 +126,7 @@ class ServiceClient:
 
 
 def _advice(error: Exception, credentials: str) -> str:
-    """Return advice for an obstore error. Its kind is taken from the debug output at the end of the error's text."""
+    """Return advice for the user about an obstore error. The kind of error is parsed from the end of its text."""
     text = str(error)
     if isinstance(error, (PermissionDeniedError, UnauthenticatedError)):
         return f"check the credentials and their permissions: {credentials}"

@@ -91,7 +91,7 @@ class ObjectUrl:
             raise InvalidInput("the path of the object storage URL must not contain '.' or '..'")
         if parts.scheme == "file":
             if parts.netloc or options or not names:
-                raise InvalidInput("write a directory as file:///FOLDER, with three slashes and no options")
+                raise InvalidInput("the URL of a directory must look like file:///mnt/disk: three slashes, no options")
             return cls(text, directory=Path("/", *names))
         if not bucket:
             raise InvalidInput(f"the object storage URL names no bucket or container; use {FORMS}")
@@ -110,11 +110,11 @@ class ObjectUrl:
         try:
             installed = version("obstore")
         except PackageNotFoundError:
-            raise ConfigError("chunks in object storage need the package obstore: pip install obstore") from None
+            raise ConfigError("object storage needs the Python package obstore: pip install obstore") from None
         if tuple(int(part) for part in re.findall(r"\d+", installed)[:2]) < LIBRARY_MIN:
             wanted = ".".join(map(str, LIBRARY_MIN))
             raise ConfigError(
-                f"chunks in object storage need obstore {wanted} or newer, and {installed} is installed:"
+                f"object storage needs the Python package obstore {wanted} or newer, but {installed} is installed:"
                 " pip install --upgrade obstore"
             )
 
@@ -215,7 +215,7 @@ def _credentials(environment: Mapping[str, str]) -> dict[str, str]:
 def _check_options(service: str, options: Mapping[str, str]) -> None:
     if set(options) - set(OPTIONS[service]):  # the unknown option is not quoted: it may be a secret
         raise InvalidInput(
-            f"unknown option: the options of {service}:// are {', '.join(OPTIONS[service])}; {HINTS[service]}"
+            f"unknown URL option: the options of {service}:// are {', '.join(OPTIONS[service])}; {HINTS[service]}"
         )
     if service == "az" and not options.get("account"):
         raise InvalidInput("an Azure URL must name its storage account: az://CONTAINER/PREFIX?account=NAME")

@@ -1,8 +1,10 @@
-"""The tombstones of packed chunks: `packs/deleted` has one slot per deleted chunk, so one fsync covers many.
+"""Record which chunks in packs are deleted. All packs share the file `packs/deleted`, so one fsync covers many chunks.
+
+Each deleted chunk takes one slot (field sizes in bytes):
 
     slot = pack id 8 | offset of the chunk u32 | 0 u32 | check u32
 
-The file has preallocated slots, so deleting works on a full disk. When they are used up, it is rewritten without the
+The slots are preallocated, so deleting works on a full disk. When they are used up, the file is rewritten without the
 slots of packs that no longer exist. If a slot is damaged, its chunk reappears, and the cluster deletes it again.
 """
 
@@ -48,7 +50,9 @@ class PackDeletions:
         self._end = self._size = 0
 
     def open(self, packs: Collection[bytes], *, read_only: bool = False) -> None:
-        """Load the file, if it exists. Slots that are damaged, unreadable or not for one of `packs` are ignored."""
+        """Load the file, if it exists. Ignores slots that are damaged or unreadable, or whose pack is not in
+        `packs`.
+        """
         try:
             file = open_file(self._path)
         except FileNotFoundError:

@@ -149,7 +149,10 @@ class Packs:
                 self._drop(duplicates)
 
     def _prefer_intact(self, digest: bytes) -> None:
-        """If the first indexed copy of a duplicate chunk is intact, move it to the end, so another copy is dropped."""
+        """For a chunk that is in several packs, make sure that an intact copy is not the next to be dropped.
+
+        Duplicates are dropped from the front of the index, so the first copy is moved to the end if it is intact.
+        """
         location = self._index.find(digest)
         if location and _read_intact(self._packs[location.pack].path, location.size, location.at, digest) is not None:
             self._index.remove(digest)
@@ -180,7 +183,10 @@ class Packs:
         self._add_to_count(pack, len(entries) // ENTRY.size, sum(size for _, _, size in ENTRY.iter_unpack(entries)))
 
     def _correct_size(self, pack: _Pack, end: int) -> None:
-        """Truncate the trailing hole of a pack whose file size is corrupt. The pack has data at least up to `end`."""
+        """Truncate a pack that ends in a hole because disk damage has enlarged its file size.
+
+        The pack is known to have data at least up to offset `end`.
+        """
         file = open_file(pack.path)
         try:
             size = data_end(file, end)
@@ -367,8 +373,9 @@ class Packs:
         return found
 
     def salvage(self, address: Address) -> bytes:
-        """Read a damaged chunk, substituting zeros for unreadable blocks. Raises OSError if its pack cannot be
-        opened.
+        """Read a damaged chunk, substituting zeros for unreadable blocks.
+
+        Raises OSError if its pack cannot be opened.
         """
         location = self.location_of(address)
         if location is None:
@@ -511,7 +518,8 @@ class Packs:
     # -- compaction
 
     def compact(self, *, low_space: bool = False) -> bool:
-        """Run one compaction step, which moves MOVED_BYTES plus at most one chunk. Return False if there is no work.
+        """Run one compaction step, which moves about MOVED_BYTES of chunks. Return False if there is nothing to
+        compact.
 
         If `low_space` is set, packs with a smaller share of deleted bytes are compacted too.
         """
@@ -539,9 +547,10 @@ class Packs:
         return True
 
     def _next_to_compact(self, share: float) -> _Pack | None:
-        """Return the pack with the largest share of deleted bytes, if that exceeds `share`.
+        """Choose the next pack to compact, or return None if there is none.
 
-        Otherwise return the smallest pack if there are too many small ones, or else None.
+        The pack with the largest share of deleted bytes is chosen if its share exceeds `share`. Otherwise, if there are
+        too many small packs, the smallest is chosen.
         """
         with self._index_lock:
             packs = [pack for pack in self._packs.values() if pack.size and not pack.damaged and not pack.unreadable]

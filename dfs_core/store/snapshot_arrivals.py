@@ -1,10 +1,12 @@
-"""A vault's backup record of when the root chunks of catalog snapshots arrived. Recovery starts from these roots.
+"""A vault's backup record of when each catalog snapshot arrived.
+
+A snapshot is stored as chunks, and its *root* is the chunk that lists the others. Recovery starts from a root.
 
     snapshots/<64 hex>    a sparse file with the size of the root; its mtime is the time of arrival
     snapshots/all         empty; exists once every root among the vault's chunks has such a file
 
-The primary record is in `held.sqlite`. If that is lost, it is rebuilt from these files and, unless `all` exists, from a
-scan of the chunks.
+The primary record is in `held.sqlite`. If that database is lost, the record is rebuilt from these files. Unless `all`
+exists, the vault's chunks are also scanned for roots.
 """
 
 from __future__ import annotations
@@ -39,7 +41,10 @@ class ArrivalFiles:
 
     @property
     def are_unfinished(self) -> bool:
-        """Whether the scan of all chunks for roots has begun but not finished. False on a vault of an older release."""
+        """Whether a scan of the vault's chunks for snapshot roots was begun but not finished.
+
+        False if the vault was created by an older release and has not begun such a scan.
+        """
         return self._directory.is_dir() and not self.are_complete
 
     @property

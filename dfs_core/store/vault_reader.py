@@ -4,8 +4,8 @@ This also finds chunks that the cluster has deleted but that are still under the
 (`deletion_hold.py`), since their bytes are still in place. Nothing is written or locked, so the vault may be running,
 and a copy of its data directory works too.
 
-`arrivals` lists the roots of catalog snapshots according to the vault's own record. A chunk's address is its hash, so a
-snapshot cannot contain any change made after it arrived.
+`arrivals` lists the vault's catalog snapshots, each by its *root* (the chunk that lists its other chunks) and the time
+at which the root arrived. Chunks are addressed by their hash, so nobody can have altered a snapshot after that time.
 """
 
 from __future__ import annotations
@@ -99,9 +99,7 @@ class DirectoryVaultReader:
         return self._packs.location_of(address) is not None
 
     def _read_packed(self, address: Address) -> bytes | None:
-        """Read a chunk from its pack, retrying if it does not match its address. Returns None if it is not in a
-        pack.
-        """
+        """Read a chunk from its pack, retrying if it fails verification. Returns None if it is not in a pack."""
         data = None
         for _ in range(_READ_ATTEMPTS):
             if not self._is_packed(address):

@@ -140,7 +140,7 @@ class Lane:
             self._connection.shutdown(socket.SHUT_RDWR)
 
     def on_link_closed(self) -> None:
-        """Abort the lane and cancel its running handler, because its link was closed."""
+        """Abort this data connection and cancel its running handler, because the main link to the peer was closed."""
         self.drop()
         if self.handling is not None:
             self.handling.cancel()
@@ -181,7 +181,7 @@ class Lane:
             self._send(Done())
         greeting = self._receive()
         if not isinstance(greeting, Done):
-            raise ConnectionError("it sent something other than a greeting")
+            raise ConnectionError("the peer did not start the data connection with a valid greeting")
         if not token:
             self._send(Done())
         _set_timeout(self._connection, STREAM_STALL_S)
@@ -195,7 +195,7 @@ class Lane:
         reply = self._reply(request, timeout_s)
         size = getattr(reply, "size", -1)
         if not 0 <= size <= size_max:
-            raise ConnectionError(f"the reply announces {size} bytes, but the limit is {size_max}")
+            raise ConnectionError(f"malformed reply: it announces {size} bytes, but the limit is {size_max}")
         data = bytearray(size)
         self._fill(memoryview(data))
         return reply, data
@@ -299,7 +299,7 @@ _PROTOCOL = 2  # the first protocol version with lanes
 
 
 class _Lanes:
-    """The pool's state for one link: its idle lanes, the number in use, and the requests waiting for a lane."""
+    """A `LanePool`'s state for one link: its idle data connections (lanes), the number in use, and waiting requests."""
 
     def __init__(self) -> None:
         self.free: list[Lane] = []  # used as a stack, so that surplus lanes stay idle and get closed
@@ -314,7 +314,10 @@ class _Lanes:
         return len(self.free) + self.in_use + self.dialling
 
     def wake_waiter(self, lane: Lane | None) -> bool:
-        """Give `lane` to the first waiting request; None makes it use the link. Returns False if none is waiting."""
+        """Hand `lane` to the first request that is waiting for one. Returns False if no request is waiting.
+
+        If `lane` is None, that request sends its data over the main link instead.
+        """
         while self.waiting:
             future = self.waiting.popleft()
             if not future.done():
@@ -368,7 +371,9 @@ class LanePool:
             future.cancel()
 
     def prepare(self, link: Link) -> None:
-        """Start opening a lane for an expected request if the link has none, since that takes three round trips."""
+        """Start opening a lane (data connection) ahead of time if the link has none, since that takes three round
+        trips.
+        """
         if link.hello.protocol_max >= _PROTOCOL and not link.ended:
             lanes = self._lanes_of(link)
             if not lanes.open and self._may_dial(lanes):
@@ -482,7 +487,7 @@ class LanePool:
 
 
 class LaneExchange(BaseExchange):
-    """A request that arrived over a lane, as its handler sees it.
+    """A request that arrived over a lane (a connection for chunk data), as its handler sees it.
 
     It implements the part of `Exchange` that chunk handlers use: `read_into`, `respond`, and a single `send` with all
     the data.
@@ -509,13 +514,15 @@ class LaneExchange(BaseExchange):
     async def respond(self, message: Message) -> None:
         """Set the reply. It is sent together with the data of `send`, or after the handler has returned."""
         if self._reply is not None:
-            raise LocalProtocolError("a request can be answered only once")
+            raise LocalProtocolError("internal error: a request can be answered only once")
         self._reply = message
 
     async def send(self, data: Buffer, *, last: bool = False) -> None:
         """Send the reply followed by all of its data. Must be called once, after `respond`, with `last` set."""
         if self._reply is None or self._over or not last:
-            raise LocalProtocolError("over a lane, all data must be sent in one call after the reply")
+            raise LocalProtocolError(
+                "internal error: on a data connection, all data must be sent in one call after the reply"
+            )
         self._over = True
         try:
             await self._lane.send(self._reply, data)
@@ -549,7 +556,7 @@ _NOT_TLS = 0x80  # set in a token's first byte, since a TLS handshake starts wit
 
 
 class _Offer(NamedTuple):
-    """A lane that was offered to a peer, which must dial it before the time `due`."""
+    """A data connection (lane) that a peer may open with the token that it was given, until the time `due`."""
 
     link: Link
     secret: bytes
@@ -625,8 +632,8 @@ class LaneServer:
         reason = refusal(lane.link.role, request)
         if reason or not isinstance(request, StoreChunk | StoreChunks | FetchChunk | FetchChunks):
             _log.warning("%s: refused: %s", lane.link.address, reason or f"{type(request).__name__} over a lane")
-            await lane.send(Failed("not_allowed", reason or "this request cannot be sent over a lane"))
-            raise LaneLost("a request was not allowed on a lane")
+            await lane.send(Failed("not_allowed", reason or "this kind of request is not allowed on a data connection"))
+            raise LaneLost("the peer sent a request that is not allowed on a data connection")
         lane.busy = True
         exchange = LaneExchange(lane, request)
         lane.handling = asyncio.get_running_loop().create_task(run_handler(cast("Exchange", exchange), self._handler))

@@ -48,7 +48,7 @@ class Signal:
 
 
 class BaseExchange:
-    """The attributes that every exchange has, whether its request came over a link or over a lane."""
+    """The attributes of a request in progress, whether it came over the main link or over a data connection (lane)."""
 
     def __init__(self, link: Link, request: msgspec.Struct) -> None:
         self.link = link
@@ -194,7 +194,7 @@ class Exchange(BaseExchange):
         self._open.incoming.message_read(size)
         self._consumed()
         if not isinstance(message, Message):
-            raise RemoteProtocolError(f"{type(message).__name__} is not a valid event")
+            raise RemoteProtocolError(f"the peer sent {type(message).__name__}, which is not a valid event")
         return message
 
     # -- responder
@@ -203,7 +203,7 @@ class Exchange(BaseExchange):
         """Send the reply, which is allowed only once. Data may follow with `send` and `finish`."""
         self._check()
         if self._unsent_reply is not None or self._open.replied:
-            raise LocalProtocolError("a request can be answered only once")
+            raise LocalProtocolError("internal error: a request can be answered only once")
         await self.link.room()
         # Send it in the next loop iteration: if the handler has returned by then, one frame also ends the exchange.
         self._unsent_reply = message
@@ -258,7 +258,7 @@ class Exchange(BaseExchange):
             self._end_stream()
 
     def handler_failed(self, error: DfsError) -> None:
-        """Send the error that the handler raised to the requester: as the reply, or as a reset after a reply."""
+        """Report a handler's error to the requester: as the reply or, if a reply was already sent, by a reset."""
         if self._open.replied:
             self._abort(error)
             return
@@ -341,13 +341,17 @@ class Responder:
 
     def dispatch(self, opened: OpenExchange, message: msgspec.Struct) -> Exchange | None:
         """Start the handler for an incoming request. Returns its exchange, or None if the request was rejected."""
-        reason = "this side accepts no requests" if self._handler is None else _refusal(self._link.role, message)
+        reason = (
+            "this end of the connection accepts no requests"
+            if self._handler is None
+            else _refusal(self._link.role, message)
+        )
         if reason or self._handler is None:
             self._log_refusal(message, reason)
             self._link.send_reply(opened, Failed("not_allowed", reason), last=True)
             return None
         if len(self._tasks) >= 2 * self._link.connection.ours.requests_max:
-            self._link.drop("it cancels requests faster than they can be stopped")
+            self._link.drop("the requester sends and cancels requests faster than their handlers can stop")
             return None
         exchange = Exchange(self._link, opened, message)
         task = asyncio.get_running_loop().create_task(run_handler(exchange, self._handler))

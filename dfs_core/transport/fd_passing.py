@@ -187,7 +187,7 @@ class PassedFiles:
         """
         file = self._waiting.pop(token, None)
         if file is None:
-            raise InvalidInput("there is no open file with this token")
+            raise InvalidInput("malformed request: its token matches no open file that was passed to the node")
         return file
 
     async def receive(self, connection: socket.socket) -> None:

@@ -90,7 +90,7 @@ class Hello(msgspec.Struct, frozen=True):
 
 
 class LinkTerms(msgspec.Struct, frozen=True):
-    """The negotiated protocol version and codec of a link, and the limits that the peer set on what this side sends."""
+    """The protocol version and codec that the two ends of a link agreed on, and the peer's limits for incoming data."""
 
     protocol: int
     codec: str
@@ -139,9 +139,9 @@ def negotiate(dialler: Hello, listener: Hello, *, dialled: bool) -> LinkTerms:
     if dialler.cluster != listener.cluster and (dialler.purpose == "peer" or dialler.cluster):
         raise HelloRefused("a node of another cluster")
     if theirs.frame_bytes_max < _FRAME_BYTES_MIN or theirs.message_bytes_max < _MESSAGE_BYTES_MIN:
-        raise HelloRefused("the other side's limits are too small")
+        raise HelloRefused("the frame or message size limit in the handshake is too small")
     if not 0 < theirs.stream_credit <= _CREDIT_MAX or theirs.requests_max < 1:
-        raise HelloRefused("the other side's limits are invalid")
+        raise HelloRefused("the flow control limits in the handshake are invalid")
     return LinkTerms(
         protocol=protocol,
         codec=codec,

@@ -113,7 +113,7 @@ class Link:
     @property
     def hello(self) -> Hello:
         """The other side's HELLO."""
-        assert self.connection.hello is not None, "a link is used only after the handshake"
+        assert self.connection.hello is not None, "a link must not be used before its handshake"
         return self.connection.hello
 
     @property
@@ -138,12 +138,12 @@ class Link:
 
     @property
     def sent_bytes(self) -> int:
-        """Bytes sent over the link and its lanes, without the overhead of TLS."""
+        """Bytes sent to the peer, including those on data connections (lanes), without the overhead of TLS."""
         return self.wire.sent_bytes + self.lanes_sent_bytes
 
     @property
     def received_bytes(self) -> int:
-        """Bytes received over the link and its lanes, without the overhead of TLS."""
+        """Bytes received from the peer, including those on data connections (lanes), without the overhead of TLS."""
         return self.wire.received_bytes + self.lanes_received_bytes
 
     @property
@@ -153,7 +153,7 @@ class Link:
 
     @property
     def idle(self) -> bool:
-        """Whether no exchange is open and no lane is in use."""
+        """Whether no request is in progress, either on the link itself or on one of its data connections (lanes)."""
         return not self._exchanges and not any(lane.busy for lane in self.lanes)
 
     # -- requests
@@ -186,7 +186,9 @@ class Link:
             async with awake_timeout(timeout_s):
                 return await self._send_request(request, last=last)
         except TimeoutError:
-            raise PeerTimeout(self.name, f"too many requests have been waiting for {timeout_s:g} s") from None
+            raise PeerTimeout(
+                self.name, f"the connection is busy: the request could not be sent within {timeout_s:g} s"
+            ) from None
 
     def notify(self, message: msgspec.Struct) -> bool:
         """Send a one-way message. Returns False, without sending, if the link is closed or its send queue is full."""
@@ -202,7 +204,7 @@ class Link:
             await self._may_send.wait()
         self._check_open()
         if self.connection.exchanges.exhausted:
-            self.drop("its request ids are used up")
+            self.drop("the connection has run out of request ids and must be reopened")
             self._check_open()
         exchange = Exchange(self, self.connection.send_request(request, last=last), request)
         self._exchanges[exchange] = None
@@ -221,7 +223,7 @@ class Link:
         await self._responder.wait_idle()
 
     def drop(self, reason: str) -> None:
-        """Send a GOODBYE and close the link, without waiting for handlers to finish."""
+        """Tell the peer the `reason` in a GOODBYE frame and close the link, without waiting for handlers to finish."""
         self.wire.close(reason)
         self._on_closed(reason)
 
@@ -278,7 +280,7 @@ class Link:
         self._check_open()
 
     async def in_time(self, waiting: Awaitable[None]) -> None:
-        """Await `waiting`, which signals progress on a stream. Raises PeerTimeout after `Timing.stall_s` without it."""
+        """Wait for progress on a stream by awaiting `waiting`. Raises PeerTimeout after `Timing.stall_s` seconds."""
         stall_s = self._timing.stall_s
         if stall_s is None:
             await waiting

@@ -94,7 +94,11 @@ class Acceptor:
     def take(self, accepted: socket.socket, greet: Greet) -> None:
         """Serve an accepted connection in a new task, or drop it if LINKS_MAX connections are already open."""
         if len(self._serving) >= LINKS_MAX:
-            _log.warning("%s: dropped: %d connections are already open", address_of(accepted), LINKS_MAX)
+            _log.warning(
+                "%s: connection dropped: %d connections are already open, which is the limit",
+                address_of(accepted),
+                LINKS_MAX,
+            )
             accepted.close()
             return
         task = asyncio.get_running_loop().create_task(self._serve(accepted, greet))
@@ -316,7 +320,7 @@ def _check_purpose(theirs: Hello, role: str) -> str:
     """Return a reason to reject the HELLO if its `purpose` does not match the peer's role, or "" if it matches."""
     purposes = {"full": "peer", "vault": "peer", "operator": "control", "joiner": "join", RECOVERY: "control"}
     if theirs.purpose != purposes.get(role):
-        return f"a connection for {theirs.purpose!r} is not allowed for the role {role!r}"
+        return f"a connection of the kind {theirs.purpose!r} is not allowed for the role {role!r}"
     return ""
 
 

@@ -47,22 +47,22 @@ LANE_REQUESTS = (StoreChunk, StoreChunks, FetchChunk, FetchChunks)  # sent over 
 
 
 async def send_bytes(link: Link, request: Message, data: Buffer, *, timeout_s: float) -> Message:
-    """Send a request followed by `data` over `link` (not over a lane), and return the reply."""
+    """Send a request followed by `data` over the main connection `link`, and return the reply."""
     async with await link.open(request, timeout_s=timeout_s) as exchange:
         await exchange.send(data, last=True)
         return await exchange.reply(timeout_s=timeout_s)
 
 
 async def fetch_bytes(link: Link, request: Message, *, size_max: int, timeout_s: float) -> tuple[Message, bytearray]:
-    """Send a request over `link` (not over a lane), and return the reply and the data that follows it."""
+    """Send a request over the main connection `link`, and return the reply and the data that follows it."""
     async with await link.open(request, timeout_s=timeout_s) as exchange:
         reply = await exchange.reply(timeout_s=timeout_s)
         size = getattr(reply, "size", -1)
         if not 0 <= size <= size_max:
-            raise RemoteProtocolError(f"the reply announces {size} bytes, but the limit is {size_max}")
+            raise RemoteProtocolError(f"malformed reply: it announces {size} bytes, but the limit is {size_max}")
         data = bytearray(size)
         if await exchange.read_into(data) != size or await exchange.read(1):
-            raise RemoteProtocolError(f"the reply announces {size} bytes, but a different number arrived")
+            raise RemoteProtocolError(f"malformed reply: it announces {size} bytes, but a different number arrived")
         return reply, data
 
 
@@ -76,9 +76,11 @@ class DialResult(NamedTuple):
 def replaces_link(new: Link, old: Link, *, here: NodeId, there: NodeId) -> bool:
     """Return whether `new` should replace `old` as the link for new requests between the nodes `here` and `there`.
 
-    Both nodes reach the same decision. A direct link beats a relayed one. Otherwise the link dialled by the smaller
-    NodeId wins. If the same node dialled both, the newer one wins, since that node would not have dialled unless it had
-    lost the older one. Only its dialler closes the losing link, so the two nodes may see the links in either order.
+    A direct link beats a relayed one. Otherwise the link dialled by the smaller NodeId wins. If the same node dialled
+    both, the newer one wins, since that node would not have dialled unless it had lost the older one.
+
+    Both nodes reach the same decision. The losing link is closed only by the node that dialled it, so it does not
+    matter in which order each node sees the two links.
     """
     if (new.via is None) != (old.via is None):
         return new.via is None
@@ -184,8 +186,8 @@ class Peer:
     def returning(self, now: float) -> bool:
         """Return whether the peer is not up but is expected back soon.
 
-        That is so while it still has a link, or for RECONNECT_WAIT_S after it was disconnected or added. The time
-        counts from when this node noticed the loss, since this node may have been suspended itself.
+        A peer is expected back while it still has a link, and for RECONNECT_WAIT_S after it was disconnected or added.
+        That period starts when this node notices the disconnection, since this node may itself have been suspended.
         """
         return not self.up(now) and (self.link is not None or now - self._lost_at < RECONNECT_WAIT_S)
 
@@ -360,7 +362,10 @@ class Mesh:
             peer.nudge.set()
 
     def shut_out(self, node: NodeId, nonce: bytes, reason: str) -> None:
-        """Close all links to `node` except those to its process with the boot nonce `nonce`, to lock out its clones."""
+        """Disconnect clones of `node`: close every link to it whose handshake has a boot nonce other than `nonce`.
+
+        The boot nonce is a random value that identifies one process of a node.
+        """
         for link in self.links(node):
             if link.hello.boot_nonce != nonce:
                 link.drop(reason)
@@ -483,7 +488,7 @@ class Mesh:
         return 0 if link is None or link.ended else link.connection.queued_bytes
 
     def prepare(self, nodes: Iterable[NodeId]) -> None:
-        """Start opening lanes to these nodes, because `send_bytes` to them will follow soon."""
+        """Start opening data connections (lanes) to these nodes, because chunks will be sent to them soon."""
         for node in nodes:
             link = self.link(node)
             if link is not None and self.lanes is not None:
@@ -513,7 +518,7 @@ class Mesh:
 
     @asynccontextmanager
     async def _lane(self, node: NodeId, request: Message) -> AsyncIterator[Lane | None]:
-        """Yield a lane for this request, or None if the request must use the link.
+        """Yield a data connection (lane) for this request, or None if the request must use the main link.
 
         LaneLost is suppressed, so that the caller continues after the block and retries over the link.
         """
@@ -666,7 +671,7 @@ class Mesh:
                     link = await self._network.dial(address, self._callbacks, expected=None, role=role)
                 except PeerUnreachable as error:
                     if self._here in owners:
-                        _log.info("bootstrap %s is this node itself", address)
+                        _log.info("ignoring the bootstrap address %s: it is this node itself", address)
                         return
                     if error.reason != logged_reason:  # log each reason once
                         _log.info("bootstrap %s: %s", address, logged_reason := error.reason)

@@ -86,7 +86,7 @@ def next_state(state: State, happened: Input) -> State:
     try:
         return TRANSITIONS[state, happened]
     except KeyError:
-        raise RemoteProtocolError(f"{happened.name} is not allowed while {state.name}") from None
+        raise RemoteProtocolError(f"protocol violation: {happened.name} is not allowed while {state.name}") from None
 
 
 class OpenExchange:
@@ -365,8 +365,10 @@ class Deadlines:
     """Tracks the timeouts and pings of a connection that was opened at `now`.
 
     The HELLO and each frame must be completed in time, so that a peer cannot occupy a link by sending one byte per
-    second. Pings measure the round trip time and show that an idle link works. If this process was suspended, the
-    peer's silence proves nothing, so all deadlines are extended by that time plus a moment to read what has arrived.
+    second. Pings measure the round trip time and show that an idle link works.
+
+    While this process is suspended, it cannot hear the peer. After a suspension, all deadlines are therefore extended
+    by its duration, plus a moment to read what has arrived.
     """
 
     def __init__(self, timing: Timing, now: float) -> None:
@@ -440,7 +442,8 @@ class Deadlines:
     def slow_s(self) -> float:
         """The estimated duration of a slow round trip, in seconds.
 
-        It is at least as long as the current frame has been arriving, since that frame delays the next message.
+        A frame that is still arriving delays the next message, so the estimate is at least the time that it has taken
+        so far.
         """
         began = self.received_at if self._frame_due is None else self._frame_due - (self._timing.frame_s or 0.0)
         return max(self.trips.slow_s, self.received_at - began)
@@ -581,7 +584,9 @@ class Connection:
         Raises LocalProtocolError if the connection is not OPEN, or too many requests are open.
         """
         if self._terms is None or not self.requests_free:
-            raise LocalProtocolError("no further request can be sent on this link now")
+            raise LocalProtocolError(
+                "internal error: cannot send a request: the link is not open or has too many in progress"
+            )
         payload = self._encode(message)
         exchange = self.exchanges.open_ours(*self._streams(ours=True, last=last))
         self._send_message(MessageFlag.REQUEST | (LAST if last else 0), exchange.id, payload)
@@ -595,7 +600,7 @@ class Connection:
         if exchange.over:
             return
         if exchange.ours or exchange.replied:
-            raise LocalProtocolError("a request can be answered only once, and only by its responder")
+            raise LocalProtocolError("internal error: a request can be answered only once, and only by its responder")
         payload = self._encode(message)
         exchange.replied = True
         self._send_message(MessageFlag.REPLY | (LAST if last else 0), exchange.id, payload)
@@ -607,7 +612,7 @@ class Connection:
         if exchange.over:
             return True
         if exchange.ours:
-            raise LocalProtocolError("only the responder may send interim messages")
+            raise LocalProtocolError("internal error: only the responder may send interim messages")
         if exchange.outgoing.credit <= 0:
             return False
         payload = self._encode(message)
@@ -627,7 +632,7 @@ class Connection:
         if exchange.over:
             return
         if not exchange.ours and not exchange.replied:
-            raise LocalProtocolError("data can be sent only after the reply")
+            raise LocalProtocolError("internal error: data can be sent only after the reply")
         exchange.outgoing.queue(data, last=last)
         self._outbox.add_stream(exchange)
 
@@ -641,7 +646,10 @@ class Connection:
         self._end(exchange)
 
     def send_goodbye(self, reason: str) -> None:
-        """Queue a GOODBYE after all queued messages, and end all open exchanges immediately. Idempotent."""
+        """Queue a GOODBYE (the frame that closes the connection) after all queued messages. Idempotent.
+
+        All open exchanges end immediately.
+        """
         if self.state in (State.GREETING, State.OPEN):
             self.state = next_state(self.state, Input.CLOSE)
             self._outbox.drop_streams()
@@ -664,11 +672,15 @@ class Connection:
         kind = header.kind
         next_state(self.state, _INPUTS.get(kind, Input.FRAME))  # only a check; the complete frame changes the state
         if kind == Kind.MESSAGE and header.size > self.ours.message_bytes_max:
-            raise RemoteProtocolError(f"a message of {header.size} bytes exceeds {self.ours.message_bytes_max}")
+            raise RemoteProtocolError(
+                f"a message of {header.size} bytes exceeds the limit of {self.ours.message_bytes_max}"
+            )
         if kind != Kind.DATA:
             return None
         if header.size > self.ours.frame_bytes_max:
-            raise RemoteProtocolError(f"a DATA frame of {header.size} bytes exceeds {self.ours.frame_bytes_max}")
+            raise RemoteProtocolError(
+                f"a DATA frame of {header.size} bytes exceeds the limit of {self.ours.frame_bytes_max}"
+            )
         exchange = self.exchanges.find(header.id)
         if exchange is None:
             return None
@@ -768,7 +780,7 @@ class Connection:
             return
         exchange.outgoing.credit += size
         if exchange.outgoing.credit > _CREDIT_MAX:
-            raise RemoteProtocolError("it granted too much credit for a stream")
+            raise RemoteProtocolError("it granted too much flow control credit for a stream")
         self._outbox.add_stream(exchange)
         self._events.append(CreditReceived(exchange))
 
@@ -798,7 +810,7 @@ class Connection:
 
     def _encode(self, message: msgspec.Struct) -> bytes:
         if self.state is not State.OPEN or self._codec is None or self._terms is None:
-            raise LocalProtocolError(f"no message can be sent while {self.state.name}")
+            raise LocalProtocolError(f"internal error: no message can be sent while the link is {self.state.name}")
         payload = self._codec.encode(message)
         if len(payload) > self._terms.send_message_bytes_max:
             raise LocalProtocolError(f"a message of {len(payload)} bytes exceeds the other side's limit")

@@ -83,7 +83,9 @@ class RelayServer:
     async def _forward(self, exchange: Exchange, node: NodeId) -> None:
         requester, link = exchange.link.peer, self._link_to(node)
         if link is None or not supports_relay(link):
-            raise PeerUnreachable(str(node), "the relay has no direct connection to it, or it is too old for relaying")
+            raise PeerUnreachable(
+                str(node), "the relay has no direct connection to it, or its dfs is too old for relaying"
+            )
         if self._relayed.total() >= RELAYS_MAX or self._relayed[requester] >= RELAYS_PER_MEMBER:
             raise NotAllowed("too many relayed connections are open")
         self._relayed[requester] += 1

@@ -1,8 +1,12 @@
 """Authorize messages by the sender's role. Each message class lists its allowed `senders`; the default is none.
 
-The role of a link's peer is the one that the member list gives for its certificate, `local` for a program of the same
-user on the control socket, `joiner` for a peer without a certificate, or `recovery` for the owner of the recovery
-sheet. Replies are not checked, since they only respond to this side's own requests.
+A member has the role that the member list gives for its certificate. There are three other roles:
+
+- `local`: a program of the node's own user, on the control socket.
+- `joiner`: a peer without a certificate, which wants to join.
+- `recovery`: the owner of the recovery sheet (the paper backup of the cluster's secrets).
+
+Replies are not checked, since they only respond to this side's own requests.
 """
 
 from __future__ import annotations

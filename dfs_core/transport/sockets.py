@@ -90,7 +90,7 @@ class Wire(asyncio.BufferedProtocol):
         self._arm()
 
     def set_low_latency(self) -> None:
-        """Tune the socket for low latency, so that messages between nodes overtake the chunk data on lanes."""
+        """Tune the socket for low latency, so that its messages overtake the chunk data on other connections."""
         if self._transport is not None:
             self._write_bytes = PEER_BUFFER_BYTES
             self._transport.set_write_buffer_limits(high=PEER_BUFFER_BYTES)
@@ -116,7 +116,7 @@ class Wire(asyncio.BufferedProtocol):
         self._early_bytes += nbytes
         if self._early_bytes == len(self._early):
             self._early_bytes = 0
-            self.abort("it sent too much before the greeting")
+            self.abort("it sent too much data before the handshake")
 
     def eof_received(self) -> None:
         """Let asyncio close the transport: half-closed links are not supported."""

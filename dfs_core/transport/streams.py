@@ -60,7 +60,7 @@ class SendStream:
         Raises LocalProtocolError if other data is still pending or the stream has ended.
         """
         if self._pending is not None or self.finishing:
-            raise LocalProtocolError("a stream accepts one buffer at a time, and none after its end")
+            raise LocalProtocolError("internal error: a stream accepts one buffer at a time, and none after its end")
         if len(data):
             self._pending = data
         self._finishing = last
@@ -113,7 +113,7 @@ class ReceiveStream:
         if self.ending:
             raise RemoteProtocolError("it sent data after the end of a stream")
         if size > self.credit:
-            raise RemoteProtocolError(f"it sent {size} bytes on a stream with credit for {self.credit}")
+            raise RemoteProtocolError(f"it sent {size} bytes on a stream with flow control credit for {self.credit}")
         self.credit -= size
         self.ending = last
 
@@ -175,7 +175,7 @@ class ReceiveStream:
         Returns whether it is already full or the stream has ended.
         """
         if self._target is not None:
-            raise LocalProtocolError("a stream has one reader at a time")
+            raise LocalProtocolError("internal error: a stream can have only one reader at a time")
         self._queue_spill()
         self._target, self._filled = target, 0
         while self._arrived and self._filled < len(target):
@@ -226,7 +226,7 @@ class ReceiveStream:
         The message may overdraw the credit. Raises RemoteProtocolError if no credit was left at all.
         """
         if self.credit <= 0:
-            raise RemoteProtocolError("it sent an interim message without credit")
+            raise RemoteProtocolError("it sent an interim message without flow control credit")
         self.credit -= size
 
     def message_read(self, size: int) -> None:

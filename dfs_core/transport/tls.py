@@ -66,10 +66,10 @@ def joiner_context() -> ssl.SSLContext:
 
 
 def recovery_context(identity: Identity) -> ssl.SSLContext:
-    """Create the TLS context for dialling with the recovery authority's certificate, when no member list is known.
+    """Create the TLS context for dialling a node during disaster recovery, when no member list is known.
 
-    It accepts any server certificate, so data received over such a link must be verified. Does blocking I/O, so call it
-    in a thread.
+    It presents `identity`, the certificate that belongs to the recovery sheet. It accepts any server certificate, so
+    data received over such a link must be verified. Does blocking I/O, so call it in a thread.
     """
     context = joiner_context()
     _load_identity(context, identity)
@@ -143,7 +143,8 @@ class Contexts:
     def trust(self, certificates: Sequence[bytes]) -> None:
         """Trust only these certificates (DER) in new handshakes.
 
-        A handshake that is in progress still uses the old ones, but the peer's role is looked up after it.
+        A handshake in progress still trusts the old certificates. That is safe, because the peer's role is looked up in
+        the current member list after the handshake.
         """
         self._certificates = tuple(certificates)
 

@@ -34,7 +34,10 @@ class Batcher(Generic[Request, Response]):
         self._task_starting = False  # a new task has not taken its batch yet
 
     async def submit(self, request: Request) -> Response:
-        """Submit one request and return its response, which always comes from a handler call that starts afterwards."""
+        """Submit one request and return its response.
+
+        The request never joins a handler call that is already running, so the response is never older than the request.
+        """
         future: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
         self._waiting.append((request, future))
         if not self._task_starting and len(self._tasks) < self._concurrency:

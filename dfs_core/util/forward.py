@@ -8,10 +8,10 @@ T = TypeVar("T")
 
 
 class Forward(Generic[T]):
-    """A reference to an object that is built later than its users.
+    """A reference to an object that will be built later, for objects that need each other.
 
-    The users may keep the reference, but must not call `get` in their constructors. A mistake in the order then fails
-    with a clear error, where a placeholder callback would silently do nothing.
+    Other objects may store the reference, but must not call `get` in their constructors. Calling `get` too early raises
+    a clear error, whereas a placeholder callback would silently do nothing.
     """
 
     def __init__(self, description: str) -> None:
@@ -24,5 +24,5 @@ class Forward(Generic[T]):
     def get(self) -> T:
         """Return the object. Raises RuntimeError if it has not been built yet."""
         if self._target is None:
-            raise RuntimeError(f"{self._description} was used before it was built")
+            raise RuntimeError(f"internal error: {self._description} was used before it was built")
         return self._target

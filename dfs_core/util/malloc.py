@@ -17,10 +17,10 @@ _BUSY = 0.1  # fraction of one CPU above which the process counts as busy
 
 
 def use_one_heap() -> None:
-    """Make all threads share one malloc arena, which also serves buffers of several MiB and retains freed memory.
+    """Make all threads share one malloc arena, and make it reuse freed memory even for buffers of several MiB.
 
-    With one arena per thread, each would hold on to the memory that its chunks once used. Getting new pages from the
-    system for each buffer costs as much as encrypting the buffer.
+    With one arena per thread, each arena would keep the memory that its chunk buffers once used. Without reuse, each
+    buffer would need new pages from the system, which costs as much as encrypting it.
     """
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is not None:

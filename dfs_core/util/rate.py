@@ -31,9 +31,9 @@ class Rate(msgspec.Struct, frozen=True):
         return cls(begun_at=now, at=now, total=total, moved_at=now, first=total)
 
     def observe(self, now: float, total: int) -> Rate:
-        """Return the rate after `total` was measured at `now`. A counter that went down starts a new rate.
+        """Record that the counter was `total` at time `now`, and return the updated rate.
 
-        The measurements may come at any interval.
+        Measurements may come at any interval. If the counter went down, the rate starts over.
         """
         if self.at == _NEVER or total < self.total:
             return Rate.begin(now, total)

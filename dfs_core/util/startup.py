@@ -60,7 +60,10 @@ def _is_usable(number: int, *, for_reading: bool) -> bool:
 
 
 def _placeholder_stream(number: int) -> io.TextIOWrapper:
-    """Return a placeholder stream for the closed descriptor `number`, and occupy it so that no other file gets it."""
+    """Return a placeholder stream for the closed descriptor `number`.
+
+    The descriptor is occupied, so that no file opened later can get its number.
+    """
     # Opened in the wrong direction, so that using the descriptor directly fails.
     opened = os.open(os.devnull, os.O_WRONLY if number == 0 else os.O_RDONLY)
     if opened != number:
