@@ -1,11 +1,11 @@
-"""The advice that users are given. `health`, `doctor`, alerts, errors and the dashboard all take it from here.
+"""Message templates that tell the user how to fix a problem, shared by `health`, `doctor`, errors and the dashboard.
 
 Following advice must never lose a copy of any data. The first suggestion is the cheapest step that fixes the cause:
 start the node, plug in the disk, wait. A step is only suggested in a situation in which it works. For each piece of
 advice, `tests/cluster/test_advice.py` creates that situation, follows the advice, and compares the copies before and
 after.
 
-Each reason that `health` reports describes a problem, optionally followed by `ARROW` and the advice.
+Each reason that `health` or an alert reports describes a problem, optionally followed by `ARROW` and the advice.
 """
 
 from __future__ import annotations
@@ -44,8 +44,8 @@ REJOIN = Advice(
     " 'dfs-core join' here), then run 'dfs-core remove {node}'"
 )
 FORCE_FIRST = Advice(
-    "stop it and the other full node, run 'dfs-core recovery force-quorum --destroyed {node}' there and start that one"
-    " again, then let this machine join with an empty data directory ('dfs-core invite', 'dfs-core join')"
+    "stop both full nodes; on the other one, run 'dfs-core recovery force-quorum --destroyed {node}' and start it"
+    " again; then let this machine join with an empty data directory ('dfs-core invite', 'dfs-core join')"
 )
 REJOIN_AS_NEW_NODE = Advice(
     "let this machine join again with an empty data directory ('dfs-core invite' on another full node, 'dfs-core join'"
@@ -54,8 +54,8 @@ REJOIN_AS_NEW_NODE = Advice(
 MOVE_AWAY = Advice("move its data directory away, then 'dfs-core join' into an empty one")
 FORCE_AGAIN = Advice("run 'dfs-core recovery force-quorum' again, then start the node")
 RESTORE_SECRETS = Advice(
-    "'dfs-core recovery show' on another full node prints SHEET, and 'dfs-core recovery restore SHEET --data-dir"
-    " {folder}' restores it"
+    "print the recovery sheet on another full node ('dfs-core recovery show'), then run 'dfs-core recovery restore"
+    " SHEET --data-dir {folder}' here, with that sheet as SHEET"
 )
 GET_NEW_INVITATION = Advice("ask for a new one: 'dfs-core invite' on a node of the cluster")
 UPGRADE = Advice("upgrade {it}")
@@ -69,10 +69,10 @@ ADD_VAULT = Advice("'dfs-core invite --role vault' adds one")
 ADD_WITNESS = Advice("'dfs-core invite --role witness'")
 LET_VOTE = Advice("'dfs-core layout set {vault} --witness'")
 LET_ANOTHER_VOTE = Advice(
-    "to let another one vote, run 'dfs-core layout set {node} --no-witness' on a full node, then 'dfs-core invite"
+    "to let another witness vote, run 'dfs-core layout set {node} --no-witness' on a full node, then 'dfs-core invite"
     " --role witness'"
 )
-FOLLOW_HEALTH = Advice("do what 'dfs-core health' says, then repeat this")
+FOLLOW_HEALTH = Advice("do what 'dfs-core health' says, then try again")
 DRAIN = Advice("first run 'dfs-core drain {node}'")
 FORCE_REMOVE = Advice("if you cannot bring {it} back, these files are already lost; --force removes it anyway")
 RETRY_SOON = Advice("try again in a moment")
@@ -94,22 +94,24 @@ GET_CERTIFICATE = Advice("an operator certificate is needed: ask for 'dfs-core i
 MAKE_KEY = Advice("'dfs-core access create NAME' creates one")
 
 # disks and files of this machine
-FREE_SPACE = Advice("'dfs-core free' shows what can be deleted, or add a disk or a node: 'dfs-core invite'")
+FREE_SPACE = Advice("'dfs-core free' shows what can be deleted; or add a disk, or a node ('dfs-core invite')")
 FREE_DISK = Advice("delete other files on this node's disk; the node then resumes by itself")
 FIT_CAPACITY = Advice("'dfs-core layout set {node} --capacity {mib}M'")
-SEE_HELD = Advice("add a vault ('dfs-core invite --role vault'), or wait: 'dfs-core held' shows how long")
+SEE_HELD = Advice(
+    "add a vault ('dfs-core invite --role vault'), or wait for the hold to end ('dfs-core held' shows when)"
+)
 HOLD = Advice('set hold = "30d" in {file}, then restart the node')
-REPLACE_DISK = Advice("if more are found, replace the disk")
+REPLACE_DISK = Advice("if more damaged copies are found, replace the disk")
 CONNECT_DISK = Advice("check whether its disk is connected")
 WRITABLE = Advice("free up space there, or give your user write access, then try again")
 RUN_AS = Advice("run this command as {user}")
 STOP_AS = Advice("as {user}, run 'dfs-core local down --root {root}', then as root 'chown -R {me} {root}'")
-FASTER_DISK = Advice("every upload waits for this: use an SSD, and check for other programs that write a lot")
+FASTER_DISK = Advice("a slow disk delays every upload: use an SSD, and check for other programs that write a lot")
 INSTALL_APSW = Advice("install apsw from a wheel ('pip install --only-binary :all: apsw')")
-REMOVE_PASSWORD = Advice("use a key without one: 'openssl pkey -in {key} -out NEW.pem' writes it")
+REMOVE_PASSWORD = Advice("use a key without a password: 'openssl pkey -in {key} -out NEW.pem' writes it")
 
 # clock, network and service of this machine
-SET_CLOCK = Advice("sync it with a time server: sudo timedatectl set-ntp true")
+SET_CLOCK = Advice("sync the clock with a time server: sudo timedatectl set-ntp true")
 OPEN_PORT = Advice(
     "no action is needed behind a home router; for a more direct route, open TCP port {port} in the router and"
     " firewall, or set the right 'advertise' in {file}"
@@ -117,7 +119,7 @@ OPEN_PORT = Advice(
 USE_DYNAMIC_DNS = Advice("also give it a dynamic DNS name: see 'A port that the router opens' in setting-up.md")
 INSTALL_SERVICE = Advice("'dfs-core service install' lets the system start it")
 SEE_SERVICE = Advice("see 'dfs-core service status'")
-SEE_FOLDERS = Advice("'dfs-core folder list' on that machine shows what to run")
+SEE_FOLDERS = Advice("'dfs-core folder list' on that machine shows which command to run")
 STORE_AGAIN = Advice("fix the cause and run it again; 'dfs-core queue remove {job}' removes the job")
 
 

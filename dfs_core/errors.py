@@ -176,7 +176,7 @@ class RemoteProtocolError(ProtocolError):
 
 
 class HelloRefused(ProtocolError):
-    """The handshake failed because the two sides are incompatible. The message is sent to the peer as the reason."""
+    """The handshake between two sides failed because they are incompatible. The peer is sent the error message."""
 
     code = "hello_refused"
 
@@ -199,7 +199,7 @@ class PeerUnreachable(PeerError):
 
 
 class NotAdmitted(PeerUnreachable):
-    """The node rejected the connection, or is not a known cluster member. The cluster's operator must fix this."""
+    """A node rejected the connection, or is not a known member of the cluster. An administrator must fix this."""
 
     code = "not_admitted"
 
@@ -255,8 +255,9 @@ class NotEnoughCopies(DfsError):
 class NoMajority(DfsError):
     """Too few voters are reachable to form a majority, so the cluster cannot commit changes.
 
-    `missing` lists the unreachable voters: start one of them. `lost` is true if no majority is possible without them,
-    which adds the advice to force a quorum. `why`, if given, replaces the default explanation and advice.
+    `missing` lists the unreachable voters: start one of them. Set `lost` if no majority is possible without them; the
+    message then also suggests `dfs-core recovery force-quorum`. `why`, if given, replaces the default explanation and
+    advice.
     """
 
     code = "majority"
@@ -282,16 +283,16 @@ class NotLeader(DfsError):
 
 
 class OutcomeUnknown(DfsError):
-    """It is unknown whether the change was committed. Retrying is safe.
+    """A change was submitted, but it is unknown whether the cluster committed it. Retrying is safe.
 
-    `command` is the id of the log command in hexadecimal, with which its outcome can be determined later.
+    `command` is the id of the change in hexadecimal. It can be used to query the outcome later.
     """
 
     code = "unknown"
     fields = ("command",)
 
     def __init__(self, command: str) -> None:
-        super().__init__(f"the outcome of {command} is not known yet; run the same command again to find out")
+        super().__init__(f"the outcome of change {command} is not known yet; run the same command again to find out")
         self.command = command
 
 
@@ -318,8 +319,8 @@ class VersionChanged(Refused):
 class ChunksCondemned(Refused):
     """Garbage collection deleted chunks that an upload was reusing. Nothing was stored; repeat the upload.
 
-    `addresses` lists those chunks in hexadecimal. It is empty if `reason` is 'stale', which means that the holders'
-    confirmations are too old to be trusted for any chunk.
+    `addresses` lists those chunks in hexadecimal. It is empty if `reason` is 'stale': the nodes confirmed their copies
+    so long ago that any of the upload's chunks may have been deleted since.
     """
 
     code = "condemned"
@@ -331,16 +332,19 @@ class ChunksCondemned(Refused):
 
 
 class FenceBehind(DfsError):
-    """A node's copies of chunks cannot be counted yet, because its garbage collection lags behind.
+    """A node cannot confirm which chunks it has, because it has not yet deleted all that the log tells it to delete.
 
-    The node has applied deletions only up to log index `up_to` (its GC fence), but the request needs `as_of`.
+    It has carried out the deletions up to log index `up_to` (its "GC fence"), but the request needs those up to
+    `as_of`.
     """
 
     code = "behind"
     fields = ("as_of", "up_to")
 
     def __init__(self, as_of: int, up_to: int) -> None:
-        super().__init__(f"it has applied chunk deletions up to log index {up_to}, but not yet up to {as_of}")
+        super().__init__(
+            f"the node is behind: it has applied chunk deletions up to log index {up_to}, but not yet up to {as_of}"
+        )
         self.as_of, self.up_to = as_of, up_to
 
 
@@ -397,10 +401,11 @@ class FileDamaged(StoreError):
 
 
 class Unconfirmed(FileUnusable):
-    """A sync would delete nearly all files of a folder, and needs confirmation. Nothing was deleted.
+    """A sync would delete nearly all files of a folder, and needs the user's confirmation. Nothing was deleted.
 
-    `path` is the folder and `count` the number of files. `wish` describes what confirming would do. `fact` is the
-    reason without its hints about the options of `sync`. `about` is a hash that identifies the set of files.
+    `path` is the folder and `count` the number of files. `wish` is a text that describes what confirming would do.
+    `fact` is a short form of the message that suggests no command line options. `about` is a hash that identifies the
+    set of files.
     """
 
     code = "unconfirmed"
@@ -421,7 +426,7 @@ class CatalogHalted(StoreError):
 
     def __init__(self, index: int, reason: str) -> None:
         super().__init__(
-            f"cannot apply log entry {index}: {reason}. This node stops here; upgrade it to the cluster's version"
+            f"cannot apply log entry {index}: {reason}. This node cannot continue; upgrade it to the cluster's version"
         )
         self.index, self.reason = index, reason
 
@@ -433,7 +438,7 @@ class Cancelled(DfsError):
 
 
 class Expelled(DfsError):
-    """The cluster permanently rejects this node, because it was removed or its disk was restored from a backup."""
+    """The cluster permanently rejects this node: the node was removed, or its disk was restored from a backup."""
 
     code = "expelled"
 
@@ -472,8 +477,8 @@ for _kind in _all_types(DfsError):
 def from_wire(code: str, text: str, facts: Mapping[str, Any], *, node: str = "the node") -> DfsError:
     """Recreate an error received from another process, keeping its message. Unknown codes become `PeerRefused`.
 
-    FileDamaged becomes PeerUnreachable: the other node restarts to repair its database, and the caller must not mistake
-    that file for a local one.
+    FileDamaged becomes PeerUnreachable. The damaged database belongs to the other node, which restarts to repair it;
+    the caller must not conclude that one of its own files is damaged.
     """
     kind = _BY_CODE.get(code)
     if kind is FileDamaged:

@@ -77,7 +77,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
         return SyncClient.connect(self._control, data_dir=self._data_dir)
 
     def _with_failover(self, call: Callable[[Client], Awaitable[Result]]) -> Result:
-        """Run `call`, reconnecting and retrying if the connection is lost. A failed call must have changed nothing."""
+        """Run `call`, reconnecting and retrying if the connection is lost. `call` must be safe to repeat."""
         client = self.client.client
         result: Result = run(with_reconnect(lambda: call(client)))
         return result
@@ -382,11 +382,13 @@ class DfsFile(AbstractBufferedFile):  # type: ignore[misc]
 
 
 def _is_unwinding_with_block(handled: BaseException | None) -> bool:
-    """Return whether an exception is currently unwinding a `with` block further up the call stack.
+    """Return whether the caller is running because an exception is ending a `with` block further up the call stack.
 
-    `fsspec.open`, pandas and the wrappers for text or compression do not pass the exception on; they only close the
-    file, which would commit partial content. `handled` is the exception that was already being handled when the file
-    was opened, and is ignored. A program that closes the file in its own `except` block wants to keep it.
+    `fsspec.open`, pandas and the wrappers for text or compression simply close our file in that case, without telling
+    it about the exception. A normal close would then store incomplete content.
+
+    `handled` is the exception that was already being handled when the file was opened; it does not count. Nor does
+    closing the file in an `except` block, since a program that does so wants to keep the file.
     """
     error, frame = sys.exception(), sys._getframe(1)
     while error is not None and error is not handled and frame is not None:

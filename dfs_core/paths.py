@@ -1,9 +1,11 @@
 """The default directories of the user's nodes and clusters, and the choice of the default node.
 
-Everything is below `DFS_HOME`, or the platform's directory for application data. If no node is specified, this
-machine's own node is used, even if it is not running. The local cluster (`dfs-core local up`, the dashboard) is used
-only on a machine that has no node of its own. This way, files never go to the wrong cluster because the intended node
-is stopped.
+Everything is below `DFS_HOME`, or the platform's directory for application data.
+
+A machine can have a node of its own (`dfs-core init` or `join`) and a "local cluster" of several nodes (`dfs-core local
+up`, the dashboard). If a command names no node, it uses the machine's own node, even if that is not running. Falling
+back to the local cluster would send files to the wrong cluster whenever the own node is stopped. The local cluster is
+therefore the default only on a machine without a node of its own.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ DATA_NAME = "data"  # the data directory, inside the directory of a local node
 
 
 class SelectedNode(NamedTuple):
-    """The node that a client should connect to: the first of the control `sockets` that responds.
+    """The candidate nodes for a client's connection. The client uses the first of the control `sockets` that responds.
 
     `advice` tells the user what to do if none responds. `folder` is the data directory of one of these nodes, or None
     if unknown.
@@ -45,7 +47,7 @@ def expand_path(text: str | os.PathLike[str]) -> Path:
     InvalidInput if the path is empty or the home directory is unknown.
     """
     if not os.fspath(text):
-        raise InvalidInput("a path is empty; is a shell variable unset?")
+        raise InvalidInput("an empty path was given; is a shell variable unset?")
     path = Path(text)
     if not os.fspath(text).startswith("~"):
         return path.absolute() if path.parts[:1] and path.parts[0].startswith("~") else path
@@ -108,10 +110,10 @@ def own_node() -> Path | None:
 
 
 def meant_node(data_dir: str | os.PathLike[str] | None = None) -> SelectedNode:
-    """Choose the node to connect to: the node in `data_dir` if given, else this machine's own node, else a local
-    cluster's.
+    """Choose the node that a client should connect to, without connecting.
 
-    This reads a few small files and does not connect. Raises ConfigError or StoreError if they cannot be read.
+    This is the node in `data_dir` if given, otherwise this machine's own node, otherwise any node of the local cluster.
+    Reads a few small files, and raises ConfigError or StoreError if they cannot be read.
     """
     if data_dir is not None:
         return _node_in(expand_path(data_dir).absolute())
@@ -183,7 +185,7 @@ def surviving_nodes(root: Path, document: bytes) -> dict[str, Path]:
     if not nodes:
         raise ConfigError(
             f"{root / CLUSTER_NAME} is damaged, and no node was found next to it. If there are nodes in other"
-            " directories, 'dfs-core node --data-dir DIR/data' starts them; otherwise delete the file"
+            " directories, run 'dfs-core node --data-dir DIR/data' for each directory DIR; otherwise delete the file"
         )
     return nodes
 
@@ -200,7 +202,7 @@ def _local_node(root: Path) -> SelectedNode:
 
     nodes = _local_data_dirs(root)
     if not nodes and _exists(operator_dir()):
-        return SelectedNode((), "to reach the cluster that you operate, add --connect HOST:PORT")
+        return SelectedNode((), "to reach a remote cluster with your operator certificate, add --connect HOST:PORT")
     if not nodes:
         return SelectedNode((), f"{MAKE_NODE()}, or try it out with 'dfs-core local up'")
     sockets = tuple(find_control_socket(node) for node in nodes)
@@ -219,7 +221,7 @@ def _how_to_start(data_dir: Path) -> str:
     if not _exists(data_dir / MARKER_NAME):
         for inside in (data_dir / DATA_NAME, data_dir / "node"):
             if _exists(inside / MARKER_NAME):
-                return f"the data directory of that node is {inside}"
+                return f"wrong directory: the node's data directory is {inside}"
         return f"there is no node in that directory: mount its disk, or {MAKE_NODE()}"
     if (root := local_cluster_of(data_dir)) is not None:
         return START_NODE(command=f"local up{_option_unless_default('--root', root, local_root)}")

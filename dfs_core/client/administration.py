@@ -55,7 +55,7 @@ SNAPSHOT_TIMEOUT_S = 3600.0  # storing a large catalog takes as long as uploadin
 
 
 def all_readable(report: messages.HealthReport) -> bool:
-    """Return whether every chunk has a reachable copy, according to a complete count by the leader."""
+    """Return whether the health `report` shows a reachable copy of every chunk. False if its count is incomplete."""
     return bool(report.state) and not (report.absent_chunks or report.lost_chunks or report.uncounted_buckets)
 
 
@@ -78,10 +78,11 @@ class AdministrationCalls(Calls):
         return reply.members
 
     async def held(self, deleted_after_ms: int = 0, arrived_after_ms: int = 0, *, release: bool = False) -> HeldFound:
-        """Report the chunks that this machine's vault keeps under its deletion hold. With `release`, delete them now.
+        """List the deleted chunks that this machine's vault still keeps. With `release`, delete them from its disk now.
 
-        Only chunks whose deletion was requested after `deleted_after_ms` and that arrived after `arrived_after_ms` are
-        included. Both times refer to the vault's wall clock.
+        A vault keeps deleted chunks for a while, its "deletion hold". Only chunks whose deletion was requested after
+        `deleted_after_ms` and that arrived after `arrived_after_ms` are included. Both times refer to the vault's wall
+        clock.
         """
         request = messages.FindHeld(deleted_after_ms, arrived_after_ms, release)
         return await self._call(request, messages.HeldFound)
@@ -221,7 +222,7 @@ class AdministrationCalls(Calls):
     # -- locking and permanently deleting versions
 
     async def mark_removed(self, key: str, expects: int = -1) -> None:
-        """Add a removal (an S3 delete marker) to a key's history, even if the key is removed or never existed.
+        """Add a tombstone (an S3 delete marker) to a key's history, even if the key does not currently exist.
 
         Raises VersionChanged if the current version is not `expects`, and Refused if a node runs an older release.
         """
@@ -254,7 +255,7 @@ class AdministrationCalls(Calls):
         await self._call(request, Done, protocol=PROTOCOL_LOCKS)
 
     async def forget(self, key: str, version: int, *, bypass: bool = False) -> None:
-        """Permanently delete one version or removal of a key. If it was current, the newest remaining one takes over.
+        """Permanently delete one version or tombstone of a key. If it was current, the next newest becomes current.
 
         With `bypass`, a lock in governance mode is ignored. Raises VersionNotFound if there is no such version. Raises
         Refused if the version is locked, a node runs an older release, or deletions are paused after a forced recovery.
@@ -303,8 +304,9 @@ class AdministrationCalls(Calls):
         return await self._call(messages.GetHealth(), messages.HealthFound, timeout_s=REQUEST_TIMEOUT_S)
 
     async def short_files(self) -> AsyncIterator[HealthItem]:
-        """Yield the versions that have under-replicated chunks, in key order. Raises NoMajority if there is no
-        leader.
+        """Yield the versions that have under-replicated chunks, in key order.
+
+        Raises NoMajority if the cluster has no leader.
         """
         key, version = "", 0
         while True:
@@ -316,11 +318,11 @@ class AdministrationCalls(Calls):
             key, version = page.key, page.version
 
     async def unreadable_keys(self, prefix: str = "") -> AsyncIterator[KeyEntry]:
-        """Yield the current versions under `prefix` that have a chunk which no reachable node holds, in key order.
+        """Yield the current versions under `prefix` that cannot be read, in key order.
 
-        Such a chunk is lost or on an offline node. To repair the file, store an intact original under the same key. If
-        `health` counts no such chunks, this takes one request; otherwise the holders of every chunk under `prefix` are
-        queried.
+        Such a version has a chunk that is lost or only on offline nodes. To repair the file, store an intact original
+        under the same key. If `health` counts no such chunks, this takes one request; otherwise the holders of every
+        chunk under `prefix` are queried.
         """
         if all_readable((await self.health()).report):
             return
@@ -360,7 +362,7 @@ class AdministrationCalls(Calls):
         return reply
 
     async def give_up_versions(self, key: str, versions: int | Sequence[int]) -> list[int]:
-        """Permanently delete these old versions of a key, regardless of retention, and return the deleted numbers.
+        """Permanently delete these old versions of a key, regardless of retention. Return the numbers of those deleted.
 
         This is meant for versions with lost chunks. The current version is never deleted: first restore another version
         or remove the key.
@@ -383,7 +385,7 @@ class AdministrationCalls(Calls):
     async def verify(
         self, key: str, version: int = 0, *, progress: Callable[[int, int], None] | None = None
     ) -> KeyVerified:
-        """Make every holder reread its copies of a key's chunks. Damaged and missing copies are replaced.
+        """Make the nodes reread and check their copies of a key's chunks. Damaged and missing copies are replaced.
 
         `progress` is called with the number of chunks checked and the total. Raises KeyNotFound or VersionNotFound if
         the key or version does not exist.
@@ -401,26 +403,29 @@ class AdministrationCalls(Calls):
     # -- recovery
 
     async def confirm_recovery(self) -> None:
-        """Confirm that the recovery sheet is in a safe place. This ends the reminder in `status` on all nodes."""
+        """Record that the recovery sheet (the printout of the cluster's secrets) is in a safe place.
+
+        This ends the reminder in `status` on all nodes.
+        """
         await self._call(ConfirmRecovery(), Done)
 
     async def lift_hold(self) -> None:
-        """End the GC pause that follows a forced recovery, so that garbage collection and expiry run again."""
+        """Resume garbage collection and the expiry of old versions, which are paused after a forced recovery."""
         await self._call(messages.LiftForcedHold(), Done)
 
     async def secret_epochs(self) -> SecretEpochsListed:
-        """Return the epochs of the cluster secret, each with the hash of its secret. The current epoch is last."""
+        """Return the number ("epoch") and hash of each secret that the cluster has used. The current secret is last."""
         return await self._call(messages.GetSecretEpochs(), messages.SecretEpochsListed)
 
     async def rotate_secret(self) -> SecretRotated:
-        """Rotate the cluster secret by starting a new epoch.
+        """Replace the cluster secret with a new one, which gets the next number ("epoch").
 
         Raises NoMajority if too few voters could store the new secret; nothing is changed then.
         """
         return await self._call(messages.RotateSecret(), messages.SecretRotated)
 
     async def snapshots(self) -> SnapshotsListed:
-        """Return the stored catalog snapshots, and for each the number of nodes that have a pointer to it."""
+        """Return the stored snapshots of the catalog, each with the number of nodes that know where to find it."""
         return await self._call(messages.GetSnapshots(), messages.SnapshotsListed)
 
     async def take_snapshot(self) -> SnapshotsListed:

@@ -92,8 +92,9 @@ class RequestBatchers:
     async def store(self, file: SmallFile) -> FileStored:
         """Upload one small file as part of a batch.
 
-        Files too large to be stored inline need chunks replicated, and gain more from larger batches than from
-        concurrent ones. They therefore have a separate batcher, with one request in flight.
+        Tiny files are stored inline in the catalog, and several such batches may be in flight. Larger files have chunks
+        that must be replicated, and for them one large batch is faster than several small ones. They therefore use a
+        separate batcher that sends one request at a time.
         """
         return await (self._inline_uploads if len(file.content) <= INLINE_BYTES_MAX else self._chunked_uploads).submit(
             file
@@ -101,8 +102,9 @@ class RequestBatchers:
 
 
 def verify_found_file(file: FoundFile) -> EntryAndContent | DfsError:
-    """Return the entry and content of one lookup result, or its error. Content with a wrong hash is an
-    IntegrityError.
+    """Return the entry and content of one lookup result, or the error that the node reported for it.
+
+    Returns an IntegrityError if the content does not match its hash.
     """
     if file.entry is None:
         return from_wire(file.code, file.text, file.facts)
@@ -119,9 +121,9 @@ def streams_contents(link: Link) -> bool:
 async def store_batch(files: Sequence[SmallFile], dial: Dial) -> FilesStored:
     """Upload a batch of files with one request, and retry it if the connection is lost.
 
-    A retry stores nothing twice, because each file has an upload id. Raises OutcomeUnknown if no node is reachable
-    within SETTLE_TIMEOUT_S, or if a retry fails after that time. Other errors of the first attempt are raised
-    unchanged.
+    A retry stores nothing twice, because each file has an upload id. Raises OutcomeUnknown if the retries have not
+    succeeded after SETTLE_TIMEOUT_S. If the first attempt fails for a reason other than a lost connection, its error is
+    raised unchanged.
     """
 
     async def send() -> FilesStored:
@@ -184,7 +186,7 @@ def _blocks(contents: Sequence[bytes]) -> Iterator[bytes]:
 async def retrieve_batch(link: Link, entries: Sequence[KeyEntry], *, views: bool = False) -> list[SmallContent]:
     """Download the contents of these versions with one request, and verify their hashes.
 
-    A content that is missing or has the wrong hash is returned with `known` false. With `views`, contents may be
+    A result's `known` field is false if its content is missing or has the wrong hash. With `views`, contents may be
     memoryviews of the receive buffer instead of copies. Raises PeerError if the connection fails.
     """
     files = [FileVersion(entry.key, entry.version) for entry in entries]
@@ -196,10 +198,12 @@ async def retrieve_batch(link: Link, entries: Sequence[KeyEntry], *, views: bool
             return await asyncio.to_thread(_verify_contents, reply.contents, [one.content for one in reply.contents])
         size = sum(reply.sizes)
         if len(reply.sizes) != len(reply.contents) or min(reply.sizes) < 0 or size > size_max:
-            raise RemoteProtocolError(f"the node announced {size} bytes, but at most {size_max} were requested")
+            raise RemoteProtocolError(
+                f"malformed reply: the node announced {size} bytes, but at most {size_max} were requested"
+            )
         data = memoryview(bytearray(size))
         if await exchange.read_into(data) != size:
-            raise RemoteProtocolError(f"the node announced {size} bytes but sent fewer")
+            raise RemoteProtocolError(f"malformed reply: the node announced {size} bytes but sent fewer")
     ends = accumulate(reply.sizes)
     contents = [data[end - length : end] for length, end in zip(reply.sizes, ends, strict=True)]
     return await asyncio.to_thread(_verify_contents, reply.contents, contents, views=views)

@@ -132,7 +132,7 @@ class SyncClient:
                 run(self._connected[1].close())
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """Pickle only the means to connect, so that the receiving process opens its own connection."""
+        """Pickle only the connection parameters, so that the process that unpickles the client connects by itself."""
         return type(self), (self._connect,)
 
     @property
@@ -223,7 +223,7 @@ def _add_methods() -> None:
         elif inspect.isasyncgenfunction(inspect.unwrap(method)):
             wrapper = _wrap_context_manager(method)
         else:
-            raise TypeError(f"Client.{name} cannot be wrapped as a blocking method")
+            raise TypeError(f"internal error: Client.{name} cannot be wrapped as a blocking method")
         setattr(SyncClient, name, wrapper)
 
 

@@ -1,9 +1,11 @@
-"""`Client`, the async API of a running node. It connects over the node's control socket or, for operators, over TLS.
+"""`Client`, the async API of a running node. It connects over the node's control socket, or remotely over TLS.
 
-A client has one connection and reconnects when a call finds it closed, so it survives a restart of its node. Unless a
-specific node was named, it reconnects to any node that `connect` could have chosen, so it also survives the permanent
-loss of its node. A call in progress when the connection breaks raises PeerUnreachable, with two exceptions: a call that
-creates a version first queries a node for the outcome (see `upload`), and a download into a pipe resumes.
+A client has one connection. It reconnects when a call finds the connection closed, so it survives a restart of its
+node. Unless the caller named a specific node, it may reconnect to another one, so it also survives the permanent loss
+of its node.
+
+A call in progress when the connection breaks raises PeerUnreachable, with two exceptions. A call that creates a version
+first reconnects and asks whether the version was committed (see the module `upload`). A download into a pipe resumes.
 
 Calls may run concurrently and can be cancelled. Errors are the classes of `dfs_core.errors`, as raised by the node.
 """
@@ -124,8 +126,10 @@ WATCH_S_MAX = 60.0  # the longest report interval that a node accepts
 
 
 class NamePage(NamedTuple):
-    """One page of key names. Pass `after` to get the next page; it is empty on the last one. `stale` is true if no
-    leader confirmed that the listing is current.
+    """One page of a listing of key names.
+
+    Pass `after` to `Client.page_names` to get the next page; it is empty on the last page. `stale` is true if no leader
+    confirmed that the listing is current.
     """
 
     names: list[str]
@@ -164,7 +168,7 @@ class Client(HistoryCalls, AdministrationCalls):
 
     @classmethod
     async def _reach(cls, meant: SelectedNode, find: Callable[[], SelectedNode], timeout_s: float = 5.0) -> Self:
-        """Connect to the first node of `meant` that responds.
+        """Return a client that is connected to the first responding node among the candidates in `meant`.
 
         `find` is called in a thread before each reconnect to list the candidates again, since nodes start and stop.
         """
@@ -180,9 +184,9 @@ class Client(HistoryCalls, AdministrationCalls):
     ) -> Connecting[Self]:
         """Connect over TLS to the node at `address` (HOST:PORT), using an operator's certificate.
 
-        If `address` is a comma-separated list, the first node that responds is used; if it is empty, any node of the
-        cluster. Reconnects choose in the same way, except that with `moves` they may use any node regardless of
-        `address`. `dfs-core join` creates `operator_dir` from an operator's invitation.
+        `operator_dir` holds the certificate; `dfs-core join` creates it from an operator's invitation. If `address` is
+        a comma-separated list, the first node that responds is used. If it is empty, any node of the cluster is used.
+        Reconnects choose in the same way, except that with `moves` they may use any node regardless of `address`.
 
         Raises ConfigError if `operator_dir` is not an operator directory, PeerUnreachable if no node responds, and
         NotAdmitted if the node is not in the directory's member list or does not know this operator.
@@ -239,7 +243,7 @@ class Client(HistoryCalls, AdministrationCalls):
         return link.hello.version or (await self.status()).version  # release 0.1.0 omits it from the handshake
 
     async def _with_reconnect(self, use: Callable[[Link], Awaitable[Result]]) -> Result:
-        """Call `use` with the connection. If that is lost, reconnect and retry, unless the client has been closed."""
+        """Call `use` with the connection. If that is lost, reconnect and retry, unless the client was closed."""
 
         async def once() -> Result:
             link = await self._open_link()
@@ -253,7 +257,8 @@ class Client(HistoryCalls, AdministrationCalls):
     ) -> Reply:
         """Send `request` and return its reply, which must be of type `kind`.
 
-        `protocol` is the protocol version that introduced the request. Raises Refused if the node's is older.
+        `protocol` is the protocol version that introduced the request. Raises Refused if the node does not support that
+        version.
         """
         check_str_fields(request)
         link = await self._open_link()
@@ -331,13 +336,13 @@ class Client(HistoryCalls, AdministrationCalls):
     ) -> AsyncGenerator[Message, None]:
         """Yield events as they happen, and a StatusReported at least every `interval_s` seconds.
 
-        An unchanged status report is suppressed until `quiet_s` seconds after the previous one (nodes of 0.1.0 suppress
-        none). A caller that reads too slowly loses the oldest events and receives EventsDropped with their count.
-        Raises PeerUnreachable if the connection is lost.
+        A status report that equals the previous one is not sent until `quiet_s` seconds have passed (nodes of release
+        0.1.0 ignore `quiet_s`). A caller that reads too slowly loses the oldest events and receives EventsDropped with
+        their count. Raises PeerUnreachable if the connection is lost.
 
-        If `since` is a version number, the key changes after that version are yielded first, as far as their versions
-        are still stored; Refused is raised if the node is too old for this. With `recorded`, the node's most recent
-        recorded events are yielded first; older nodes send none.
+        If `since` is a version number, the stream begins with the key changes after that version, as far as they are
+        still stored. Raises Refused if the node is too old for `since`. With `recorded`, the stream begins with the
+        recent events that the node has kept; older nodes send none.
         """
         link = await self._open_link()
         _require_protocol(link, PROTOCOL_WATCH_SINCE if since else 1)
@@ -374,7 +379,7 @@ class Client(HistoryCalls, AdministrationCalls):
                 while await exchange.interim() is not None:
                     pass  # an older node sends events
             finally:
-                await exchange.reset(Cancelled("the registered service has stopped or changed"))
+                await exchange.reset(Cancelled("the client ended the registration of its S3 gateway or synced folder"))
 
     # -- uploads
 
@@ -459,7 +464,7 @@ class Client(HistoryCalls, AdministrationCalls):
         Raises FileUnusable if the file cannot be read, FileChanged if it changes during the upload, VersionChanged if
         `expects` does not hold, NotEnoughCopies or NoMajority if too few nodes are available, and Refused if a node
         runs a release that is too old for `expects` or `attributes`. In all these cases nothing is stored. Raises
-        OutcomeUnknown if the node was lost at the very end; it is safe to store the file again.
+        OutcomeUnknown if the connection was lost after the last byte; it is safe to store the file again.
         """
         return await self.store_source(
             await upload.open_file(Path(path)),
@@ -534,11 +539,11 @@ class Client(HistoryCalls, AdministrationCalls):
         return await upload.derive(await self._open_link(), request, self)
 
     async def store_files(self, files: SmallFile | Sequence[SmallFile]) -> list[FileStored | DfsError]:
-        """Store up to 512 files, 8 MiB in total, with one log entry. Older nodes accept at most 4 KiB per file.
+        """Store a batch of up to 512 files, 8 MiB in total, with one log entry.
 
-        Returns the result or the error for each file. Raises NoMajority or NotEnoughCopies if too few nodes are
-        available; no file is stored then. Raises OutcomeUnknown if the node was lost; it is safe to store the files
-        again.
+        Older nodes accept at most 4 KiB per file. Returns the result or the error for each file. Raises NoMajority or
+        NotEnoughCopies if too few nodes are available; no file is stored then. Raises OutcomeUnknown if the connection
+        to the node was lost; it is safe to store the files again.
         """
         file_list = as_list(files, SmallFile)
         stored = await batch.store_batch(file_list, self._open_link)
@@ -550,7 +555,7 @@ class Client(HistoryCalls, AdministrationCalls):
         ]
 
     async def settle(self, store_id: bytes) -> StoreSettled:
-        """Return the final outcome of the upload with this id. If it has not been committed yet, it never will be."""
+        """Return whether the upload with this id was committed. If it was not, this call prevents any later commit."""
         return await self._call(SettleStore(store_id), StoreSettled, timeout_s=REQUEST_TIMEOUT_S)
 
     # -- downloads
@@ -570,11 +575,11 @@ class Client(HistoryCalls, AdministrationCalls):
     async def retrieve_stream(
         self, name: str, *, version: int = 0, start: int = 0, end: int = -1, at: datetime | None = None
     ) -> AsyncIterator[Retrieval]:
-        """Open a file for streaming: `async with client.retrieve_stream(name) as file:`, then `async for block in
-        file`.
+        """Open a stored file for a streaming download.
 
-        `file.entry` describes the version, and `file.stale` is true if no leader confirmed that it is current. The
-        iteration ends normally only if all data arrived intact (see `Retrieval`).
+        Use `async with client.retrieve_stream(name) as file:`, then `async for block in file`. `file.entry` describes
+        the version, and `file.stale` is true if no leader confirmed that it is current. The iteration ends normally
+        only if all data arrived intact (see `Retrieval`).
         """
         version = await self._version(name, version, at)
         request = download.request_for(name, version=version, start=start, end=end)
@@ -599,13 +604,16 @@ class Client(HistoryCalls, AdministrationCalls):
         at: datetime | None = None,
         replaces: os.stat_result | None = None,
     ) -> Retrieved:
-        """Download a file to `path`, which is replaced atomically at the end. `name` is a key, or "b3:" and a hash.
+        """Download a file to `path`, which is replaced atomically at the end.
 
-        An interrupted download of a whole file is resumed. If `path` is a device or fifo, the data is written into it.
-        `progress` is called with the number of bytes received. `if_exists` also applies to a file that appears during
-        the download. With `follow=False`, a symlink at `path` is itself replaced, instead of the file that it points
-        to. If `replaces` is given, an existing file is replaced only if it still matches that stat result. Callers that
-        download many files should share one `afterwards`. See `retrieve` for `at`.
+        `name` is a key, or "b3:" followed by a content hash; see `retrieve` for `at`. An interrupted download of a
+        whole file is resumed. If `path` is a device or fifo, the data is written into it. `progress` is called with the
+        number of bytes received.
+
+        `if_exists` says what to do if a file exists at `path` or appears during the download. With `follow=False`, a
+        symlink at `path` is itself replaced, instead of the file that it points to. `replaces` is an earlier stat
+        result of the existing file; if given, the file is replaced only if it has not changed since. `afterwards`
+        fsyncs directories and deletes leftover temporary files; callers that download many files should share one.
 
         Raises KeyNotFound or VersionNotFound if the file does not exist, and FileThere if `if_exists` or `replaces`
         forbids replacing the file at `path`. Raises IntegrityError if the data does not match the stored hash; nothing
@@ -650,7 +658,7 @@ class Client(HistoryCalls, AdministrationCalls):
     async def find(self, key: str, *, small: bool = False) -> tuple[KeyEntry, bytes]:
         """Return the current version of a key, with its content if the file is small and b"" otherwise.
 
-        The content is included up to 4 KiB; with `small`, usually up to 128 KiB. Raises KeyNotFound if the key does not
+        The size limit for the content is 4 KiB, or usually 128 KiB with `small`. Raises KeyNotFound if the key does not
         exist, and IntegrityError if the content does not match the stored hash.
         """
         if (await self._open_link()).hello.protocol_max < PROTOCOL_FIND_FILES:
@@ -681,8 +689,8 @@ class Client(HistoryCalls, AdministrationCalls):
     ) -> list[SmallContent]:
         """Return the contents of up to 512 files, 8 MiB in total. Older nodes send at most 4 KiB per file.
 
-        If a result's `known` is false, retrieve that file individually. With `views`, contents may be `memoryview`s of
-        the receive buffer instead of copies.
+        A result whose `known` field is false lacks its content; retrieve that file individually. With `views`, contents
+        may be `memoryview`s of the receive buffer instead of copies.
         """
         link = await self._open_link()
         with label_link_errors(link):
@@ -708,12 +716,13 @@ class Client(HistoryCalls, AdministrationCalls):
     ) -> KeyPage:
         """Return up to `limit` current keys that start with `prefix` and sort after `after`, in UTF-8 byte order.
 
-        `removed` lists removed keys instead. `copies` counts the copies of each file. `folders` includes folder
-        entries, which represent directories rather than files. `hashes` includes hashes and attributes, unless the node
-        is too old. `patient` waits a few seconds for a leader before returning a page that is marked as stale.
+        With `removed`, list removed keys instead. With `copies`, count the copies of each file. With `folders`, include
+        folder entries (the special keys that represent directories). With `hashes`, include hashes and attributes,
+        unless the node is too old. With `patient`, wait a few seconds for a leader before returning a page that is
+        marked as stale.
 
-        `at` lists the versions that were current at that time (see `version_at`), as far as they are still retained
-        (see `kept_since`). Raises Refused if the node is too old for `at`.
+        With `at`, list the versions that were current at that time (see `version_at`), as far as they are still
+        retained (see `kept_since`). Raises Refused if the node is too old for `at`.
         """
         request = ListKeys(prefix, after, limit, copies, removed, hashes, at_ms=wall_ms(at), patient=patient)
         page = await self._call(request, KeyPage, protocol=PROTOCOL_POINT_IN_TIME if at else 1)
@@ -754,14 +763,14 @@ class Client(HistoryCalls, AdministrationCalls):
         at: datetime | None = None,
         above: bool = False,
     ) -> LevelPage:
-        """List the keys under `prefix` with a delimiter, like one level of a directory tree.
+        """List one level of the key hierarchy under `prefix`, like an S3 listing with a delimiter.
 
         Keys with no further `delimiter` after the prefix are returned in `entries`; the others are rolled up into
         folders. A page has at most `limit` keys and folders in total, and starts after `after`, which may be a folder
         from the previous page. The cost of a folder does not depend on how many keys it contains.
 
-        With `above`, a page that is not the last also includes the folder entries of its last item's parent folders.
-        See `page_keys` for the other arguments.
+        With `above`, every page but the last also includes the folder entries (the keys that represent directories) of
+        the folders that contain its last item. See `page_keys` for the other arguments.
         """
         request = ListLevel(prefix, delimiter, after, limit, removed, hashes, wall_ms(at), above)
         page = await self._call(request, LevelPage, protocol=PROTOCOL_POINT_IN_TIME if at else 2)
@@ -845,7 +854,9 @@ class Client(HistoryCalls, AdministrationCalls):
 
 def _require_protocol(link: Link, protocol: int) -> None:
     if link.hello.protocol_max < protocol:
-        raise Refused("version", "this node runs an older dfs, which does not support this: upgrade and restart it")
+        raise Refused(
+            "version", "this node runs an older dfs, which does not support this request: upgrade and restart it"
+        )
 
 
 def _to_file_stored(file: SmallFile, outcome: SmallFileOutcome, copies: int) -> FileStored:

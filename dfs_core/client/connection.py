@@ -1,7 +1,8 @@
 """Connection handling for `Client`: connecting to the first node that responds, and retrying after a lost connection.
 
-Errors must distinguish the client's own connection from the connections between nodes, because only the loss of its own
-is worth a reconnect. Errors about the client's connection therefore carry THE_NODE as their node name.
+A client sees two kinds of connection errors: its own connection to its node failed, or that node could not reach
+another node. Reconnecting helps only in the first case. Such errors are therefore marked: their `node` field is set to
+the constant THE_NODE.
 """
 
 from __future__ import annotations
@@ -60,10 +61,10 @@ class Calls(ABC):
 
 
 class Connecting(Coroutine[Any, Any, ClientT]):
-    """The result of `Client.connect`. Await it to get the client, or use it in `async with`, which also closes the
-    client.
+    """The result of `Client.connect`: await it to get the client, or use it in `async with`.
 
-    It is a coroutine, so it can also be passed to `asyncio.create_task`, `asyncio.run` and `asyncio.gather`.
+    Leaving the `async with` block closes the client. The object is a coroutine, so it can also be passed to
+    `asyncio.create_task`, `asyncio.run` and `asyncio.gather`.
     """
 
     def __init__(self, coroutine: Coroutine[Any, Any, ClientT]) -> None:
@@ -122,9 +123,9 @@ async def first_link(dials: Iterable[Dial]) -> Link | None:
 
 
 async def dial_first(meant: SelectedNode, timeout_s: float) -> Link:
-    """Connect to the first of these local nodes that responds on its control socket.
+    """Connect to the first of the nodes in `meant` that responds on its control socket.
 
-    If none does, raises PeerUnreachable if one of them hangs, and otherwise NodeNotRunning.
+    If none responds, raises NodeNotRunning, or PeerUnreachable if one of them is running but hangs.
     """
     # Imported late: programs that use only the value types need no sockets
     from dfs_core.transport.link import connect_local
@@ -183,7 +184,7 @@ def is_own_link_error(error: PeerError, link: Link) -> bool:
 
 @contextlib.contextmanager
 def label_link_errors(link: Link) -> Iterator[None]:
-    """Set the node name to THE_NODE in errors raised because `link` was lost or timed out.
+    """Mark errors from the loss or timeout of `link`, the client's own connection, by setting `node` to THE_NODE.
 
     Errors that the node reports about other nodes pass through unchanged.
     """
@@ -198,7 +199,10 @@ def label_link_errors(link: Link) -> Iterator[None]:
 
 @contextlib.contextmanager
 def label_dial_errors() -> Iterator[None]:
-    """Set the node name to THE_NODE in a PeerUnreachable raised while reconnecting. NotAdmitted passes unchanged."""
+    """Mark a PeerUnreachable from reconnecting as a failure of the client's own connection (`node` is THE_NODE).
+
+    NotAdmitted passes through unchanged.
+    """
     try:
         yield
     except NotAdmitted:

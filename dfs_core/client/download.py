@@ -1,11 +1,11 @@
 """Download one file or symlink, either as a verified stream or to a local path.
 
-The node verifies every chunk against its address. The client also verifies the BLAKE3 hash of the whole file against
-the hash recorded at upload. A byte range has no hash, so only its length is checked.
+The node verifies the hash of every chunk. The client also verifies the BLAKE3 hash of the whole file against the hash
+recorded at upload. A byte range has no hash, so only its length is checked.
 
-Symlinks that were stored as symlinks are recreated. None may point outside the target directory, not even by way of
-other symlinks in it, because programs could later write through it to some other location. Such a symlink is refused;
-`cat` shows its target.
+A stored symlink is recreated only if it stays inside the target directory, even when it leads through other symlinks.
+Otherwise a program could later write through it to some other location. `dfs-core cat` shows the target of a symlink
+that was refused.
 """
 
 from __future__ import annotations
@@ -168,9 +168,9 @@ def make_symlinks(
 def _delete_escaping(
     root: str, places: Sequence[Path], links: Sequence[PlannedSymlink], results: list[CreatedSymlink | FileUnusable]
 ) -> bool:
-    """Recheck the new symlinks now that all exist, and delete those that point outside `root`.
+    """Delete the newly created symlinks that point outside `root`, and return whether there were any.
 
-    Returns whether any was deleted.
+    This is checked after all symlinks exist, because one may lead through another. Their `results` become errors.
     """
     before = list(results)
     for index, (place, link, made) in enumerate(zip(places, links, before, strict=True)):
@@ -211,10 +211,11 @@ _HASH_DIGITS = 64
 class Retrieved(NamedTuple):
     """The result of downloading a file to `path`.
 
-    `stale` is true if no leader confirmed that this is the current version. `skipped` means that a file already existed
-    and nothing was transferred; `replaced` that an existing file was replaced. `differs` means that the existing file
-    has the right content but a different mtime or permissions. `renamed` means that the file system does not support
-    the original name, so `path` has a substitute.
+    - `stale`: no leader confirmed that this is the current version.
+    - `skipped`: a file already existed, and nothing was transferred.
+    - `replaced`: an existing file was replaced.
+    - `differs`: the existing file has the right content, but a different mtime or permissions.
+    - `renamed`: the file system does not support the original name, so `path` has a substitute name.
     """
 
     entry: KeyEntry
@@ -229,7 +230,7 @@ class Retrieved(NamedTuple):
 
 
 def request_for(name: str, *, version: int = 0, start: int = 0, end: int = -1) -> RetrieveFile:
-    """Build the download request for `name`, which is a key, or "b3:" and a BLAKE3 hash in 64 hexadecimal digits."""
+    """Build the download request for `name`: either a key, or "b3:" followed by a BLAKE3 hash in hexadecimal."""
     if not isinstance(name, str):
         raise TypeError(f"the key must be a str, not {name!r}")
     digits = name.removeprefix(_HASH_PREFIX)
@@ -307,7 +308,7 @@ class Retrieval:
         self._remaining -= size
         if self._remaining < 0 or (size < len(buffer) and self._remaining):
             raise RemoteProtocolError(
-                f"the node announced {self.length} bytes and sent {self.length - self._remaining}"
+                f"malformed reply: the node announced {self.length} bytes and sent {self.length - self._remaining}"
             )
         return size
 
@@ -331,7 +332,9 @@ class Retrieval:
                 if progress is not None:
                     progress(partial.size)
         if partial.size != end:
-            raise RemoteProtocolError(f"the node announced {self.length} bytes but wrote a different amount")
+            raise RemoteProtocolError(
+                f"malformed reply: the node announced {self.length} bytes but wrote a different amount"
+            )
         return True
 
     @property
@@ -394,7 +397,7 @@ class Retrieval:
         """
         if self._remaining:
             raise RemoteProtocolError(
-                f"the node announced {self.length} bytes and sent {self.length - self._remaining}"
+                f"malformed reply: the node announced {self.length} bytes and sent {self.length - self._remaining}"
             )
         if self.whole:
             check_received(self.entry, hasher.hexdigest())
@@ -466,9 +469,9 @@ async def retrieve_to(
 
 
 def _choose_target(place: Place, follow: bool, afterwards: Afterwards) -> tuple[Target, FinalName | None]:
-    """Resolve the target and choose the name to write to.
+    """Resolve any symlinks in the download's destination, and return it with the final name to give the file.
 
-    The second result is None if the target is not a regular file, or if an existing file must be kept.
+    The name is None if the destination is a device or fifo, or an existing file that must be kept.
     """
     target = resolve_target(place.path, follow=follow)
     if not target.special:
@@ -478,11 +481,12 @@ def _choose_target(place: Place, follow: bool, afterwards: Afterwards) -> tuple[
 
 
 async def existing_file_result(entry: KeyEntry, target: Path, *, stale: bool, afterwards: Afterwards) -> Retrieved:
-    """Return a "skipped" result if the existing file `target` has this version's content. Raises FileThere
-    otherwise.
+    """Return a "skipped" download result if the existing file `target` already has the content of `entry`.
+
+    Raises FileThere if its content differs.
     """
     if not await asyncio.to_thread(has_content, target, entry):
-        raise FileThere(str(target), "it differs from the stored one")
+        raise FileThere(str(target), "it differs from the stored file")
     await asyncio.to_thread(afterwards.clear, target)
     differs = not await asyncio.to_thread(has_metadata, target, entry)
     return Retrieved(entry, target, 0, 0, stale, skipped=True, differs=differs)
@@ -518,7 +522,7 @@ def symlink_result(entry: KeyEntry, made: CreatedSymlink, *, stale: bool) -> Ret
 async def read_symlink_target(retrieval: Retrieval) -> str:
     """Read the target path of a stored symlink. Raises FileUnusable if it is too long to be one."""
     if retrieval.length > SYMLINK_TARGET_BYTES_MAX:
-        raise FileUnusable(retrieval.entry.key, "is stored as a symlink, but its target is too long")
+        raise FileUnusable(retrieval.entry.key, "is stored as a symlink, but its target path is too long")
     return os.fsdecode(b"".join([block async for block in retrieval]))
 
 
@@ -531,7 +535,7 @@ async def _retrieve_file(
 ) -> Retrieved:
     entry = retrieval.entry
     if not entry.hash:
-        raise RemoteProtocolError("the node did not send the file's hash")
+        raise RemoteProtocolError("malformed reply: the node did not send the file's hash")
     partial = await asyncio.to_thread(PartialFile.open, final_name.path, entry.hash)
     try:
         if not 0 < partial.size <= entry.size:
@@ -556,8 +560,9 @@ async def _resume(
     entry: KeyEntry,
     progress: Progress | None,
 ) -> Retrieved:
-    """Resume a download after the data in `partial`. If the result has the wrong hash, download the whole file
-    again.
+    """Resume a download from the end of the temporary file `partial`.
+
+    If the completed file has the wrong hash, download it again from the beginning.
     """
     resumed = partial.size
     if progress is not None:
@@ -644,12 +649,12 @@ async def _receive(retrieval: Retrieval, partial: PartialFile, progress: Progres
 
 
 class PipeDownload:
-    """A download into a pipe: it passes a file or range in order to `write` (such as os.write), called in a thread.
+    """A download of a file or byte range into a pipe. It passes the data in order to `write`, called in a thread.
 
     Data that was written cannot be taken back. After a lost connection, calling `run` again therefore resumes at the
-    next byte of the same version, and the hash of a whole file covers all runs. IntegrityError is raised only after
-    everything was written, so the reader of a pipe must check the writer's exit code. BrokenPipeError is raised if the
-    reader closes the pipe.
+    next byte of the same version. The hash of a whole file is checked only after everything was written, so the program
+    that reads the pipe must check the writer's exit code to learn of an IntegrityError. BrokenPipeError is raised if
+    the reader closes the pipe.
     """
 
     def __init__(self, request: RetrieveFile, write: Callable[[memoryview], int], progress: Progress | None) -> None:

@@ -35,15 +35,13 @@ class Excluded(NamedTuple):
 
 
 class _Patterns(NamedTuple):
-    """The patterns that apply below the directory `folder`, in reverse order, so that the first match wins."""
+    """The patterns that apply below the directory `folder`. They are stored last first, since the last match wins."""
 
     folder: str
     patterns: Sequence[Pattern]
 
     def decide(self, path: str, *, is_folder: bool) -> bool | None:
-        """Return whether the path is excluded, or None if no pattern matches. Its parent directories are not
-        checked.
-        """
+        """Return whether these patterns exclude the path, or None if none matches. Parent directories are ignored."""
         name = to_nfc(path[len(self.folder) :].lstrip("/"))
         for pattern in self.patterns if name else ():  # patterns never apply to their own directory
             if pattern.matches(name, is_folder=is_folder):
@@ -91,12 +89,13 @@ class Rules(NamedTuple):
         return rules._replace(patterns=(*self.patterns, _Patterns(folder, _parsed(_lines(path)))))
 
     def exclude(self, path: str, *, is_folder: bool) -> bool:
-        """Return whether this file is excluded or, for a directory, whether everything in it is."""
+        """Return whether a walk can skip this path: an excluded file, or a directory whose whole tree is excluded."""
         return not (is_folder and self.included is not None) and self.leave_out(path, is_folder=is_folder)
 
     def leave_out(self, path: str, *, is_folder: bool) -> bool:
-        """Return whether this file or directory itself is excluded. An excluded directory may contain included
-        files.
+        """Return whether this file or directory itself is excluded.
+
+        An excluded directory may still contain files that the caller has explicitly included.
         """
         if self.included is not None:
             wanted = self.included.decide(path, is_folder=is_folder)
@@ -124,7 +123,7 @@ def _lines(path: str) -> list[str]:
     except OSError as error:
         raise FileUnusable(path, error.strerror or str(error)) from error
     if len(data) > _IGNORE_BYTES_MAX:
-        raise FileUnusable(path, f"has more than {_IGNORE_BYTES_MAX:,} bytes of patterns")
+        raise FileUnusable(path, f"is too large: it has more than {_IGNORE_BYTES_MAX:,} bytes of patterns")
     encoding = next((name for mark, name in _ENCODINGS if data.startswith(mark)), "utf-8")
     text = data.decode(encoding, "surrogateescape" if encoding.startswith("utf-8") else "replace")
     return [line.removesuffix("\r") for line in text.split("\n")]

@@ -56,12 +56,12 @@ def typed_key(text: str) -> str:
 
 
 def folder_key(key: str) -> str:
-    """Return the key of the folder entry that represents the folder `key`."""
+    """Return the key of the "folder entry" of the folder `key`: the empty file that represents it in the cluster."""
     return f"{key}/{FOLDER_PART}"
 
 
 def is_folder_key(key: str) -> bool:
-    """Return whether `key` is a folder entry. `key_part` never produces that name for a file."""
+    """Return whether `key` is a "folder entry", which represents a directory. No real file gets such a key."""
     return key == FOLDER_PART or key.endswith(f"/{FOLDER_PART}")
 
 
@@ -78,6 +78,9 @@ def is_below(key: str, folder: str) -> bool:
 
 
 def original_name(name: str) -> str:
-    """Return the original file name if `name` is a conflict copy made by `sync`, and "" otherwise."""
+    """Return the original file name if `name` is the name of a conflict copy, and "" otherwise.
+
+    `sync` makes a conflict copy to keep both versions of a file that was changed on both sides.
+    """
     found = _CONFLICT.search(name)
     return name[: found.start()] + name[found.end() :] if found else ""

@@ -40,9 +40,7 @@ class Pattern(NamedTuple):
 
     @classmethod
     def parse(cls, line: str) -> Pattern | None:
-        """Parse one line of a pattern file. Returns None for an empty line, a comment or a pattern that cannot
-        match.
-        """
+        """Parse one line of a pattern file. Returns None if it is empty, a comment, or can never match."""
         text = line.rstrip(" ")
         if text != line and (len(text) - len(text.rstrip("\\"))) % 2:
             text += " "  # an escaped trailing space is kept

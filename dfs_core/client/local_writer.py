@@ -2,9 +2,11 @@
 
 A file is written under a temporary name next to its target, verified, fsynced and renamed, so the target is always
 either the old file or the complete new one. The temporary name contains the content hash, so that the next download can
-resume an interrupted one. Two concurrent downloads use different temporary files, because the first one holds a lock on
-its file. Blocks of zeros become holes. Operations that the file system does not support (permissions, times, locks,
-fsync of a directory) are skipped.
+resume an interrupted one. A download locks its temporary file; a concurrent download of the same file then uses a
+different name.
+
+Blocks of zeros become holes. Operations that the file system does not support (permissions, times, locks, fsync of a
+directory) are skipped.
 """
 
 from __future__ import annotations
@@ -129,15 +131,16 @@ class PartialFile:
         return self._descriptor
 
     def hash_appended(self, size: int) -> None:
-        """Hash the data that the node has appended, up to offset `size`. Raises IntegrityError if the file is
-        shorter.
+        """Hash the data that the node has written directly to this file, up to offset `size`.
+
+        Raises IntegrityError if the file is shorter than that.
         """
         block = memoryview(bytearray(min(CLIENT_BLOCK_BYTES, max(size - self.size, 1))))
         with self._lock, _translate_os_errors(self.target):
             while self.size < size and self._descriptor >= 0:
                 count = os.readv(self._descriptor, [block[: size - self.size]])
                 if not count:
-                    raise IntegrityError(f"{self.target}: the file is shorter than what the node reported writing")
+                    raise IntegrityError(f"{self.target}: download failed: the file is shorter than the node reported")
                 self._hasher.update(block[:count])
                 self.size += count
             self._start_writeback()
@@ -287,11 +290,11 @@ class Afterwards:
         self._lock = threading.Lock()
 
     def named(self, target: StrPath) -> None:
-        """Handle a newly created `target`: fsync its directory, now or in `settle`, and delete its temporary files."""
+        """Fsync the directory of the new file `target` (now or in `settle`), and delete its temporary files."""
         self.named_in(*split_path(target))
 
     def named_in(self, folder: str, name: str) -> None:
-        """Handle the newly created file `name` in the directory `folder`, like `named`."""
+        """Clean up after the file `name` was created in the directory `folder`, as `named` does for a path."""
         if self._defer_fsync:
             self._unsynced.add(folder)
         else:
@@ -406,7 +409,7 @@ def resolve_target(path: Path, *, follow: bool = True) -> Target:
         except FileNotFoundError:
             return Target(real, special=False)
         if stat.S_ISDIR(mode):
-            raise FileUnusable(str(path), "is a directory; name the file to write")
+            raise FileUnusable(str(path), "is a directory; give the path of the file to write")
         return Target(real, special=not stat.S_ISREG(mode))
 
 
@@ -583,7 +586,10 @@ BAD_NAME_ERRNOS = frozenset((errno.ENAMETOOLONG, errno.EILSEQ, errno.EINVAL, err
 
 
 def substitute_name(name: str) -> str:
-    """Return a substitute for `name` that every file system supports. It is deterministic and includes a hash."""
+    """Return a replacement for a file name that the file system rejects.
+
+    The replacement is valid on every file system, includes a hash of `name`, and is the same each time.
+    """
     stem, dot, ending = _UNPORTABLE.sub("_", name).rpartition(".")
     if not stem or len(ending) > _ENDING_MAX:
         stem, dot, ending = stem + dot + ending, "", ""
@@ -610,7 +616,7 @@ class SupportedNames:
         self._listed: tuple[Path, frozenset[str]] = (Path(), frozenset())  # caches the last directory listing
 
     def of(self, path: Path) -> Path:
-        """Return `path`, or a substitute if the file system rejects its name or confuses it with another file's."""
+        """Return `path`, with a substitute name if the file system rejects the name or treats it as another file's."""
         if path in self.unicode_variants:
             return self.unicode_variants[path]
         if os.path.lexists(path):
@@ -621,7 +627,7 @@ class SupportedNames:
         return path if possible else path.with_name(substitute_name(path.name))
 
     def is_exact_name(self, path: Path) -> bool:
-        """Return False if `path` resolves to a file whose name differs in case, on a case-insensitive file system."""
+        """Return whether `path` is spelled as on disk. False if only a case-insensitive lookup finds the file."""
         variant = path.with_name(path.name.swapcase())
         if variant == path or not os.path.lexists(variant):  # case-sensitive
             return True
@@ -635,9 +641,9 @@ class SupportedNames:
         return to_nfc(path.name) in names
 
     def _can_create(self, path: Path) -> bool:
-        """Return whether the file system supports this unusual name, by briefly creating a file with it.
+        """Return whether the file system supports the unusual name of `path`, by briefly creating such a file.
 
-        Returns False without trying if a file with the substitute name already exists.
+        Returns False without trying if the file already exists under its substitute name (`substitute_name`).
         """
         if os.path.lexists(path.with_name(substitute_name(path.name))):
             return False
@@ -653,7 +659,7 @@ class SupportedNames:
 
 
 class SameContent(NamedTuple):
-    """A local file that already has the content of a file to be downloaded, and can be renamed or copied instead.
+    """A local file that has the same content as a wanted version. Renaming or copying it saves the download.
 
     `file_stat` is its metadata at the time when it was compared.
     """
@@ -708,8 +714,8 @@ def write_batch(files: Sequence[DownloadedFile], afterwards: Afterwards) -> list
     """Write a batch of files under temporary names, fsync them together, and rename them. Does blocking I/O.
 
     Returns for each file whether it was created. False means that its name was taken in the meantime or an error
-    occurred; downloading that file individually reports the reason. After a crash, the next download deletes the
-    temporary files.
+    occurred; the caller learns the reason by downloading that file individually. After a crash, the next download
+    deletes the temporary files.
     """
     places = [split_path(file.path) for file in files]
     for folder in {folder for folder, _ in places}:

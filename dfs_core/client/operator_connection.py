@@ -1,8 +1,9 @@
-"""Connect to a node as an operator, over TLS with the operator's certificate.
+"""Connect to a node over TLS as an operator: a remote client that has a certificate and stores nothing itself.
 
-`dfs-core join` creates the operator directory from an operator's invitation. The directory includes a member list, and
-a node whose key is not in that list is rejected before anything is sent. After each connection the client requests a
-newer list and saves it. An operator who can reach only removed members can be deceived by them (docs/crypto.md).
+`dfs-core join` creates the operator directory from an invitation. The directory includes a list of the cluster's
+members, and a node whose public key is not in that list is rejected before anything is sent. After each connection the
+client requests a newer list and saves it. An operator who can reach only removed nodes never learns of their removal,
+and can be deceived by them (docs/crypto.md).
 """
 
 from __future__ import annotations
@@ -85,7 +86,9 @@ class Operator:
         named = address.replace(",", " ").split()
         for each in named:
             split_host_port(each)
-        failure: DfsError = PeerUnreachable("the cluster", "no address of a node is known; give one with --connect")
+        failure: DfsError = PeerUnreachable(
+            "the cluster", "no node's network address is known; give one with --connect HOST:PORT"
+        )
 
         async def dial(each: str) -> Link | None:
             nonlocal failure

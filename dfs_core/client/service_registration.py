@@ -30,7 +30,7 @@ async def keep_announced(announce: Callable[[], Awaitable[None]]) -> NoReturn:
 
 
 class FolderAnnouncement:
-    """Keeps a synced folder registered with the node, and reports its latest change or problem after `update`."""
+    """Keeps a synced folder registered with the node, which lists the folder with its latest change or problem."""
 
     def __init__(self, client: Client, folder: WatchedFolder) -> None:
         self._client, self._folder = client, folder

@@ -1,4 +1,4 @@
-"""Texts that the command line and the dashboard share: the effects of a change, and the results of a verification."""
+"""Format summaries for both the command line and the dashboard: previews of changes, and results of verifications."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class Effect(NamedTuple):
 
 
 def effects_of(found: LayoutPreviewed) -> list[Effect]:
-    """Describe the cluster-wide effects of a previewed layout change. The first effect is the data to be moved."""
+    """Describe the cluster-wide effects of a previewed layout change, starting with how much data would move."""
     about = "" if found.exact else "about "
     moves = f"{about}{counted(found.moved_chunks, 'copy')} of chunks, {format_size(found.moved_bytes)}"
     effects = [Effect("moves", moves)]
@@ -74,13 +74,13 @@ def verification_summary(found: KeyVerified) -> tuple[str, Severity]:
 
 
 def survival(copies: int) -> str:
-    """Describe which failures files with this number of copies survive."""
+    """Return a phrase that says how many node failures a file survives with this number of copies."""
     survive = {1: "a disk failure loses files", 2: "files survive the loss of one node"}
     return survive.get(copies, f"files survive the loss of {copies - 1} nodes")
 
 
 def few_nodes(nodes: int) -> str:
-    """Return the phrase "only N nodes keep copies", which explains why more copies are not possible."""
+    """Return the phrase "only N nodes store chunks", which explains why more copies are not possible."""
     return f"only {counted(nodes, 'node')} {'stores' if nodes == 1 else 'store'} chunks"
 
 
@@ -99,8 +99,9 @@ async def change_of_copies(client: Client, path: str, copies: int) -> str:
 def effect_of_copies(now: FolderCopies, copies: int, possible: int) -> str:
     """Describe how a new number of copies affects a folder's fault tolerance and disk usage.
 
-    `possible` is the number of copies that the cluster has enough nodes for. The sizes are upper bounds: content that
-    is shared with other folders may already have the extra copies, and keeps those that the other folders require.
+    `possible` is the number of copies that the cluster has enough nodes for. The change in disk usage is an upper
+    bound, because of deduplication: chunks that other folders share may already have more copies, or may have to keep
+    them.
     """
     achievable = min(copies, possible)
     more = now.bytes * achievable - now.disk_bytes

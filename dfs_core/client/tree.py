@@ -157,8 +157,8 @@ _CLOCK_TICK_NS = 100_000_000  # the resolution of file times: two changes within
 def is_unchanged(found: Found, entry: KeyEntry) -> bool:
     """Return whether the file matches the stored version, judging only by its metadata.
 
-    Size, mtime and permissions must be equal, and the ctime must be older than the version. On FAT, exFAT and sshfs
-    this proves nothing, because programs can set the ctime there (see `disk.mounts`).
+    Size, mtime and permissions must be equal, and the ctime must be earlier than the time of the upload. On FAT, exFAT
+    and sshfs this proves nothing, because programs can set the ctime there (see `disk.mounts`).
     """
     file_stat = found.facts
     return (entry.size, entry.mtime_ns, entry.mode) == (
@@ -171,8 +171,8 @@ def is_unchanged(found: Found, entry: KeyEntry) -> bool:
 class Problem(NamedTuple):
     """A file that could not be uploaded or downloaded, and the reason.
 
-    If it comes from `walk`, `key` is the key of the file or directory. Files stored at or below that key may still
-    exist locally, so they must not be treated as deleted.
+    In a Problem that `walk` yields, `key` is the key of the unreadable file or directory. Files stored at or below that
+    key may still exist locally, so they must not be treated as deleted.
     """
 
     name: str
@@ -245,8 +245,9 @@ class Walked(NamedTuple):
 
 
 class _Entry(NamedTuple):
-    """A directory entry. `order` is its sort key: the name, plus a slash for a directory, so that it sorts like
-    keys.
+    """A directory entry.
+
+    `order` is its sort key: the name, plus a slash for a directory, so that entries sort in the same order as keys.
     """
 
     order: bytes
@@ -297,9 +298,9 @@ def folders_in(
     how: Walked = Walked(),  # noqa: B008 - immutable
     rules: Rules | None = None,
 ) -> Iterator[str]:
-    """Yield the paths of `root` and of the directories that `walk` would visit, each before it is read.
+    """Yield the path of `root` and of each directory that `walk` would visit. Does blocking I/O.
 
-    Does blocking I/O.
+    Each directory is yielded before its entries are read.
     """
     rules = Rules.of(root.path, how.excluded) if rules is None else rules
     waiting = [_Entry(b"", root.path, root.key, is_folder=True, rules=rules)]
@@ -380,7 +381,7 @@ def _kind(mode: int) -> str:
 
 
 def identity_of(folder: Path | str) -> tuple[int, int] | None:
-    """Return the device and inode of a directory, which reveal if it is later replaced by another at the same path.
+    """Return the device and inode of a directory, so that the caller can tell later whether it was replaced.
 
     Returns None if it does not exist. Does blocking I/O.
     """
@@ -406,7 +407,7 @@ def has_files(folder: Path) -> bool:
 
 
 def needs_entry(folder: Found) -> bool:
-    """Return whether a directory needs a folder entry, because it is empty or has non-default permissions.
+    """Return whether a directory needs its own key (a folder entry), because it is empty or has unusual permissions.
 
     Any other directory is recreated from the keys of its files. Does blocking I/O.
     """

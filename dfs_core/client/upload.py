@@ -1,9 +1,9 @@
 """Upload one file: read its source, send it to the node, and determine the outcome if the connection is lost.
 
 Nothing is stored before the stream ends: a reset or a lost connection discards the upload. Once the stream has ended,
-the node may commit the version even if its reply is lost. The client then reconnects and sends `SettleStore` with the
-upload id. That log entry either finds the upload committed or permanently prevents the commit. OutcomeUnknown is raised
-only if no node replies within SETTLE_TIMEOUT_S.
+the node may commit the version even if its reply is lost. The client then reconnects and sends a `SettleStore` request
+with the upload id. The node answers that the upload was committed, or else records in the log that it never may be.
+OutcomeUnknown is raised only if no node replies within SETTLE_TIMEOUT_S.
 """
 
 from __future__ import annotations
@@ -119,9 +119,10 @@ class FileSource:
     `first_block` is read when the file is opened. For a file smaller than CLIENT_BLOCK_BYTES it is the whole content,
     and the file has already been checked for changes and closed.
 
-    A file is uploaded with the length that it had when reading began. If it was written to during the upload, that many
-    bytes are read again. If they are unchanged, as in a log file that has only grown, the upload succeeds; otherwise
-    FileChanged is raised and nothing is stored. A file that is replaced by a rename is still read to its end.
+    A file is uploaded with the length that it had when reading began. If a program writes to it during the upload, the
+    uploaded part is read again. The upload succeeds if that part is unchanged, as in a log file that has only grown.
+    Otherwise FileChanged is raised and nothing is stored. If a rename replaces the file, the old file is still read to
+    its end.
 
     `file_stat` is the file's metadata when reading began, and `began_ns` is that time on this machine's clock. After
     the last block, `touched` is true if the file was modified during the upload, and `grown` if it is now longer.
@@ -163,7 +164,7 @@ class FileSource:
         self.release()
 
     def check_small(self) -> None:
-        """Check that a file that fits in its first block has not changed, and close it."""
+        """Finish reading a file that fits in `first_block`: check that it has not changed, and close it."""
         try:
             self._check(len(self.first_block), lambda: self._hasher().digest())
         finally:
@@ -203,9 +204,9 @@ class FileSource:
 
     @property
     def descriptor(self) -> int:
-        """The file descriptor, to read the file without `blocks`. It is -1 if the file is closed.
+        """The file descriptor, for reading the file directly instead of through `blocks`, or -1 once closed.
 
-        A source that starts out closed has its whole content in `first_block`.
+        If it is -1 right after opening, the whole content is in `first_block`.
         """
         return self._descriptor
 
@@ -352,7 +353,9 @@ def _read_rest(path: Path, descriptor: int, first: bytes) -> bytes:
     while block := os.read(descriptor, CLIENT_BLOCK_BYTES):
         parts.append(block)
         if len(parts) > _UNSIZED_READS_MAX:
-            raise FileUnusable(str(path), "has no size and seems endless; pipe a part of it to 'dfs-core store -'")
+            raise FileUnusable(
+                str(path), "reports no size and seems to be endless; pipe a part of it to 'dfs-core store -'"
+            )
     return b"".join(parts)
 
 
@@ -417,7 +420,7 @@ def _pass_descriptor(link: Link, source: Source) -> AbstractAsyncContextManager[
 
 
 async def _describe(link: Link, request: StoreFile, attributes: Mapping[str, str] | None) -> None:
-    """Send the attributes again if the caller has changed them since the upload began."""
+    """Send the new version's `attributes` to the node again if the caller has changed them since the upload began."""
     if isinstance(request, StoreFileWith) and attributes is not None and attributes != request.attributes:
         await link.call(DescribeStore(request.id, dict(attributes)), timeout_s=REQUEST_TIMEOUT_S)
 
@@ -466,7 +469,7 @@ class _Transfer:
                 await asyncio.gather(refusal, return_exceptions=True)
 
     async def send_descriptor(self) -> FileStored:
-        """Wait while the node reads the passed file, then confirm that the file has not changed."""
+        """Wait while the node reads the file through its descriptor, then confirm that the file has not changed."""
         assert isinstance(self._source, FileSource)
         while (moved := await self._exchange.interim()) is not None:
             if not isinstance(moved, FileMoved):
@@ -478,7 +481,7 @@ class _Transfer:
             self._progress(moved.done)
             if self.end_sent:
                 return await _read_reply(self._exchange, timeout_s=CLIENT_REPLY_TIMEOUT_S)
-        raise RemoteProtocolError("the node ended the upload before the file was checked for changes")
+        raise RemoteProtocolError("malformed reply: the node ended the upload before the file was checked for changes")
 
 
 async def _read_reply(exchange: Exchange, *, timeout_s: float) -> FileStored:
@@ -488,7 +491,10 @@ async def _read_reply(exchange: Exchange, *, timeout_s: float) -> FileStored:
 
 
 async def retry_until_reply(call: Callable[[], Awaitable[Result]], unknown: OutcomeUnknown, lost: PeerError) -> Result:
-    """Retry `call`, which must reconnect by itself, until a node replies. Raises `unknown` after SETTLE_TIMEOUT_S."""
+    """Retry `call` until a node replies, and raise the error `unknown` if none does within SETTLE_TIMEOUT_S.
+
+    `call` must reconnect by itself. `lost` is the connection error that made the retries necessary.
+    """
     pause_s = _REDIAL_FIRST_S
     try:
         async with asyncio.timeout(SETTLE_TIMEOUT_S):
@@ -519,9 +525,10 @@ async def derive(link: Link, request: ComposeFile | CopyKey, client: OutcomeQuer
 
 
 async def _settle(request: StoreFile | ComposeFile | CopyKey, lost: PeerError, client: OutcomeQueries) -> FileStored:
-    """Determine the outcome of a request after a lost connection, retrying until a node replies.
+    """Find out whether a request succeeded although its connection was lost, retrying until a node replies.
 
-    If the version has not been committed, this permanently prevents the commit and raises PeerUnreachable.
+    Returns the result if the new version was committed. Otherwise, this permanently prevents the commit and raises
+    PeerUnreachable.
     """
     unknown = OutcomeUnknown(request.id.hex())
     settled = await retry_until_reply(lambda: client.settle(request.id), unknown, lost)

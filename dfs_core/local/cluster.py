@@ -112,9 +112,9 @@ class LocalCluster:
         return self.nodes()
 
     async def _drop_removed(self, report: OnProgress) -> None:
-        """Drop nodes from cluster.json that 'dfs-core remove' has removed, since the cluster would reject them.
+        """Drop from cluster.json the nodes that were removed with 'dfs-core remove'. Their directories are kept.
 
-        Their directories are kept.
+        The cluster would reject these nodes if they were started again.
         """
         stopped = [node for node in self.nodes() if node.pid is None and node.node_id]
         if not stopped:
@@ -154,11 +154,11 @@ class LocalCluster:
         return self.node(wish.name)
 
     def fill(self, wish: NodeWish | None = None) -> NodeWish:
-        """Return the node request `wish` with its empty fields set to the defaults that `add` would choose now."""
+        """Return `wish`, a request for a new node, with the defaults that `add` would use for its empty fields."""
         return with_defaults(wish or NodeWish(), self.root, state.load(self.root))
 
     async def check(self, wish: NodeWish) -> dict[str, str]:
-        """Validate a node request for `add` without changing anything. Return the problem with each invalid field."""
+        """Validate a request for a new node without changing anything. Return an error text for each invalid field."""
         known = state.load(self.root)
         found = await asyncio.to_thread(problems, with_defaults(wish, self.root, known), self.root, known)
         if wish.invitation and "invitation" not in found and not await self._is_own_invitation(wish.invitation):
@@ -175,7 +175,7 @@ class LocalCluster:
         """Stop every node, and wait until all their processes have exited. Their data is kept.
 
         If another process holds the cluster's lock, this waits for it. After a timeout it stops the nodes without the
-        lock, and repeats that until none of the nodes that the other process keeps starting is left.
+        lock. The other process may still be starting nodes, so this is repeated until no node is running.
         """
         report = on_progress or _ignore_progress
         if not self.root.exists():
@@ -206,7 +206,9 @@ class LocalCluster:
                     waiting = await self._why_not_ready()
         except TimeoutError:
             assert waiting is not None
-            raise NodeFailed(waiting.node, f"not connected after {timeout_s:.0f} s: {waiting.reason}") from None
+            raise NodeFailed(
+                waiting.node, f"not connected to the cluster after {timeout_s:.0f} s: {waiting.reason}"
+            ) from None
 
     async def _why_not_ready(self) -> NodeFailed | None:
         """Return an error that explains why the first unready node is not ready, or None if all running nodes are."""
@@ -225,7 +227,9 @@ class LocalCluster:
             if not status.leader:
                 return NodeFailed(node.name, "no leader is known")
             if len(status.voters) < _expected_voters(len(ids)):  # before that, losing one node could stop the cluster
-                return NodeFailed(node.name, f"{len(status.voters)} of {_expected_voters(len(ids))} nodes vote so far")
+                return NodeFailed(
+                    node.name, f"{len(status.voters)} of {_expected_voters(len(ids))} nodes have become voters so far"
+                )
         return None
 
     # -- one node
@@ -332,10 +336,10 @@ class LocalCluster:
         *,
         start_first: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
-        """Create, join and start the requested nodes.
+        """Create the requested nodes, let them join the cluster, and start them.
 
-        `start_first`, if given, creates the cluster's first node. The joining processes start up concurrently with it,
-        and then wait for their invitations.
+        `start_first`, if given, creates the cluster's first node. To save time, the `dfs-core join` processes are
+        launched while it runs, and wait for their invitations.
         """
         lines = asyncio.create_task(self._invite(wishes, start_first))
         try:
@@ -360,7 +364,7 @@ class LocalCluster:
         record = record_of(wish, self.root)
 
         async def line() -> str:
-            """Return the invitation, which goes to stdin because every local user can read command lines."""
+            """Return the invitation for the stdin of `dfs-core join`. On the command line, any user could read it."""
             text = (await asyncio.shield(lines))[at]
             report(record.name, "joining")
             return text
@@ -415,7 +419,7 @@ async def _run_all(tasks: Iterable[Awaitable[Result]]) -> list[Result]:
 
 
 def _expected_voters(running: int) -> int:
-    """Return how many of `running` full nodes become voters: the largest odd number up to five, or both of two."""
+    """Return how many of `running` full nodes become voters: all of them up to two, otherwise three or five."""
     return running if running <= 2 else min(5, running - 1 + running % 2)
 
 

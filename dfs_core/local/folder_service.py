@@ -33,8 +33,8 @@ def folder_service() -> Service:
 def ensure_running() -> str:
     """Make sure that the folder sync daemon runs now, and if possible after every reboot.
 
-    Returns what the user still has to do so that it starts at boot, or "" if nothing. Raises NodeFailed if the daemon
-    does not start.
+    If the daemon will not start at boot by itself, returns instructions for the user, and otherwise "". Raises
+    NodeFailed if the daemon does not start.
     """
     running_pid = daemon_pid()
     try:
@@ -58,7 +58,10 @@ def ensure_running() -> str:
 
 
 def renew() -> int:
-    """Reinstall and restart the sync service, as after an upgrade, if any folders are synced. Return their number."""
+    """Reinstall and restart the sync service, for example after an upgrade. Return the number of synced folders.
+
+    Does nothing if there are none.
+    """
     count = len(load_folders())
     if count:
         if pid := daemon_pid():
@@ -102,14 +105,14 @@ def _wait(reached: Callable[[], bool], failed: str) -> None:
 def _terminate(pid: int) -> None:
     with suppress(ProcessLookupError):
         os.kill(pid, signal.SIGTERM)
-    _wait(lambda: daemon_pid() != pid, f"process {pid}, which syncs the folders, does not exit")
+    _wait(lambda: daemon_pid() != pid, f"process {pid}, which syncs the folders, did not exit when asked to stop")
 
 
 def start_standalone() -> None:
     """Start the folder sync daemon as a detached process, without a service manager.
 
-    It runs in "/". In the user's working directory it would prevent that disk from being unmounted, and Python might
-    import files of the user that are named like modules.
+    Its working directory is "/". In the user's working directory, it would prevent that disk from being unmounted, and
+    Python might import the user's files in place of modules with the same names.
     """
     chosen = {"DFS_HOME": str(home())} if os.environ.get("DFS_HOME") else {}  # it may be relative
     subprocess.Popen(

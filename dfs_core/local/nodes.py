@@ -90,7 +90,7 @@ class NodeProcesses:
         return await process.run(plan, arguments, self._environment, given=given)
 
     async def start(self, record: NodeRecord, report: OnProgress) -> None:
-        """Start the node unless it is running, and wait until it is ready. It dials the nodes created before it."""
+        """Start the node unless it is running, and wait until it is ready. The node connects to the older nodes."""
         for tries_left in reversed(range(_PORT_TRIES)):
             if not process.is_running(record.pid, record.mark):
                 self._reap()
@@ -167,7 +167,7 @@ class NodeProcesses:
                 async with asyncio.timeout(NODE_STOP_TIMEOUT_S):
                     await self._wait_gone(record)
             except TimeoutError:
-                report(record.name, "did not stop; killing it")
+                report(record.name, "did not stop in time; killing it")
                 await self.kill(record)
         self._reap()
         self.save(msgspec.structs.replace(record, pid=0, mark="", ready=False, stopping=False))
@@ -200,7 +200,7 @@ class NodeProcesses:
 
 
 async def _run_to_completion(work: Callable[[], Result]) -> Result:
-    """Run `work` in a thread. If cancelled, wait for it to finish, so that the cluster stays locked until then."""
+    """Run `work` in a thread. If the call is cancelled, still wait for `work`, so that it never runs unlocked."""
     running = asyncio.get_running_loop().run_in_executor(None, work)
     try:
         return await asyncio.shield(running)
@@ -212,7 +212,7 @@ async def _run_to_completion(work: Callable[[], Result]) -> Result:
 
 
 def _to_dial(known: Sequence[NodeRecord], name: str) -> list[NodeRecord]:
-    """Return the nodes that node `name` should dial: all created before it, and later ones that have ever started."""
+    """Return the nodes that node `name` should connect to: all older ones, and any newer ones that have ever run."""
     names = [node.name for node in known]
     position = names.index(name) if name in names else len(names)
     return [node for at, node in enumerate(known) if at < position or (at > position and node.node_id)]

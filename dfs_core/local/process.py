@@ -1,9 +1,9 @@
 """Start node processes, and later identify, signal and suspend them safely.
 
 A process that was started earlier may have exited, and its pid may have been reused. A process is therefore identified
-by its pid and its *mark*: its start time, plus the boot id where that time counts from boot. A signal is sent only if
-the mark still matches the recorded one, and through a pidfd where the platform has them, so it never reaches another
-process.
+by its pid and its *mark*, which is its start time (plus the boot id, on systems that count that time from boot). A
+signal is sent only if the mark still matches the recorded one. Where the platform has pidfds, the signal is sent
+through one, so it never reaches another process.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ PROC = Path("/proc")
 
 
 def start_mark(pid: int) -> str | None:
-    """Return a string that tells process `pid` apart from others that reuse the pid, based on its start time.
+    """Return a string that identifies process `pid` by its start time, so that a reuse of the pid can be detected.
 
     Returns None if the process does not exist or is a zombie.
     """
@@ -64,12 +64,12 @@ def _mark_by_ps(pid: int) -> str | None:
 
 
 def is_running(pid: int, mark: str) -> bool:
-    """Return whether process `pid` is running and still has the recorded `mark` (its pid was not reused)."""
+    """Return whether process `pid` is still running. `mark`, from `start_mark`, detects a reuse of the pid."""
     return pid > 0 and start_mark(pid) == mark
 
 
 def send_signal(pid: int, mark: str, number: signal.Signals) -> bool:
-    """Send a signal to process `pid`, unless a different `mark` shows that the pid was reused.
+    """Send a signal to process `pid`, unless the pid was reused. `mark` is the process's recorded `start_mark`.
 
     Returns False if the process has exited, or if `pid` is 0.
     """
@@ -269,9 +269,9 @@ _GUARD_GRACE_S = 10.0  # time for the guard process to start and exit on a busy 
 async def freeze(pid: int, mark: str, seconds: float) -> bool:
     """Suspend a process for `seconds` to simulate a hung machine, whose sockets stay open.
 
-    Returns False if the process has already exited. Otherwise it is running again on return, even after cancellation. A
-    guard process ensures this: it resumes the process after the given time, on request, or when its stdin closes
-    because this process has died. If the guard itself is killed, this function resumes the process.
+    Returns False if the process has already exited. The process is always resumed, even if this call is cancelled or
+    the calling process dies. A separate guard process ensures this: it resumes the process after `seconds`, on request,
+    or when its stdin closes. If the guard itself is killed, this function resumes the process.
     """
     try:
         return await _freeze_with_guard(pid, mark, seconds)

@@ -1,4 +1,7 @@
-"""Build the recovery sheet from the files of a full node on this machine, and encode it as a QR code."""
+"""Build the recovery sheet, a printout of the cluster's secrets from which a lost cluster can be restored.
+
+The secrets come from the files of a full node on this machine. The sheet can also be encoded as a QR code.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +47,7 @@ def _read(cluster: str, data_dir: Path, epochs: list[SecretEpochRecord]) -> Reco
     keyring.follow(epochs)
     if keyring.missing_epoch is not None:
         raise InvalidInput(
-            f"this node lacks the secret of epoch {keyring.missing_epoch.number}; run this on another full node"
+            f"this node lacks the secret of epoch {keyring.missing_epoch.number}; run the command on another full node"
         )
     return RecoverySheet(ClusterId.parse(cluster), keyring.secrets)
 

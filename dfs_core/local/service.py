@@ -177,7 +177,7 @@ class SystemdUnit:
     def start_at_boot(self) -> bool:
         """Make the service start at boot, without a login.
 
-        Returns False if that needs an administrator; `by_hand` returns the command for them.
+        Returns False if only an administrator can do that; `by_hand` returns the command that they must run.
         """
         if self._system or _lingers():
             return True
@@ -223,8 +223,8 @@ class LaunchdJob:
     def text(self, plan: ServicePlan | FoldersPlan) -> str:
         """Return the job's property list.
 
-        launchd restarts a job after any exit code except 0. With `--launchd`, the node therefore exits with 0 when it
-        must not be restarted.
+        launchd restarts a job after any exit code except 0. The node is therefore run with `--launchd`, which makes it
+        exit with 0 when it must not be restarted.
         """
         if isinstance(plan, FoldersPlan):
             words, variables = plan.command, {"DFS_HOME": str(plan.home)}
@@ -277,13 +277,14 @@ class LaunchdJob:
     def _unload(self) -> None:
         """Stop the job if it is loaded, and wait until it is gone.
 
-        `bootout` returns before the job has exited, and `bootstrap` would fail until then.
+        `launchctl bootout` returns before the job has exited, and `launchctl bootstrap` fails while the job still
+        exists.
         """
         _run(["launchctl", "bootout", f"{self._domain}/{self._label}"])
         give_up_at = time.monotonic() + _COMMAND_TIMEOUT_S
         while self._shown():
             if time.monotonic() >= give_up_at:
-                raise NodeFailed(self._label, f"the node does not stop; see {self.logs()}")
+                raise NodeFailed(self._label, f"the service did not stop in time; see {self.logs()}")
             time.sleep(_POLL_S)
 
     def _shown(self) -> str:
@@ -459,8 +460,8 @@ def _write(path: Path, content: bytes, mode: int = 0o644) -> None:
 def _make_log(path: Path, user: str) -> None:
     """Create a launchd job's log file, owned by `user`.
 
-    launchd opens the log as the job's user (`job_setup_attributes` in its core.c), who cannot create files in that
-    directory.
+    launchd opens the log as the job's user (`job_setup_attributes` in its core.c). That user cannot create files in the
+    log directory, so the file must exist beforehand.
     """
     try:
         owner = int(user) if user.isdigit() else pwd.getpwnam(user).pw_uid
@@ -482,7 +483,7 @@ def _delete(path: Path) -> None:
 
 def _check_ours(path: Path) -> None:
     if MADE_BY not in path.read_text(errors="replace"):
-        raise InvalidInput(f"{path} was not written by this command: move it away first, or choose another --unit")
+        raise InvalidInput(f"{path} was not written by dfs: move it away first, or choose another --unit")
 
 
 def _lingers() -> bool:

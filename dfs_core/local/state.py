@@ -46,9 +46,9 @@ _UPDATE_LOCK = threading.Lock()
 class NodeRecord(msgspec.Struct, frozen=True):
     """A node's entry in cluster.json, as of its last start.
 
-    `pid` is 0 if the node was stopped on request. `mark` guards against reuse of the pid (see the module `process`).
+    `pid` is 0 if the node was stopped on request. `mark` is the process's start time, which reveals a reuse of the pid.
     `stopping` is true once a stop was requested, so that the exit does not count as a crash. `folder` is the node's
-    directory, or empty if that is the default one in the cluster's root.
+    directory, or empty for the default directory in the cluster's root.
     """
 
     name: str
@@ -111,7 +111,7 @@ def _decode(root: Path, document: bytes) -> ClusterRecord | None:
         written = msgspec.json.decode(document, type=_Format).format
         if written > FORMAT:
             raise ConfigError(
-                f"{root / STATE_NAME} was written by a newer version of dfs (format {written}); upgrade this one"
+                f"{root / STATE_NAME} was written by a newer version of dfs (format {written}); upgrade dfs"
             )
         return msgspec.json.decode(document, type=ClusterRecord)
     except msgspec.DecodeError:
@@ -172,7 +172,7 @@ def save(root: Path, record: ClusterRecord) -> None:
 
 
 def change(root: Path, changed: Callable[[ClusterRecord], ClusterRecord]) -> None:
-    """Update cluster.json by applying `changed` to the current record.
+    """Update cluster.json by calling the function `changed` on the current record and saving its result.
 
     This is thread-safe, but the process must hold the cluster's lock.
     """
@@ -192,7 +192,7 @@ async def locked(root: Path, *, timeout_s: float) -> AsyncIterator[None]:
             async with asyncio.timeout(timeout_s):
                 await wait_until(lambda: _try_lock(descriptor))
         except TimeoutError:
-            raise StoreError(f"{_holder(descriptor)} is still changing {root}") from None
+            raise StoreError(f"{_holder(descriptor)} is still changing the cluster in {root}") from None
         os.ftruncate(descriptor, 0)
         os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
         yield
@@ -298,9 +298,9 @@ def with_defaults(wish: NodeWish, root: Path, known: ClusterRecord, base_port: i
 
 
 def problems(wish: NodeWish, root: Path, known: ClusterRecord) -> dict[str, str]:
-    """Validate a node request whose defaults are filled in. Return a problem description for each invalid field.
+    """Validate a request for a new node, and return an error text for each invalid field.
 
-    Does blocking I/O.
+    The defaults must already be filled in (see `with_defaults`). Does blocking I/O.
     """
     found = {
         "name": _name_problem(wish.name, root, known.nodes),
@@ -340,7 +340,7 @@ def _name_problem(name: str, root: Path, nodes: Collection[NodeRecord]) -> str:
     if any(node.name.casefold() == name.casefold() for node in nodes):
         return f"a node named {name} already exists; choose another name"
     if (root / name).is_file() or name in (LOCK_NAME, STATE_NAME):
-        return f"{name} is used by a file of the cluster; choose another name"
+        return f"the cluster's directory has a file named {name}; choose another name"
     return ""
 
 
@@ -417,5 +417,5 @@ def _invitation_problem(line: str, nodes: Collection[NodeRecord]) -> str:
     if invitation.role != "full":
         return f"this invitation is for the role {invitation.role!r}; use one from 'dfs-core invite' without --role"
     if not nodes:
-        return "this cluster has no nodes yet, so the invitation is for another: use 'dfs-core join INVITATION --start'"
+        return "the invitation is for another cluster (this one has no nodes); use 'dfs-core join INVITATION --start'"
     return ""

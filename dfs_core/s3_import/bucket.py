@@ -135,7 +135,8 @@ class BucketImport:
             )
         if stats.etag_changed:
             self._report_note(
-                f"{counted(stats.etag_changed, 'object')} got a new ETag: the source's is not the content's MD5"
+                f"{counted(stats.etag_changed, 'object')} got a new ETag: the ETag at the source is not the MD5 of the"
+                " content"
             )
         if stats.deleted_at_source:
             what = "version" if self._versions else "object"
@@ -145,9 +146,11 @@ class BucketImport:
         if not stats.copied:
             return
         if self._versions:
-            self._report_note("versions have new ids, but their old ids still work; delete markers have today's date")
+            self._report_note(
+                "imported versions have new ids, but their old ids still work; delete markers have today's date"
+            )
         if self._settings is not None and self._settings.source_settings["lifecycle"].document:
-            self._report_note("lifecycle rules count the age of these objects from today")
+            self._report_note("lifecycle rules count the age of the imported objects from today")
         ownership = self._settings.source_settings["ownershipControls"].document if self._settings else ""
         if ownership and "BucketOwnerEnforced" not in ownership:
             self._report_note("ACLs of individual objects are not copied")

@@ -114,7 +114,9 @@ class BucketConfigImporter:
 
     async def _read(self, what: str, root: str, response: Response) -> ConvertedSetting:
         if response.status == 403:
-            return ConvertedSetting(notes=(f"{_LABELS[what]}: the source's access key may not read this setting",))
+            return ConvertedSetting(
+                notes=(f"{_LABELS[what]}: the source's access key is not allowed to read this setting",)
+            )
         if what == "policy":
             return ConvertedSetting(
                 self._rename_bucket_in(_canonical_policy(response.body)) if response.status == 200 else ""
@@ -142,7 +144,7 @@ class BucketConfigImporter:
     async def apply(self, *, replace: bool) -> list[str]:
         """Create the local bucket if necessary, and apply the source's settings to it.
 
-        Returns messages for the user, such as for settings that failed or were kept because they were changed locally.
+        Returns messages for the user, for example about settings that could not be applied or that have local changes.
         """
         if await self._request("HEAD") is None:
             await self._create_bucket()
@@ -194,7 +196,7 @@ class BucketConfigImporter:
 
     @asynccontextmanager
     async def versioning_enabled(self) -> AsyncIterator[None]:
-        """Enable versioning within the block if it is suspended, so that each imported version gets its own id."""
+        """Temporarily enable versioning if it is suspended, so that each imported version gets its own id."""
         suspended = await self.local_setting(VERSIONING) == "Suspended"
         if suspended:
             await self._set(VERSIONING, "Enabled")
@@ -279,7 +281,7 @@ def _canonical_policy(policy: bytes) -> str:
 def _document(body: bytes, root: str) -> Element | None:
     """Parse an XML response. Returns None if it is invalid or its root element is not `root`.
 
-    Some services respond with an object listing to a subresource that they do not know.
+    The root is checked because some services answer a request for an unknown subresource with an object listing.
     """
     try:
         return read(body, root)

@@ -156,10 +156,10 @@ class ObjectImporter:
             await self.store(found, current)
 
     async def newest(self, key: str) -> KeyEntry | None:
-        """Return the newest local version or removal of `key`, or None if it has none.
+        """Return the newest version or tombstone of `key` in the cluster, or None if it has none.
 
-        The cluster also finds a key by its other Unicode normal form. To S3 that is a different object, so it is
-        ignored.
+        The cluster's lookup may return a key in another Unicode normal form. S3 treats that as a different object, so
+        such a result is ignored.
         """
         try:
             (found,) = (await self._client.page_history(key, limit=1, hashes=True)).entries
@@ -213,7 +213,7 @@ class ObjectImporter:
         return {IMPORTED: _marker(found), _FROM: self._source.url, MODIFIED: str(found.modified_ms), **version}
 
     def _lock(self, headers: Mapping[str, str]) -> RequestedLock:
-        """Return the lock for a new version.
+        """Return the object lock to set on a newly imported version.
 
         This is the source object's lock if the source bucket has object lock, and otherwise the local bucket's default.
         """
@@ -261,8 +261,9 @@ class ObjectImporter:
     # -- updating the metadata of imported objects
 
     async def update_tags_and_lock(self, local: KeyEntry, found: SourceObject) -> None:
-        """Update the tags and lock of an imported object. At the source, they can change without a new ETag or
-        mtime.
+        """Copy the current tags and lock of a source object to the version that was imported earlier.
+
+        This is needed because at the source they can change without a new ETag or mtime.
         """
         if MODIFIED not in local.attributes:  # imported by release 0.7.0, which copied less metadata
             await self._reimport_metadata(local, found)
@@ -328,9 +329,7 @@ class ObjectImporter:
     # -- objects deleted at the source
 
     async def find_deleted(self) -> None:
-        """Find imported objects that no longer exist at the source. Remove them if `delete` is set, or else count
-        them.
-        """
+        """Find imported objects that no longer exist at the source. Remove them if `delete` is set; else count them."""
         after = ""
         while True:
             page = await self._client.page_keys(f"{self._folder}/", after, folders=True, hashes=True)
@@ -347,9 +346,9 @@ class ObjectImporter:
                 return
 
     def _is_original_import(self, entry: KeyEntry) -> bool:
-        """Return whether the entry was imported from this bucket to this very key.
+        """Return whether the entry was imported from this bucket directly to its present key.
 
-        The markers alone do not prove that, since a local copy of an imported object has the same ones.
+        The attributes that mark an import do not prove that alone, since a copy made within the cluster inherits them.
         """
         try:
             return entry.attributes.get(_FROM) == self._source.url and self.key_of(_source_key(entry)) == entry.key
@@ -383,7 +382,7 @@ def _source_key(local: KeyEntry) -> str:
 def is_import(local: KeyEntry, key: str) -> bool:
     """Return whether this local version was imported from the source object `key`.
 
-    The key in the marker is compared, because a moved or copied file keeps its attributes.
+    A moved or copied file keeps the attribute that marks it as imported, so the source key in it is compared too.
     """
     return not local.removed and IMPORTED in local.attributes and _source_key(local) == key
 
@@ -397,9 +396,9 @@ def is_same(local: KeyEntry, found: SourceObject) -> bool:
 
 
 def _may_have_changed(local: KeyEntry, found: SourceObject) -> bool:
-    """Return whether the object was imported so soon after its last change that a later change could go unnoticed.
+    """Return whether the source object could have changed after its import without getting a new modification time.
 
-    Some services report modification times in whole seconds.
+    Some services report times in whole seconds, so this is possible if it was imported just after it was written.
     """
     return not found.modified_ms % 1000 and local.stored_ms - found.modified_ms < 2000
 

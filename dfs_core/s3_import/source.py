@@ -83,13 +83,14 @@ class Response(NamedTuple):
 
 
 class ObjectGone(DfsError):
-    """A listed object does not exist: it was deleted after the listing, or the service also lists deleted objects."""
+    """The error for an object that the source listed but does not have.
+
+    Either it was deleted after the listing, or the service also lists deleted objects.
+    """
 
 
 class Content(NamedTuple):
-    """An object being downloaded: its response headers and its data. Call `close` if the data is not read to the
-    end.
-    """
+    """An object being downloaded: its response headers and its data. Call `close` if not all data is read."""
 
     headers: Mapping[str, str]
     blocks: AsyncIterator[bytes]
@@ -145,9 +146,7 @@ class SourceService:
             return 0
 
     async def allows_any_origin(self, bucket: str) -> bool:
-        """Return whether the bucket allows CORS requests from any origin, as services other than Amazon do by
-        default.
-        """
+        """Return whether the bucket allows CORS requests from any origin. Services other than Amazon do by default."""
         from aiohttp import ClientError
 
         headers = {"origin": "https://any.example.org", "access-control-request-method": "PUT"}
@@ -200,7 +199,7 @@ class SourceService:
                     return response
                 response.release()
             await asyncio.sleep(pause_s)
-        raise AssertionError("the last attempt returns or raises")
+        raise AssertionError("internal error: the retry loop ended without a result")
 
     async def _send(
         self, method: str, path: str, query: Query, headers: Mapping[str, str], timeout: object
@@ -349,14 +348,15 @@ class SourceBucket:
         return f"/{self.name}/{self.prefix}{found.key}"
 
     async def tags(self, found: SourceObject, headers: Mapping[str, str]) -> str | None:
-        """Return an object's tags in the form of its tagging attribute, or "" if it has none.
+        """Return an object's tags, encoded as the S3 gateway stores them, or "" if it has none.
 
         `headers` are the object's response headers. Returns None if the service permanently denies access to the tags.
         Raises DfsError if they cannot be read at the moment.
 
-        Amazon sends the header `x-amz-tagging-count` only to access keys that may read the tags (see HeadObject in its
-        API reference), so only a request for the tags shows whether there are any. The request names the version;
-        without that, SeaweedFS takes seconds for an object that predates the versioning of its bucket.
+        A missing `x-amz-tagging-count` header does not prove that there are no tags: Amazon sends it only to access
+        keys that may read them (see HeadObject in its API reference). The tags are therefore requested anyway. The
+        request names the version, because otherwise SeaweedFS takes seconds for an object that predates the versioning
+        of its bucket.
         """
         count = headers.get("x-amz-tagging-count", "0")
         if count == "0" and headers.get("server", "").lower().startswith(_SENDS_TAG_COUNT):
@@ -417,10 +417,10 @@ def _version(found: SourceObject) -> list[tuple[str, str]]:
 
 
 def _oldest_first(versions: list[SourceObject]) -> list[SourceObject]:
-    """Sort the versions of one key, which the listing has newest first, from oldest to newest.
+    """Sort the versions of one key from oldest to newest. The source lists them newest first.
 
-    Dates may have only whole seconds. Ties are broken by `is_latest`, then by numeric version id (the ids of another
-    dfs cluster increase), then by the order of the listing.
+    Dates may have only whole seconds. Ties are broken by `is_latest`, then by numeric version id (which increases if
+    the source is another dfs cluster), then by the order of the listing.
     """
     versions.reverse()
     return sorted(
@@ -441,7 +441,8 @@ def _decoded(text: str, page: Element) -> str:
 def _document(body: bytes, name: str) -> Element:
     """Parse an XML response whose root element is `name`. Raises DfsError if it is malformed.
 
-    Characters that XML forbids are replaced, so that a key with one fails only that object and not the whole listing.
+    Characters that XML forbids are replaced first. A key that contains one then fails to import, but the rest of the
+    listing remains usable.
     """
     try:
         return read(body, name)
@@ -462,7 +463,10 @@ async def _expect_status(response: ClientResponse, status: int) -> None:
 
 
 def _tags_in(data: bytes) -> str | None:
-    """Parse a Tagging document into the form of the tagging attribute. Returns None if it is invalid or too large."""
+    """Parse a Tagging document, and encode its tags as the S3 gateway stores them.
+
+    Returns None if the document is invalid or too large.
+    """
     try:
         return written_tags(read_tags(read(data, "Tagging"), "object")) if len(data) <= _RESPONSE_BYTES_MAX else None
     except S3Error:

@@ -67,9 +67,7 @@ class ImportVerifier(VersionImporter):
         self._report(f"{key}: {what}")
 
     async def _compare(self, local: KeyEntry, found: SourceObject) -> list[str]:
-        """Return the aspects (content, metadata, tags, mtime, lock) in which a local version differs from its
-        source.
-        """
+        """Return the aspects (content, metadata, tags, mtime, lock) in which a version differs from its source."""
         if found.removed:
             return []
         headers = await self._headers(found)
@@ -90,8 +88,9 @@ class ImportVerifier(VersionImporter):
         return [what for what, differs in wrong.items() if differs]
 
     async def _has_content(self, local: KeyEntry, found: SourceObject, tag: str) -> bool:
-        """Return whether both have the same content. Unless matching MD5 ETags prove it, download and hash the
-        object.
+        """Return whether the imported version `local` has the same content as the source object `found`.
+
+        Equal MD5 ETags are taken as proof. Otherwise the source object is downloaded and hashed.
         """
         if "-" not in tag and found.has_md5_etag and local.attributes.get("etag") == tag:
             return True

@@ -71,7 +71,10 @@ class VersionImporter(ObjectImporter):
         await self._handle_deleted_versions(key, [*surplus, *unmatched] if rest else surplus)
 
     async def _replace_metadata(self, local: KeyEntry, attributes: Mapping[str, str], lock: RequestedLock) -> None:
-        """Replace the metadata and delete the superseded version, since in S3 this change creates no new version."""
+        """Store a version with the new metadata, and delete the version that it replaces.
+
+        In S3, changing tags or locks creates no new version, so the history must not grow here either.
+        """
         await super()._replace_metadata(local, attributes, lock)
         with suppress(Refused):  # the old version is locked
             await self._client.forget(local.key, local.version)
@@ -114,9 +117,7 @@ class VersionImporter(ObjectImporter):
         return [entry for entry in reversed(found) if entry.key == key]
 
     async def _handle_deleted_versions(self, key: str, entries: Sequence[KeyEntry]) -> None:
-        """Handle imported versions that no longer exist at the source: delete them if `delete` is set, or count
-        them.
-        """
+        """Delete the imported versions that no longer exist at the source if `delete` is set; otherwise count them."""
         for entry in entries:
             if entry.removed or not self._is_original_import(entry):
                 continue
@@ -130,10 +131,10 @@ class VersionImporter(ObjectImporter):
 def _match_versions(
     local: Sequence[KeyEntry], source_versions: Sequence[SourceObject]
 ) -> tuple[int, int, list[KeyEntry]]:
-    """Match the local versions of a key against the source's versions, oldest first, up to the first missing one.
+    """Find out how many of a key's source versions are already imported, by matching both lists oldest first.
 
-    Returns the number of local entries consumed, the number of source versions matched, and the local entries that no
-    longer exist at the source.
+    Matching stops at the first source version that is missing in `local`. Returns the number of local entries consumed,
+    the number of source versions matched, and the local entries that no longer exist at the source.
     """
     at, surplus = 0, list[KeyEntry]()
     for number, found in enumerate(source_versions):

@@ -49,10 +49,10 @@ class KnownFile(NamedTuple):
         )
 
     def known_at(self, now_ns: int, settle_s: float = SETTLE_S) -> Self:
-        """Return the record to save for a file that was read at time `now_ns`.
+        """Return this record as it should be saved, given that the file was read at time `now_ns`.
 
-        If the file changed less than `settle_s` seconds before that, its ctime is replaced by UNKNOWN_NS, because a
-        later change could leave the same ctime.
+        File timestamps are coarse, so two changes in quick succession can leave the same ctime. If the file changed
+        less than `settle_s` seconds before it was read, the ctime is therefore replaced by UNKNOWN_NS.
         """
         settled = abs(now_ns - self.ctime_ns) >= settle_s * 10**9
         return self if settled else self._replace(ctime_ns=UNKNOWN_NS)
@@ -107,7 +107,11 @@ def compare(
 
 
 def has_attributes(found: Found, entry: KeyEntry, known: KnownFile | None = None) -> bool:
-    """Return whether a local file has the stored permissions and mtime, as far as its file system can keep them."""
+    """Return whether a local file has the permissions and mtime of the stored version `entry`.
+
+    Differences that are due to the limits of the local file system are ignored. `known` is the record from the last
+    time that the file was read.
+    """
     if (
         known is not None
         and known.version == entry.version

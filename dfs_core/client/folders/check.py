@@ -48,15 +48,18 @@ async def check_folder(
 ) -> bool:
     """Read the files below `root` and compare their hashes with those of the stored versions.
 
-    Files that `stat_cache` proves unchanged since they were last uploaded or compared are not read. Permissions and
-    mtimes are not compared. Every file is reported to `watcher`; a matching file is reported under the key that it has
-    in the cluster. Returns whether the cluster's key listing may be stale.
+    A file is not read if `stat_cache` shows that it has not changed since it was last uploaded or compared. Permissions
+    and mtimes are not compared. Every file is reported to `watcher`; a matching file is reported under the key that it
+    has in the cluster. Returns whether the cluster's key listing may be stale.
     """
     root = root._replace(key=(await find_folder(client, root.key))[0])
     links = SymlinkPolicy.KEEP if how.keep_links else CHECK.links
 
     def classify(pair: Pair) -> tuple[Pair, bool] | None:
-        """Return the pair and whether its two sides certainly match. Returns None for a directory."""
+        """Return `pair` and whether the local file matches the stored version for certain, without being read.
+
+        Returns None for a directory.
+        """
         key, found, entry = pair
         if is_folder_key(key):
             return None

@@ -15,7 +15,7 @@ class Direction(StrEnum):
 
 
 class ReadPolicy(Enum):
-    """The rule for which local files are read and hashed, among those that have the size of their stored version."""
+    """The choice of which local files to read and hash when they have the same size as their stored version."""
 
     POSSIBLY_CHANGED = auto()
     ALL = auto()
@@ -30,7 +30,7 @@ class SymlinkPolicy(Enum):
 
 
 class VanishedPolicy(Enum):
-    """The reaction to a local file that disappears after the comparison and before its upload."""
+    """What to do if a local file disappears after it was compared but before it is uploaded."""
 
     IGNORE = auto()
     REPORT = auto()  # report an error, since the file may have been renamed

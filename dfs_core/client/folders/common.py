@@ -35,18 +35,19 @@ PER_FILE_ERRORS = (FileUnusable, IntegrityError, InvalidInput, NotFound, Refused
 
 
 class PageRetry:
-    """Retries the request for a page of keys while the result is stale, since a leader election takes seconds.
+    """Retries the request for a page of keys until a leader confirms it, since a leader election takes seconds.
 
-    A page is stale if no leader has confirmed it. If the retries time out, later pages are requested only once each,
-    until one of them is confirmed again.
+    A page that no leader has confirmed is "stale". Once the retries have timed out, later pages are requested without
+    retries, so that a long listing does not wait at every page. Retrying resumes after the next confirmed page.
     """
 
     def __init__(self) -> None:
         self._waits = True
 
     async def page(self, fetch: Callable[..., Awaitable[KeyPage]]) -> KeyPage:
-        """Fetch one page of keys, retrying while it is stale. `fetch` is `Client.page_keys` with its arguments
-        bound.
+        """Fetch one page of keys, retrying while no leader confirms that it is current.
+
+        `fetch` is `Client.page_keys` with its arguments bound.
         """
         deadline = time.monotonic() + LEADER_WAIT_S
         page = await fetch(patient=self._waits)
@@ -86,7 +87,7 @@ async def stored_hash(client: Client, entry: KeyEntry) -> str:
 
 
 async def local_hash(found: Found) -> str:
-    """Return the BLAKE3 hash of a local file, or of the target path of a symlink that is stored as a symlink.
+    """Return the BLAKE3 hash of a local file. If `found` is to be stored as a symlink, hash its target path instead.
 
     Raises FileUnusable if the file cannot be read, and FileChanged if it changes while it is read.
     """
@@ -143,7 +144,7 @@ async def batched(
     *,
     first: int = BATCH_FILES,
 ) -> AsyncIterator[list[Item]]:
-    """Yield small items in batches that are limited in count and total size, and every other item in its own list.
+    """Group the small items into batches of limited count and total size, and yield each large item as a batch of one.
 
     `first` is the maximum count of the first batch. The maximum doubles with each batch, up to BATCH_FILES.
     """

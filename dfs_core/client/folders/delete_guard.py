@@ -1,13 +1,13 @@
 """Stop `sync` from removing nearly all files in one run unless the user confirms it.
 
-An unmounted disk, a new disk or a wrong key all look as if the user had deleted every file. Two signs distinguish them
-from a real deletion:
+An unmounted disk, a new disk or a mistyped key prefix all look as if the user had deleted every file. The guard looks
+for two signs of such an accident:
 
-- A file system was mounted or unmounted since the last run, or no longer has any of its files. Where files are missing
-  for that reason, nothing is changed in either direction.
-- None or hardly any of the files that both sides had are left. A deleted directory counts as one deletion, however many
-  files it held, as long as something else is left next to it. Renamed files do not count, nor do a few old files that
-  were replaced by as many new ones. Only the removals wait for confirmation; the other steps are carried out.
+- Files are missing on a file system that was mounted or unmounted since the last run, or that has lost all its files.
+  Nothing on that file system is synced, in either direction.
+- None or hardly any of the files that both sides had are left. The removals then wait for confirmation, while the other
+  steps are carried out. A deleted directory counts as one deletion, however many files it held, as long as something
+  else is left next to it. Renamed files do not count, nor do a few old files that were replaced by as many new ones.
 """
 
 from __future__ import annotations
@@ -40,8 +40,8 @@ _COARSE_NS = 2 * 10**9  # the coarsest mtime resolution of any file system (FAT)
 def net_removals(steps: Sequence[Step], action: SyncAction) -> list[Step]:
     """Return the steps with `action` (REMOVE or DELETE) that make a file disappear without a replacement.
 
-    Left out are files that seem to be renamed, files replaced by a directory, and files whose directory is replaced by
-    a file.
+    A file has a replacement if it seems to be renamed, if a directory takes its name, or if a file takes the name of
+    its directory.
     """
     adds = SyncAction.STORE if action is SyncAction.REMOVE else SyncAction.RETRIEVE
     new = {
@@ -90,18 +90,19 @@ def _is_missing(step: Step) -> bool:
 
 
 def _was_excluded(step: Step) -> bool:
-    """Return whether the step would remove a file that was excluded from the last run.
+    """Return whether the step would remove a file that the exclude rules left out of the previous sync.
 
-    The user may have deleted such a file on one side only to save space.
+    The user may have deleted such a file on one side merely to save space, so the removal needs confirmation.
     """
     return step.action in (SyncAction.REMOVE, SyncAction.DELETE) and step.base is not None and step.base.was_excluded
 
 
 async def first_removal_time(client: Client, key: str, gone: Sequence[Step]) -> str:
-    """Return the time at which the first file of `gone` was removed from the cluster, formatted for `restore --since`.
+    """Return the time at which the first file of `gone` was removed from the cluster, or "" if that is unknown.
 
-    `key` is the synced key prefix. Without `--since`, `restore -r` would also bring back files that were deliberately
-    removed or renamed earlier. Returns "" if the time is unknown.
+    `key` is the synced key prefix. The time is formatted for the command `restore -r --since`, which is suggested to
+    the user. Without `--since`, that command would also bring back files that were deliberately removed or renamed
+    earlier.
     """
     keys = {step.pair.key for step in gone}
     first_ms = 0
@@ -115,9 +116,9 @@ async def first_removal_time(client: Client, key: str, gone: Sequence[Step]) -> 
 class GuardResult(NamedTuple):
     """The delete guard's decision on which steps of a sync may be carried out.
 
-    `skipped` has an error for each part of the folder that is left unchanged. `error` is set if the user must confirm
-    something: the removals in `unconfirmed_steps`, or the whole run if that is empty. `mounts` are the mount points to
-    record for the next run.
+    `skipped` has an error for each part of the folder that is not synced. `error` is set if the user must confirm the
+    removals in `unconfirmed_steps`. If `error` is set and there are no such steps, the whole run needs confirmation.
+    `mounts` are the mount points to record for the next run.
     """
 
     steps: list[Step]
@@ -198,10 +199,10 @@ class DeleteGuard:
     def _changed_mounts(
         self, known: set[Path], now: set[Path], lost: set[Path]
     ) -> Iterator[tuple[set[Path], set[Path]]]:
-        """Yield the old and new mount points for each change since the last run, as a pair of sets.
+        """Yield a pair of sets (old mount points, new mount points) for each mount that changed since the last run.
 
-        A change of the file system that holds the folder itself comes first. `lost` are the mount points that have none
-        of their known files; they count as changed because another disk may have been mounted there.
+        The file system that holds the synced folder itself comes first. `lost` are the mount points at which all
+        previously synced files are missing. They count as changed, because another disk may have been mounted there.
         """
         before, after = ({path for path in some if self._folder.is_relative_to(path)} for some in (known, now))
         if before != after:
@@ -288,7 +289,7 @@ def _format_count(steps: Sequence[Step]) -> str:
 
 
 async def stale_listing_error(client: Client) -> NoMajority:
-    """Return the NoMajority error to raise when a change needs an up-to-date key listing and no leader confirmed it."""
+    """Return the NoMajority error that stops a sync when no leader has confirmed that its key listing is current."""
     status = await client.status()
     up = {peer.node for peer in status.peers if peer.liveness in ("self", "up")}
     missing = [voter for voter in status.voters if voter not in up]

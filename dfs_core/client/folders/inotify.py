@@ -137,11 +137,10 @@ class FolderEvents:
                     self._inotify.rm_watch(wd)
 
     def _poll(self) -> ChangedPaths:
-        """Return the files that are still open for writing and the unwatched directories, and retry watching the
-        latter.
+        """Return the paths that may have changed without an event: unwatched directories and files open for writing.
 
-        The result has `ended` set if inotify is unavailable, the root directory was replaced, or the mounts have
-        changed.
+        Also try again to watch those directories. The result has `ended` set if inotify is unavailable, the root
+        directory was replaced, or the mounts have changed.
         """
         is_same = identity_of(self._folder) == self._identity  # renaming a parent directory causes no event
         if self._inotify is None or not is_same or mounts_of(self._folder) != self._mounts:
@@ -158,4 +157,4 @@ def _reason(error: OSError) -> str:
     if error.errno not in _LIMITS:
         return error.strerror or str(error)
     text, setting, enough = _LIMITS[error.errno]
-    return f"{text}; 'sudo sysctl {setting}={enough}' raises it"
+    return f"{text}; 'sudo sysctl {setting}={enough}' raises the limit"

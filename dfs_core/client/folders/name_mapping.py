@@ -46,9 +46,10 @@ def _may_differ(name: str) -> bool:
 
 
 class NameMapper:
-    """Finds the key of a local file that is stored under another Unicode form, or under a name that the disk rejected.
+    """Finds the key of a local file whose name is spelled differently in the cluster.
 
-    Lookups are fastest in key order, because only the listings along the current path are cached.
+    The two names may be in different Unicode normal forms, or the local name may be a substitute for one that the file
+    system rejected. Lookups are fastest in key order, because only the listings along the current path are cached.
     """
 
     def __init__(self, root: Root, names_in: Callable[[str], Awaitable[FolderListing]]) -> None:
@@ -59,14 +60,15 @@ class NameMapper:
         self._folder = root.key, [root.key], root.key  # the last argument and result of `_matching_prefixes`
 
     def may_differ(self, key: str) -> bool:
-        """Return whether the local file whose path gives `key` may be stored under a differently spelled key."""
+        """Return whether the cluster may spell `key` differently. `key` is derived from the path of a local file."""
         return _may_differ(key[len(self._root.key) :])
 
     async def find(self, key: str) -> tuple[str, KeyEntry | None]:
-        """Return the key to use for a local file, and the stored version under that key.
+        """Look for a local file in the cluster under other spellings. Return the key to use and its stored version.
 
-        `key` is derived from the file's path and does not exist in the cluster. The version is None for a new file. Its
-        key can still differ from `key`, if a parent folder is spelled differently in the cluster.
+        `key` is derived from the file's path, and the caller has found that it does not exist in the cluster. If no
+        other spelling exists either, the version is None. The returned key can then still differ from `key`, because it
+        uses the cluster's spelling of the parent folders.
         """
         if not self.may_differ(key):
             return key, None
@@ -80,8 +82,9 @@ class NameMapper:
         return f"{new}/{part}" if await self._is_free(f"{new}/{part}", key) else key, None
 
     async def _is_free(self, stored: str, key: str) -> bool:
-        """Return whether the local file for `key` may use the key `stored`, because no other local file has that
-        name.
+        """Return whether the key `stored` may be matched with the local file whose path gives `key`.
+
+        It may not if a different local file is spelled like `stored`.
         """
         if stored == key:
             return True
@@ -94,7 +97,7 @@ class NameMapper:
         return Path(self._root.path, *map(file_name, key[len(self._root.key) + 1 :].split("/")))
 
     async def _matching_prefixes(self, key: str) -> tuple[list[str], str]:
-        """Return the key prefixes that may correspond to the local directory `key`, and the prefix for new files in it.
+        """Return the key prefixes that may correspond to the local directory `key`, and the one for new files.
 
         The prefix with the exact spelling comes first in the list.
         """
@@ -114,8 +117,9 @@ class NameMapper:
         return self._folder[1:]
 
     async def _matching_names(self, part: str, folder: str) -> list[str]:
-        """Return the names under the key prefix `folder` that may correspond to the local name `part`, exact match
-        first.
+        """Return the names under the key prefix `folder` that may be spellings of the local name `part`.
+
+        An exact match comes first.
         """
         if folder not in self._listings:
             self._listings[folder] = await self._names_in(folder)
@@ -130,10 +134,10 @@ class NameMapper:
 
 
 class LocalNameFinder:
-    """Finds the local files and directories whose names differ from a key only in their Unicode normal form.
+    """Finds local files and directories whose names match a key except for their Unicode normal form.
 
-    A download then goes to the existing file instead of creating a second one that looks the same, unless the cluster
-    has both forms of the name.
+    A download then writes to the existing file, instead of creating a second file whose name looks the same. This does
+    not apply if the cluster has both forms of the name.
     """
 
     def __init__(self, folder: Path, prefix: str, names_in: Callable[[str], Awaitable[FolderListing]]) -> None:
@@ -145,7 +149,7 @@ class LocalNameFinder:
     async def find(self, key: str, alike: dict[Path, Path]) -> None:
         """Check whether `key` or one of its parent folders exists on disk under another Unicode form.
 
-        Each match is added to `alike`, which maps the expected path to the existing one.
+        Each match is added to the dictionary `alike`, which maps the path that the key implies to the path on disk.
         """
         above, _, part = key.rpartition("/")
         if above != self._last[0]:
@@ -215,8 +219,8 @@ def listings_from_keys(keys: Iterable[tuple[str, KeyEntry | None]]) -> Mapping[s
 async def resolve_root(client: Client, root: Root, others: Sequence[Root] = ()) -> tuple[Root, bool]:
     """Return `root` with its key spelled as in the cluster, and whether that key prefix exists.
 
-    The spelling is left unchanged if the cluster's spelling belongs to a sibling directory, or to one of `others`, the
-    roots that are uploaded in the same call.
+    The key is left unchanged if another local directory already has the cluster's spelling: either a sibling of `root`,
+    or one of `others`, the roots that are uploaded in the same call.
     """
     key, exists = await find_folder(client, root.key)
     name, own = (one.rpartition("/")[2] for one in (key, root.key))
@@ -228,7 +232,7 @@ async def resolve_root(client: Client, root: Root, others: Sequence[Root] = ()) 
 
 
 def _has_sibling(folder: str, part: str) -> bool:
-    """Return whether a different directory next to `folder` has the name for the key part `part`. Does blocking I/O."""
+    """Return whether `folder` has a sibling whose name corresponds to the key component `part`. Does blocking I/O."""
     path = Path(os.path.normpath(Path(folder).absolute()))
     return is_other_file(path, path.parent / file_name(part))
 
@@ -252,7 +256,7 @@ async def find_folder(client: Client, key: str) -> tuple[str, bool]:
 
 
 async def _first_below(client: Client, key: str) -> str:
-    """Return the first key below the prefix `key`, or "" if there is none. The node also tries other Unicode forms."""
+    """Return the first key below the prefix `key` or another Unicode form of it, or "" if there is none."""
     entries = (await with_reconnect(partial(client.page_keys, f"{key}/", limit=1, folders=True))).entries
     return entries[0].key if entries else ""
 

@@ -95,9 +95,7 @@ class Step(NamedTuple):
         return found.facts.st_size if found is not None else entry.size if entry is not None else 0
 
     def unconfirmed_entry(self) -> SyncBaseEntry:
-        """Return the sync base entry that marks this file as missing on one side, with its deletion not yet
-        confirmed.
-        """
+        """Return the state to save for this file while its deletion waits for the user's confirmation."""
         key, found, entry = self.pair
         if self.base is not None:
             return self.base if self.base.was_unconfirmed else self.base._replace(ctime_ns=UNCONFIRMED_NS)
@@ -161,9 +159,10 @@ def _decide_one_sided(pair: Pair, policy: FolderPolicy, base: SyncBaseEntry | No
 class SyncOptions(NamedTuple):
     """The options of a sync run.
 
-    `max_delete` is the number of files that one run may remove on each side; if it is None, the delete guard decides by
-    how many files are left. `confirmed` is the number of removals that the user has allowed for this run, however few
-    files are left. `confirmation` names specific files that may be removed as well.
+    `max_delete` is the number of files that one run may remove on each side. If it is None, the run asks for
+    confirmation only if hardly any files would be left. A nonzero `confirmed` is the number of removals that the user
+    has allowed for this run, and overrides `max_delete`. `confirmation` identifies specific files whose removal the
+    user has allowed.
     """
 
     policy: FolderPolicy = SYNC[Direction.UP]
@@ -219,9 +218,11 @@ class Planner:
     async def steps(self, only: Collection[str] = (), changed: Collection[str] | None = None) -> list[Step]:
         """Compare both sides and return a step for each file that needs one.
 
-        If `only` is not empty, compare only those keys and everything below them. `changed` matters only on file
-        systems that do not store a ctime: there, the files with these keys are read even if their attributes are
-        unchanged. If it is None, all files on such file systems are read.
+        If `only` is not empty, compare only those keys and everything below them.
+
+        `changed` matters only on file systems without a ctime, where attributes cannot prove a file unchanged. There,
+        the files with the keys in `changed` are read even if they look unchanged; if `changed` is None, all files are
+        read.
         """
         self._changed = None if changed is None else frozenset(map(_normalize_key, changed))
         self.compared_keys = _parts(only, self._root.key)
@@ -244,10 +245,11 @@ class Planner:
         without_ctime = await asyncio.to_thread(devices_without_ctime, Path(self._root.path))
 
         def trusted_entry(pair: Pair, row: SyncBaseEntry | None) -> SyncBaseEntry | None:
-            """Return the sync base entry `row`, corrected so that it can be trusted for this pair.
+            """Return `row`, the file's recorded state at the last sync, with its unreliable parts corrected.
 
-            An upload whose response was lost is taken into account. A version number that was reused is cleared, and so
-            is a ctime that the file system does not really store.
+            If the response to the file's last upload was lost, the result reflects the outcome of that upload. The
+            version number is cleared if the cluster has reused it for other content. The ctime may be cleared if the
+            file system does not store a real one.
             """
             if pair.key in sent:
                 before, row = row, sent[pair.key].resolve_upload(row, pair.entry)
@@ -316,7 +318,7 @@ class Planner:
         return ContentMatch.NO if found is None or entry is None else compare(found, entry, row, self._policy.reads)
 
     async def _assign_actions(self, steps: Sequence[Step]) -> list[Step]:
-        """Fill in the action of each step, reading files where necessary. Drop the steps of unreadable files."""
+        """Choose the action of each step, reading local files if necessary. Drop the steps of unreadable files."""
         likely = [self._compare(step.pair, step.base) for step in steps]
         read = await self._compare_contents(
             [step for step, same in zip(steps, likely, strict=True) if same is ContentMatch.LIKELY]
@@ -425,9 +427,10 @@ class Planner:
         return found
 
     def _known_from_stat_cache(self, steps: Sequence[Step]) -> dict[str, ContentMatch]:
-        """Find files that are not in the sync base, but that the stat cache of `store -r` proves unchanged.
+        """Look up the files that have no record from an earlier sync in the stat cache, which `store -r` also fills.
 
-        Does blocking I/O.
+        Returns `ContentMatch.SURE` by key for each file that the cache proves equal to its stored version. Does
+        blocking I/O.
         """
         return {
             key: ContentMatch.SURE
@@ -438,7 +441,7 @@ class Planner:
 
 
 def _normalize_key(key: str) -> str:
-    """Normalize the case and Unicode form of `key`, so that names that a disk may treat as equal compare equal."""
+    """Normalize the case and Unicode form of `key`, for comparing names that a file system may treat as the same."""
     return to_nfc(key).casefold()
 
 
@@ -455,9 +458,10 @@ def _compact(pair: Pair) -> Pair:
 
 
 def _parts(keys: Collection[str], root: str) -> list[str]:
-    """Return the keys to compare: `[root]` if `keys` is empty or contains it, otherwise the topmost of `keys`.
+    """Reduce `keys` to the subtrees that must be compared, by dropping each key that lies below another one.
 
-    In the second case, the folder entries of all their parents are included too.
+    The folder entries (the keys that represent directories) of their parents are added. Returns `[root]`, the whole
+    folder, if `keys` is empty or contains `root`.
     """
     if not keys or root in keys:
         return [root]

@@ -23,9 +23,10 @@ class ReadOnlyDirs:
         return [path for path in folders if is_folder(path) and not os.access(path, os.W_OK | os.X_OK)]
 
     def make_writable(self, folders: Mapping[Path, bool]) -> None:
-        """Give the owner full access to each directory. `restore` undoes this for those whose value is true.
+        """Give the owner full access to each directory in `folders`.
 
-        Errors are ignored here; they are reported later, when a file in the directory cannot be changed.
+        `folders` maps each directory to whether `restore` should later undo the change. Errors are ignored here; they
+        are reported later, when a file in the directory cannot be changed.
         """
         for path, temporary in folders.items():
             with contextlib.suppress(OSError):

@@ -64,10 +64,10 @@ class Remover:
 
 
 async def delete_files(run: SyncRun, steps: list[Step]) -> list[Step]:
-    """Carry out the DELETE steps: delete local files whose content is in the history, then the emptied directories.
+    """Carry out the DELETE steps of a sync: delete the local files, then the directories that became empty.
 
-    In a two-way sync, a file that turns out to have local changes is uploaded instead. Returns `steps` with those
-    uploads added.
+    A file is deleted only if the cluster still has its content in the key's history. In a two-way sync, a file that
+    turns out to have local changes is uploaded instead. Returns `steps` with those uploads added.
     """
     changed: list[Step] = []
     deleted = [step for step in steps if step.action is SyncAction.DELETE]
@@ -97,8 +97,9 @@ async def delete_files(run: SyncRun, steps: list[Step]) -> list[Step]:
 
 
 async def remove_empty(run: SyncRun) -> None:
-    """Remove the local directories that deletions and renames left empty, unless they have a folder entry in the
-    cluster.
+    """Remove the local directories that deletions and renames have left empty.
+
+    A directory is kept if the cluster has a folder entry (a key that represents the directory) for it.
     """
     if run.removed_locally and not run.dry_run:
         await asyncio.to_thread(_remove_folders, run)
@@ -118,8 +119,9 @@ def _remove_folders(run: SyncRun) -> None:
 
 
 def _has_no_entry(run: SyncRun, folder: str) -> bool:
-    """Return whether this sync pass compared the key prefix `folder` and found no folder entry for it in the
-    cluster.
+    """Return whether the cluster is known to have no folder entry (a key that represents a directory) for `folder`.
+
+    Returns False if this sync pass did not compare `folder`.
     """
     entry = folder_key(folder)
     was_compared = any(entry == part or entry.startswith(f"{part}/") for part in run.planner.compared_keys)
@@ -144,10 +146,10 @@ async def remove_keys(run: SyncRun, steps: Sequence[Step]) -> None:
 
 
 def still_gone(run: SyncRun, entries: Sequence[KeyEntry]) -> tuple[list[KeyEntry], list[Problem]]:
-    """Check again that these keys have no local file before they are removed. Does blocking I/O.
+    """Just before keys are removed from the cluster, check that their local files are still missing.
 
     A file may have been created, or its disk mounted, since the comparison. Returns the entries that still have no
-    file, and a Problem for each directory that could not be listed.
+    file, and a Problem for each directory that could not be listed. Does blocking I/O.
     """
     files: dict[str, set[str]] = {}  # names by directory; listed because the file system may be case-insensitive
     unknown: dict[str, Problem] = {}

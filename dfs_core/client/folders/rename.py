@@ -1,8 +1,9 @@
-"""Detect renamed files during a sync, so that content which a side already has is not transferred again.
+"""Detect renamed files during a sync, so that their content is not transferred again.
 
-On a case-insensitive disk, a rename that changes only the case finds its new name taken by the file itself, and some
-systems ignore such a rename. The file therefore gets an intermediate name first: the substitute name that `retrieve -r`
-would give it. If the sync is interrupted at that point, the next run still recognises the file.
+A rename that changes only the case needs care on a case-insensitive disk: the new name already refers to the file
+itself, and some systems ignore such a rename. The file is therefore renamed in two steps. The intermediate name is the
+one that `retrieve -r` uses when a name is unavailable (`substitute_name`), so the next run still recognises the file if
+the sync is interrupted between the steps.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from dfs_core.limits import FILES_IN_FLIGHT, METADATA_OPS_IN_FLIGHT
 
 
 async def rename_keys(run: SyncRun, steps: list[Step]) -> list[Step]:
-    """Replace uploads by server-side renames or copies where the cluster has the content under another key.
+    """Avoid uploading new files whose content the cluster has under another key: move or copy that key instead.
 
     Returns the steps that remain to be done.
     """
@@ -92,7 +93,7 @@ async def _copy_key(run: SyncRun, key: str, found: Found, entry: KeyEntry, *, mo
 
 
 async def find_on_disk(run: SyncRun, steps: list[Step]) -> list[Step]:
-    """Find downloads whose content already exists in a local file, so that the file is renamed or copied instead.
+    """Avoid downloading content that another local file already has: plan to rename or copy that file instead.
 
     The matches are recorded in `run.local_files`. Returns `steps` without the deletions of the files that will be
     renamed.
@@ -148,9 +149,9 @@ async def find_on_disk(run: SyncRun, steps: list[Step]) -> list[Step]:
 
 
 def _change_case(run: SyncRun, same: dict[str, SameContent]) -> None:
-    """Rename, before the downloads start, the files whose names change only in case on a case-insensitive disk.
+    """Carry out the local renames that change only the case of a name, on a case-insensitive disk.
 
-    The download step then finds the right content in place and skips them. Does blocking I/O.
+    This runs before the downloads, which then find these files in place and skip them. Does blocking I/O.
     """
 
     def is_stored(folder: Path) -> bool:

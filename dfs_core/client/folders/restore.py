@@ -20,7 +20,7 @@ class RestoreWatcher(Protocol):
 
 
 async def removed_below(client: Client, prefix: str) -> AsyncIterator[KeyEntry]:
-    """Yield the tombstone of each removed key below the folder `prefix` whose history the cluster still keeps."""
+    """Yield the tombstone of each removed key below the folder `prefix`, unless its history has expired."""
     async for page in pages(client, f"{prefix}/", removed=True):
         for entry in page.entries:
             if entry.removed:  # older nodes ignore `removed` and list the current keys

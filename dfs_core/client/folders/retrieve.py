@@ -1,8 +1,13 @@
 """Download all keys below a key prefix into a local directory.
 
-Regular files are downloaded first, several at a time. Then come, in this order: files whose destination is currently a
-symlink (which may stay if it points to the right content), empty directories, files that have the same name as a
-directory, stored symlinks, and finally the permissions of directories that the user may not write to.
+The work is done in this order:
+
+1. Regular files, several at a time.
+2. Files whose destination is currently a symlink. The symlink may stay if it points to the right content.
+3. Empty directories.
+4. Files that have the same name as a directory.
+5. Stored symlinks.
+6. The permissions of read-only directories.
 """
 
 from __future__ import annotations
@@ -86,7 +91,7 @@ class DirectoryMaker:
     def __init__(
         self, root: Path, modes: Mapping[Path, int], names: SupportedNames, *, replace: bool, set_modes: bool = False
     ) -> None:
-        """`modes` has the stored mode of each directory that has a folder entry in the cluster.
+        """`modes` maps the path of a directory to its mode as stored in the cluster, if one is stored.
 
         With `set_modes`, existing directories get their stored mode too.
         """
@@ -99,8 +104,8 @@ class DirectoryMaker:
     def make(self, folder: Path) -> Path:
         """Create a directory and its parents. Return its actual path, which differs if the file system rejects a name.
 
-        Raises FileThere if a file has the name, InvalidInput if a symlink has it, and FileUnusable if the directory
-        cannot be created.
+        Raises FileThere if a file is in the way, InvalidInput if a symlink is in the way, and FileUnusable if the
+        directory cannot be created.
         """
         with self._lock:
             missing: list[Path] = []
@@ -137,7 +142,7 @@ class DirectoryMaker:
                 path.unlink()
                 path.mkdir(_temporary_permissions(permissions))
             else:
-                raise FileThere(str(path), "a directory needs this name") from None
+                raise FileThere(str(path), "a directory of the download has the same name") from None
         if stored_mode is None:  # no stored permissions: the user's umask applies
             return
         with where_supported():
@@ -148,8 +153,8 @@ class DirectoryMaker:
     def _may_change(self, path: Path, permissions: int) -> bool:
         """Return whether an existing directory may be given the stored `permissions`.
 
-        It may if the caller requested that, if it has them already, or if it has the temporary permissions left by an
-        interrupted download.
+        This is allowed if `replace` or `set_modes` is set. It is also allowed if the directory already has these
+        permissions, or still has the temporary ones from an interrupted download.
         """
         return self._set_modes or stat.S_IMODE(path.stat().st_mode) in (
             permissions,
@@ -235,12 +240,11 @@ async def retrieve_entries(
     watcher: RetrieveWatcher,
     local_files: LocalFiles,
 ) -> None:
-    """Download the given versions below `prefix` into `folder`, as `retrieve_folder` does. `entries` must be sorted by
-    key.
+    """Download the given versions below `prefix` into `folder`, as `retrieve_folder` does.
 
-    Only the files in `local_files.replaced` are overwritten. FileThere is reported if one of them has changed in the
-    meantime, or if any other file with different content is in the way. Existing directories get their stored
-    permissions.
+    `entries` must be sorted by key. Only the files in `local_files.replaced` are overwritten. FileThere is reported if
+    one of them has changed in the meantime, or if any other file with different content is in the way. Existing
+    directories get their stored permissions.
     """
     modes = {}
     for entry in entries:
@@ -264,8 +268,9 @@ def _is_folder(entry: KeyEntry) -> bool:
 
 
 def folder_of(folder: Path, prefix: str, key: str) -> Path:
-    """Return the local directory for the folder entry `key`, when the keys below `prefix` are downloaded to
-    `folder`.
+    """Return the local path of the directory that the special key `key` (a folder entry) represents.
+
+    `folder` is the directory into which the keys below `prefix` are downloaded.
     """
     key = key.removesuffix(FOLDER_PART).rstrip("/")
     return folder if key == prefix else path_below(folder, prefix, key)
@@ -295,8 +300,8 @@ class _ExistingKind(Enum):
 class _Destination(NamedTuple):
     """The local path to which a file is downloaded, and what exists there now.
 
-    `renamed` means that the path has a substitute name, because a directory has the file's name or the file system
-    rejects it.
+    `renamed` is true if the path has a substitute name, because the real name is taken by a directory or rejected by
+    the file system.
     """
 
     path: Path
@@ -367,9 +372,10 @@ class _TreeDownloader:
             self._folders.finish()
 
     async def _files(self, entries: AsyncIterator[KeyEntry]) -> AsyncIterator[KeyEntry]:
-        """Yield the entries of files. Put aside folder entries, and files that have the same name as a folder.
+        """Yield the entries of ordinary files. Save directories, and files named like a directory, for a later phase.
 
-        Both `a` and `a/b` may be current keys. Keys are sorted, so `a` is held back until no key `a/…` can follow.
+        Unlike a file system, the cluster can have both `a` and `a/b`. The entries arrive in key order, so `a` is held
+        back until no key `a/…` can follow.
         """
         waiting: list[KeyEntry] = []
         async for entry in entries:
@@ -400,7 +406,7 @@ class _TreeDownloader:
             yield entry
 
     async def _download_batch(self, batch: Sequence[KeyEntry]) -> None:
-        """Download in one request the small files whose destinations do not exist yet, then the others one by one."""
+        """Download a batch of small files: the new ones with a single request, then the others one by one."""
         downloaded: set[str] = set()
         if len(batch) > 1:
             async with self._batch_slots:
@@ -412,8 +418,9 @@ class _TreeDownloader:
                 await self._download_file(entry)
 
     def _free_destinations(self, batch: Sequence[KeyEntry]) -> list[tuple[KeyEntry, Path]]:
-        """Return the files whose destination name is valid and not taken, each with its path. Create their
-        directories.
+        """Return the files of `batch` whose local name is valid and not taken, each with its path.
+
+        Their parent directories are created.
         """
         free: list[tuple[KeyEntry, Path]] = []
         for _, entries in itertools.groupby(batch, lambda entry: entry.key.rpartition("/")[0]):
@@ -526,9 +533,10 @@ class _TreeDownloader:
         )
 
     async def _compare(self, entry: KeyEntry, path: Path, existing: _ExistingKind) -> Retrieved | None:
-        """Compare an existing file with the stored version. Return the result of skipping it, or None to replace it.
+        """Decide whether the existing file at `path` can stay in place of the stored version `entry`.
 
-        Raises FileThere if its content differs and it must not be replaced.
+        Returns a "skipped" result if it stays, or None if it is to be replaced. Raises FileThere if its content differs
+        and it must not be replaced.
         """
         known = msgspec.structs.replace(entry, hash=await stored_hash(self._client, entry))
         try:

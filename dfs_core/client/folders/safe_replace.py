@@ -1,8 +1,8 @@
 """Make sure that `sync` loses no content when it overwrites or deletes a local file.
 
 The cluster keeps replaced and removed versions in its history, but a local disk does not. A local file is therefore
-overwritten or deleted only if its content is in the history of its key. Otherwise it is kept: under its own name
-instead of being deleted, or as a conflict copy if another version needs the name.
+overwritten or deleted only if its content is in the history of its key. Otherwise, a file that was to be deleted stays
+where it is, and a file that was to be overwritten is first renamed to a "conflict copy" (see `conflict_name`).
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ async def prepare_overwrites(run: SyncRun, steps: list[Step]) -> list[Step]:
             after = None if step.action is SyncAction.RETRIEVE or step.base is None else step.base.version
             if (after is None or after > 0) and await is_in_history(run, pair, step.base, content, after or 0):
                 if stat.S_ISLNK(file_stat.st_mode) and not stat.S_ISLNK(entry.mode):
-                    text = "this symlink was replaced by the stored file, which differs; its target is unchanged"
+                    text = "this symlink was replaced by the stored file; the file that it pointed to is unchanged"
                     run.watcher.noted(found.path, f"{found.path}: {text}")
                 replaced[entry.key] = file_stat
                 following.append(step._replace(action=SyncAction.RETRIEVE))
@@ -146,7 +146,7 @@ async def resolve_name_clashes(run: SyncRun, steps: list[Step]) -> list[Step]:
 
 
 async def _rename_clashing_key(run: SyncRun, renamed: set[str], step: Step) -> None:
-    """Rename a stored file to a conflict copy if a local directory that is not stored yet has the same name."""
+    """Move a stored file to a conflict name in the cluster if a new local directory has taken its name."""
     key, found, entry = step.pair
     if step.action is not SyncAction.RETRIEVE or found is not None or entry is None or step.is_folder:
         return
@@ -166,7 +166,7 @@ async def _rename_clashing_key(run: SyncRun, renamed: set[str], step: Step) -> N
 
 
 def _files_among(run: SyncRun, keys: Collection[str]) -> list[tuple[Path, str]]:
-    """Return the path and key of each of these key prefixes that exists on disk as a file instead of a directory."""
+    """Return the path and key of each of these folders whose name is taken on disk by a file."""
     found = []
     for key in sorted(keys):
         with contextlib.suppress(InvalidInput, OSError):

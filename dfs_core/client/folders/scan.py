@@ -1,4 +1,4 @@
-"""Merge-join the files of a local directory with the keys in the cluster. All commands compare this way.
+"""Merge-join the files of a local directory with the keys in the cluster, for all commands that compare the two.
 
 Files and keys are read at the same time. Both are sorted, so the join needs little memory however many there are.
 """
@@ -33,8 +33,9 @@ class Pair(NamedTuple):
 class FolderScan(Generic[Result]):
     """Pairs local files with stored versions by key, and yields sorted batches: `async for batch in scan: …`.
 
-    During the iteration, `problems` collects the files that cannot be compared. `stale` is set if any page of the key
-    listing was not confirmed by a leader, so that keys may be missing. `confirmed` says whether the current page was.
+    During the iteration, `problems` collects the files that cannot be compared. A page of the key listing may lack keys
+    unless a leader has confirmed it. `confirmed` says whether the current page is confirmed, and `stale` whether any
+    page so far was not.
     """
 
     def __init__(
@@ -112,8 +113,9 @@ class FolderScan(Generic[Result]):
             yield self._pair(self._next_file.key, None)
 
     def _pair(self, key: str, entry: KeyEntry | None) -> Pair | None:
-        """Return the pair for `key` and advance past its local file, if any. Returns None if the key is to be
-        skipped.
+        """Pair the stored version `entry` with the next local file if that has the same `key`, and advance past it.
+
+        Returns None if the key is to be skipped.
         """
         found = self._next_file
         if found is None or found.key != key:
@@ -122,9 +124,7 @@ class FolderScan(Generic[Result]):
         return Pair(key, found, entry)
 
     def _remote_only(self, key: str, entry: KeyEntry | None) -> Pair | None:
-        """Return the pair for a stored key that has no local file, or None to skip it. This base class skips them
-        all.
-        """
+        """Return the pair for a stored key that has no local file, or None to skip it. By default, all are skipped."""
         return None
 
 
@@ -133,7 +133,7 @@ def _take(items: Iterator[Result], count: int) -> list[Result]:
 
 
 async def unreadable_below(client: Client, prefix: str) -> frozenset[str]:
-    """Return the keys below `prefix` whose content no node can read now. Uploading their files again repairs them."""
+    """Return the keys below `prefix` that cannot be read because chunks are missing. A new upload repairs them."""
 
     async def fetch() -> frozenset[str]:
         return frozenset([entry.key async for entry in client.unreadable_keys(prefix)])

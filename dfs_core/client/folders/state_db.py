@@ -1,17 +1,18 @@
-"""The client's SQLite databases about local files: the stat cache and the sync base.
+"""The client's two SQLite databases about local files: the stat cache and the sync base.
 
-They may be lost, damaged or out of date at any time. They are then recreated empty, and files are read again.
+Either may be lost, damaged or out of date at any time. It is then recreated empty, and files are read again.
 
-- `StatCache` covers all uploaded files. A row says that a version of a key has the content of the file with this
-  device, inode, size, mtime and ctime. The kernel updates the ctime on every change and no program can set it, so a
-  file with the same five values is unchanged, unless it changed again within the resolution of file times. That
-  resolution is up to 2 s (FAT), and a write to mapped memory may get a timestamp that is half a minute old. A row is
-  therefore trusted only if the file had been unchanged for SETTLE_S when it was read. Only times from this machine's
-  clock are compared. On file systems that do not store the ctime, no row is trusted.
-- `SyncBase` is the state that a local directory and a key prefix had at the last `sync`, in one database per such pair:
-  which version each local file is, and which files both sides had. Removals depend on it, so nothing else writes to it,
-  and changes are written in one transaction. A file without a row counts as new on both sides, so a missing row never
-  causes a removal.
+`StatCache` avoids reading unchanged files, like git's index. A row says that a version of a key has the content of the
+file with this device, inode, size, mtime and ctime. The kernel updates the ctime on every change and no program can set
+it, so a file with the same five values is normally unchanged. The exception is a second change within the resolution of
+file times. That resolution is up to 2 s (FAT), and a write to mapped memory may get a timestamp that is half a minute
+old. A row is therefore trusted only if the file had been unchanged for SETTLE_S when it was read. Only times from this
+machine's clock are compared. On file systems that do not store the ctime, no row is trusted.
+
+`SyncBase` records the state after the last `sync`, like git's merge base: which files both sides had, and which stored
+version each local file matched. There is one such database per pair of local directory and key prefix. `sync` decides
+from it which files to remove, so no other command writes to it, and changes are written in one transaction. A file
+without a row counts as new on both sides, so a missing row never causes a removal.
 """
 
 from __future__ import annotations
@@ -52,8 +53,8 @@ class StateFile:
     """A SQLite file for client state whose loss is harmless. Methods do blocking I/O and never raise database errors.
 
     If the file cannot be used, reads return nothing, writes are dropped, and `error_text` has its path and the reason.
-    Every SQLite call holds a lock, because a thread of a cancelled run may still be reading when the file is closed,
-    which would crash the process.
+    Every SQLite call holds a lock. Without it, the file could be closed while a thread of a cancelled run is still
+    reading, which would crash the process.
     """
 
     def __init__(self, path: Path | None, schema: str) -> None:
@@ -178,8 +179,7 @@ class _Stamp(NamedTuple):
 
 
 class StatCache:
-    """A cache that maps the `stat` results of local files to their stored versions, so that unchanged files are not
-    read.
+    """A cache from the `stat` results of local files to their stored versions. It saves reading unchanged files.
 
     Methods block briefly, are thread-safe, and never raise database errors.
     """
@@ -193,7 +193,7 @@ class StatCache:
         self._state_file = StateFile(path or default_path(STAT_CACHE_NAME), _STAT_CACHE_SCHEMA)
 
     def lookup(self, key: str, path: str, file_stat: os.stat_result) -> KnownFile | None:
-        """Return the record of the version of `key` that the file at `path` certainly matches, given its `stat` result.
+        """Look up the file at `path` by its `stat` result, and return the record of which version of `key` it matches.
 
         Returns None if the cache has no trusted row with these attributes.
         """
@@ -248,28 +248,29 @@ NEVER_SHARED_NS = -4  # the same, for a file that was never on both sides
 class SyncBaseEntry(KnownFile):
     """The state of one file at the last sync.
 
-    `shared` means that both sides had the file at the last `sync --both` or the last run of a synced folder, so a side
-    that lacks it now has removed it. `version` is negative if the cluster lost that version in a recovery (see
-    `after_rollback`).
+    `shared` is true if both sides had the file after the last two-way sync or the last run of the sync daemon. If one
+    side lacks such a file now, the user has removed it there. `version` is negative if the cluster lost that version in
+    a recovery (see `after_rollback`).
     """
 
     __slots__ = ()
 
     def without_ctime(self) -> SyncBaseEntry:
-        """Return a copy whose ctime is marked unknown, so that the file is read again. An existing marker is kept."""
+        """Return a copy of this entry with an unknown ctime, which forces the file to be read again.
+
+        If the ctime field already holds a special marker value, the entry is returned unchanged.
+        """
         return self if self.ctime_ns < UNKNOWN_NS else self._replace(ctime_ns=UNKNOWN_NS)
 
     def without_version(self) -> SyncBaseEntry:
-        """Return a copy for a file whose stored version is unknown. It also no longer counts as present on both
-        sides.
-        """
+        """Return a copy of this entry with its stored version and ctime unknown, and with `shared` cleared."""
         return self.without_ctime()._replace(version=0, shared=False)
 
     def after_rollback(self, numbers: VersionsLost) -> SyncBaseEntry:
         """Return the entry to use when the cluster was restored to an earlier state and has lost this version.
 
-        The loss must not be mistaken for a deliberate removal. The negative version encodes the last version that
-        survived, for `is_newer_than`.
+        The next sync must not mistake the loss for a deliberate removal, so `shared` is cleared. `version` becomes a
+        negative number that encodes the last version number that survived; `is_newer_than` decodes it.
         """
         return self.without_version()._replace(version=-numbers.kept - 1 if numbers.kept else 0)
 
@@ -320,7 +321,7 @@ _BELOW = "WHERE key = ? OR key > ? AND key < ? ORDER BY key"
 
 
 class SyncBase:
-    """The database of the state that a local directory and its key prefix had in common at the last sync.
+    """The "sync base": a database of the files that a local directory and its key prefix had at the last sync.
 
     Methods do blocking I/O and never raise database errors: an unusable database behaves as empty.
     """
@@ -337,15 +338,17 @@ class SyncBase:
         self._state_file = StateFile(path or _sync_base_path(cluster, folder, key), _SYNC_BASE_SCHEMA)
 
     def below(self, key: str) -> SyncBaseCursor:
-        """Return a cursor over the entries of `key` and all keys below it. Do not write until it has been read to the
-        end.
+        """Return a cursor over the entries of `key` and all keys below it.
+
+        Do not write to the database until the cursor has been read to the end.
         """
         return SyncBaseCursor(self._state_file.read(f"{_ROWS} {_BELOW}", *_range(key)), self._lost)
 
     def record_uploads(self, files: Iterable[Found]) -> None:
-        """Record files that are about to be uploaded, until the outcome of each upload is known.
+        """Record that these files are about to be uploaded. `write` clears each record once the outcome is known.
 
-        If the response is lost and the file changes again, the next run can then still recognise its own upload.
+        If an upload succeeds but its response is lost, the next run uses the record to recognise the new version as its
+        own, even if the local file has changed again.
         """
         rows = ((one.key.encode(), one.facts.st_size, mtime_of(one.facts), one.facts.st_mode) for one in files)
         self._state_file.write(("INSERT OR REPLACE INTO sent VALUES (?, ?, ?, ?)", rows))
@@ -359,7 +362,10 @@ class SyncBase:
         }
 
     def write(self, entries: Mapping[str, SyncBaseEntry], deleted_keys: Iterable[str] = ()) -> None:
-        """Save `entries` and delete the entries of `deleted_keys` in one transaction. Clear pending uploads of both."""
+        """Save `entries` and delete the entries of `deleted_keys`, in one transaction.
+
+        Any records of pending uploads for these keys are cleared.
+        """
         gone = [(key.encode(),) for key in deleted_keys]
         self._state_file.write(
             ("DELETE FROM sent WHERE key = ?", chain(gone, ((key.encode(),) for key in entries))),
@@ -374,10 +380,10 @@ class SyncBase:
         )
 
     def clear_shared(self) -> None:
-        """Mark every entry as not shared by both sides, and clear the recorded mounts and pending uploads.
+        """Forget which files both sides had, and clear the recorded mounts and pending uploads.
 
-        A file that disappeared from one side while the folder was not being synced is then copied back instead of
-        removed.
+        This is done when a folder is added to the synced folders. A file that disappeared from one side while the
+        folder was not being synced is then copied back, instead of being removed on the other side.
         """
         changes = "UPDATE agreed SET version = -abs(version)", "DELETE FROM mounts", "DELETE FROM sent"
         self._state_file.write(*((change, [()]) for change in changes))
@@ -440,8 +446,9 @@ class SyncBaseCursor:
         return found
 
     def finish(self) -> dict[str, SyncBaseEntry]:
-        """Return all entries that `at` was never called for: their files are gone on both sides or were not
-        compared.
+        """Read to the end, and return the entries that were never requested with `at`.
+
+        Their files are gone on both sides, or were not compared.
         """
         while self._next is not None:
             self._skipped[self._next[0]] = self._next[1]

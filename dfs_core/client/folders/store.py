@@ -140,7 +140,7 @@ async def store_roots(
 
 
 class _DedupWatcher:
-    """Wraps a `StoreWatcher` so that repeated passes over the same files do not report the same result twice."""
+    """Wraps a `StoreWatcher` and drops duplicate reports, which occur when the same files are processed again."""
 
     def __init__(self, watcher: StoreWatcher) -> None:
         self._watcher, self._failed = watcher, set[str]()
@@ -186,7 +186,7 @@ async def open_stat_cache(client: Client, *, is_needed: bool) -> AsyncIterator[S
 
 
 class UploadCandidate(NamedTuple):
-    """A local file that may need uploading, with the current version of its key and how surely the two match."""
+    """A local file that may need uploading, its stored version, and how certain it is that the two match."""
 
     found: Found
     entry: KeyEntry | None
@@ -231,8 +231,9 @@ class ChangeScanner:
     async def compare_below(
         self, prefix: str, files: Iterator[Found | Problem], name_mapper: NameMapper | None = None
     ) -> AsyncIterator[UploadCandidate]:
-        """Compare `files`, which are sorted by key, with the keys that begin with `prefix`, and yield upload
-        candidates.
+        """Compare local files with the stored keys that begin with `prefix`, and yield an upload candidate for each.
+
+        `files` must be sorted by key.
         """
         lost = await unreadable_below(self._client, prefix)
 
@@ -262,7 +263,7 @@ class ChangeScanner:
     def _compare(self, found: Found, entry: KeyEntry | None, lost: frozenset[str]) -> UploadCandidate | None:
         """Compare a local file with its stored version by attributes, and return its upload candidate.
 
-        Returns None for a directory that needs no folder entry, or whose entry is up to date. Does blocking I/O.
+        Returns None for a directory if nothing needs to be stored for the directory itself. Does blocking I/O.
         """
         if is_folder_key(found.key):
             is_right = has_attributes(found, entry) if entry is not None else not needs_entry(found)
@@ -324,8 +325,9 @@ class FolderUploader:
                 yield candidate
 
     def _can_batch(self, candidate: UploadCandidate) -> bool:
-        """Return whether the file can go into a batch: a small regular file whose comparison needs no further
-        request.
+        """Return whether the file can be uploaded in a batch.
+
+        It must be a small regular file. If it may be unchanged, the hash of its stored version must already be known.
         """
         found, entry, same = candidate
         return (
@@ -428,8 +430,9 @@ class FolderUploader:
                 self._remember(candidate.found, outcome.version, source)
 
     async def _store_folder(self, found: Found, entry: KeyEntry | None) -> None:
-        """Upload the folder entry of a directory. A new entry is made only if it is empty or has unusual
-        permissions.
+        """Upload the folder entry of a directory: the empty file that represents it in the cluster.
+
+        A directory without an entry gets one only if it is empty or has unusual permissions.
         """
         if entry is None and not await asyncio.to_thread(needs_entry, found):
             return

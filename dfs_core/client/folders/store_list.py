@@ -43,8 +43,9 @@ async def store_named(
 
 
 async def _compare_files(scanner: ChangeScanner, files: Sequence[tuple[str, str]]) -> AsyncIterator[UploadCandidate]:
-    """Compare the files with their stored versions and yield upload candidates, using one listing per top-level
-    folder.
+    """Compare the files with their stored versions, and yield upload candidates.
+
+    The keys of each top-level folder are listed only once.
     """
     loose = sum("/" not in key for _, key in files)
 

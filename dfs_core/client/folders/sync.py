@@ -135,13 +135,16 @@ class Synchroniser:
         if self._identity is None or (accept_new and now is not None):
             self._identity = now
         elif now != self._identity:
-            raise FileUnusable(self.root.path, "was moved or replaced; its files are not treated as deleted")
+            raise FileUnusable(
+                self.root.path, "was moved or replaced during the sync; its files are not treated as deleted"
+            )
 
     def _keys_to_compare(self, keys: Collection[str]) -> set[str]:
-        """Return the keys to compare after `keys` have changed. They may be spelled as on disk or as in the cluster.
+        """Return the keys that must be compared, given that `keys` have changed. Does blocking I/O.
 
-        If a name differs between the two sides, even if only in case on a case-insensitive disk, its parent folder is
-        returned instead: either spelling alone would look like a new or deleted file. Does blocking I/O.
+        `keys` may be spelled as on disk or as in the cluster. If the two sides spell a name differently (even if only
+        in case), its whole parent folder is compared instead. Comparing just one spelling would make the file look new
+        or deleted.
         """
         root, names = self.root.key, SupportedNames()
         found = set()
@@ -178,8 +181,9 @@ class Synchroniser:
 
 
 class _SyncPass:
-    """Plans one sync pass and carries out its steps in order. Also serves as the watcher of its uploads and
-    downloads.
+    """One pass of a sync: it plans the steps and carries them out in order.
+
+    It also receives the results of its own uploads and downloads, as their watcher.
     """
 
     def __init__(self, run: SyncRun, sync_base: SyncBase, on_plan: Callable[[Sequence[Step]], None]) -> None:
@@ -213,7 +217,7 @@ class _SyncPass:
         return run.planner.comparison
 
     async def _without_removals(self, steps: list[Step]) -> list[Step]:
-        """Handle a key listing that no leader confirmed, and that may therefore lack keys: drop all local deletions.
+        """Drop all local deletions from `steps`, because no leader confirmed the key listing and it may lack keys.
 
         Raises NoMajority if the sync would write to the cluster.
         """
@@ -222,10 +226,11 @@ class _SyncPass:
         return [step for step in steps if step.action is not SyncAction.DELETE]
 
     async def _apply_guard(self, steps: list[Step], *, whole: bool) -> list[Step]:
-        """Apply the delete guard, and return the steps that need no confirmation from the user.
+        """Check the steps for mass deletions, and return those that need no confirmation from the user.
 
-        Raises Unconfirmed if no step may be carried out. Held-back removals are saved in the sync base first, so that
-        new files cannot make them look like an ordinary small deletion to the next run.
+        Raises Unconfirmed if no step may be carried out. Removals that are held back are recorded in the sync base at
+        once. Otherwise, if new files appeared, the next run could take them for an ordinary small deletion and carry
+        them out unconfirmed.
         """
         run, options = self._run, self._run.options
         guard = DeleteGuard(run.root, self._sync_base, options)
@@ -258,10 +263,10 @@ class _SyncPass:
         ]
 
     def _make_writable(self, steps: Sequence[Step]) -> None:
-        """Make the read-only directories writable in which these steps change files. Does blocking I/O.
+        """Temporarily grant write access to the read-only directories that these steps modify. Does blocking I/O.
 
-        Their sync base entries are deleted until the end of the pass. If the process is killed before it restores the
-        permissions, the next run then does not mistake them for a change by the user.
+        If the process is killed before it restores the permissions, the next run must not take them for a change by the
+        user. The directories' entries in the sync base are therefore deleted until the end of the pass.
         """
         run, actions = self._run, (SyncAction.RETRIEVE, SyncAction.DELETE, SyncAction.CONFLICT)
         keys = {above for step in steps if step.action in actions for above in folders_above(step.pair.key)}

@@ -42,9 +42,7 @@ class SyncWatcher(Protocol):
     """Callbacks that receive the results of `Synchroniser.run`. They run in the event loop and must not block."""
 
     def synced(self, done: SyncOutcome, sent: int) -> None:
-        """Report one completed action. `sent` is the number of encrypted bytes that had to be sent or written for
-        it.
-        """
+        """Report one completed action. `sent` is the number of encrypted bytes that the action sent or wrote."""
 
     def failed(self, problem: Problem) -> None: ...
     def noted(self, path: str, text: str) -> None: ...
@@ -128,10 +126,10 @@ class SyncRun:
             self.failed(Problem(str(path), unusable))
 
     def mark_synced(self, key: str, version: int, found: Found, *, shared: bool | None = None, size: int = -1) -> None:
-        """Note for the sync base that the local file `found` has the content of this version of `key`.
+        """Record, for the next sync, that the local file `found` has the content of this version of `key`.
 
-        The content must have been read in this pass, after the attributes in `found`. Pass the version's `size` if the
-        file may have grown between the two.
+        The caller must have read the file in this pass, after taking the `stat` result in `found`. Pass the version's
+        `size` if the file may have grown between the `stat` and the read.
         """
         now = SyncBaseEntry.of(key, version, found.facts)
         if size >= 0 and size != now.size:  # the entry must have the version's size to count as that version
@@ -141,15 +139,13 @@ class SyncRun:
         )
 
     async def is_readable(self, entry: KeyEntry) -> bool:
-        """Return whether the content of a version can still be read. A version may be listed although its chunks are
-        lost.
-        """
+        """Return whether the content of a version can still be read. Even a listed version may have lost chunks."""
         if self._all_readable is None:
             self._all_readable = all_readable((await with_reconnect(self.client.health)).report)
         return self._all_readable or (await self.client.stat(entry.key, entry.version)).entry.copies != 0
 
     def preserve(self, rows: dict[str, SyncBaseEntry]) -> None:
-        """Have `save` write these sync base entries back, unless this pass produces newer ones for their keys."""
+        """Keep these entries of the sync base: `save` writes them again, unless this pass has newer ones."""
         self._preserved |= rows
 
     def mark_downloaded(self, entry: KeyEntry, path: Path) -> None:
@@ -157,11 +153,11 @@ class SyncRun:
         self._downloaded.append((entry, path))
 
     def save(self) -> None:
-        """Write the results of this pass to the sync base. Does blocking I/O.
+        """Write the results of this pass to the sync base, the record that the next sync starts from.
 
-        If the directory may be on the wrong disk, the entries of the files synced in this pass are deleted instead.
-        Otherwise, once the right disk is back, files that were downloaded or changed in the meantime would look as if
-        they had been deleted or edited on it.
+        If the wrong disk may be mounted at the directory, the entries of the files synced in this pass are deleted
+        instead. The right disk lacks the changes of this pass. When it is mounted again, those entries would make the
+        files look deleted or edited by the user. Does blocking I/O.
         """
         for entry, path in self._downloaded:
             with contextlib.suppress(OSError):
@@ -175,7 +171,7 @@ class SyncRun:
 
 
 def _downloaded_entry(entry: KeyEntry, path: Path) -> SyncBaseEntry:
-    """Return the sync base entry for a downloaded file, which may have been modified since. Does blocking I/O."""
+    """Return the state to record for a downloaded file, allowing for edits since the download. Does blocking I/O."""
     file_stat = path.lstat()
     if stat.S_ISLNK(file_stat.st_mode) and not stat.S_ISLNK(entry.mode):
         file_stat = path.stat()  # the symlink points to the stored content

@@ -99,10 +99,9 @@ def _items(root: Root, how: Walked, rules: Rules | None) -> Iterator[Found | Pro
 
 
 class IgnoredKeys:
-    """Determines which keys below `root` a comparison must ignore, because their local paths are excluded or
-    unreadable.
+    """Determines which stored keys below `root` a comparison must ignore.
 
-    All methods do blocking I/O.
+    A key is ignored if its local path is excluded or unreadable. All methods do blocking I/O.
     """
 
     def __init__(self, root: Root, how: Walked, rules: Rules | None = None) -> None:
@@ -167,13 +166,13 @@ class IgnoredKeys:
 async def merge_remapped(
     pairs: Sequence[Pair], root: Root, unknown: Iterable[str], others: Iterable[str] = ()
 ) -> tuple[list[Pair], set[str]]:
-    """Merge the pairs of a local file and a stored key whose names are only spelled differently (see `NameMapper`).
+    """Join each local file with the stored key that differs from its name only in spelling (see `NameMapper`).
 
     `unknown` are the keys of local paths that could not be read. `others` are further keys and key prefixes that the
     cluster has or had.
 
-    Returns the pairs sorted by key, and the cluster's spellings of the `unknown` keys. Stored keys at or below those
-    are left out of the pairs, because they must not count as missing on disk.
+    Returns the pairs sorted by key, and the cluster's spellings of the `unknown` keys. Stored keys at or below an
+    unreadable path are left out of the pairs, because they must not count as missing on disk.
     """
     listings: Mapping[str, FolderListing] = {}
 

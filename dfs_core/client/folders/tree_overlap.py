@@ -13,8 +13,9 @@ _GONE_FRACTION = 0.75
 
 
 class Overlap:
-    """Statistics from a comparison: which directories exist on each side, and how many entries both sides share in
-    each.
+    """Statistics on how much the two sides of a sync have in common.
+
+    They record which directories exist on each side, and how many entries of each directory exist on both sides.
     """
 
     def __init__(self) -> None:
@@ -54,10 +55,10 @@ class Overlap:
         return self._folders[1]
 
     def hardly_any_left(self, gone: Collection[str], *, on_disk: bool) -> bool:
-        """Return whether hardly anything is left besides the keys in `gone`, which suggests a missing disk or wrong
-        key.
+        """Return whether the keys in `gone` are nearly everything that one side had.
 
-        `on_disk` says which side lacks these keys: the local directory (True) or the cluster (False).
+        That suggests a missing disk or a wrong key prefix. `on_disk` says which side lacks these keys: the local
+        directory (True) or the cluster (False).
         """
         if not self.files:
             return True
@@ -73,5 +74,8 @@ class Overlap:
 
 
 def _highest_gone(key: str, folders: Collection[str]) -> str:
-    """Return the topmost parent of `key` that is not in `folders` (and so was deleted too), or else `key` itself."""
+    """Return the topmost deleted folder that contains `key`, or `key` itself if there is none.
+
+    `folders` are the folders that still exist.
+    """
     return next((above for above in reversed([key, *folders_above(key)]) if above not in folders), key)

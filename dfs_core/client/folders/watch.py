@@ -75,8 +75,9 @@ class PendingChanges:
         self._signal()
 
     def add_all(self, error: DfsError | None = None) -> None:
-        """Request a comparison of the whole folder, usually because events were lost. `next` raises `error` if
-        given.
+        """Request a comparison of the whole folder, usually because events were lost.
+
+        If `error` is given, the method `next` raises it.
         """
         self._all, self._lost, self._error = True, True, self._error or error
         if error is not None:
@@ -113,7 +114,7 @@ async def sync_continuously(sync: Synchroniser, on_run_done: Callable[[], None])
     """Sync after every change until cancelled. `on_run_done` is called after each run.
 
     An error in the first run is raised. A later error, for example from a restarting node or an unmounted disk, is
-    reported to the watcher once, and the whole folder is compared again until that succeeds.
+    reported to the watcher once. The sync of the whole folder is then retried until it succeeds.
     """
     failures, began = 0, False
     loop = asyncio.get_running_loop()
@@ -144,10 +145,10 @@ async def sync_continuously(sync: Synchroniser, on_run_done: Callable[[], None])
 async def watch_changes(
     sync: Synchroniser, cluster_events: Callable[[], AsyncGenerator[Message, None]] | None = None
 ) -> AsyncIterator[PendingChanges]:
-    """Watch for changes during the block, and yield the object that collects them.
+    """Watch for local and remote changes during the block, and yield the `PendingChanges` that collects them.
 
-    Only the sides from which the sync copies are watched. `cluster_events` opens the node's event stream; the default
-    is `Client.watch`.
+    A one-way sync watches only its source side. `cluster_events` opens the node's event stream; the default is
+    `Client.watch`.
     """
     changes = PendingChanges()
     cluster_events = cluster_events or partial(sync.client.watch, _STATUS_S, _STATUS_S)
@@ -201,7 +202,7 @@ async def _watch_folder(sync: Synchroniser, changes: PendingChanges) -> None:
     try:
         await watch(_WatchedTree(sync, folder), changes, sync.watcher.noted)
     except OSError as error:  # the directory is gone
-        changes.add_all(FileUnusable(str(folder), f"cannot be watched: {error.strerror or error}"))
+        changes.add_all(FileUnusable(str(folder), f"cannot be watched for changes: {error.strerror or error}"))
     finally:
         changes.ready.set()
 

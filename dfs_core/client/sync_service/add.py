@@ -139,7 +139,7 @@ def new_synced_folder(path: Path, key: str, **options: object) -> SyncedFolder:
     """
     absolute = os.path.abspath(path)  # noqa: PTH100 - without following symlinks
     if not (key or default_key(Path(absolute))):
-        raise InvalidInput(f"{absolute} has no name that could serve as the key: give a KEY as well")
+        raise InvalidInput(f"{absolute} has no name that could serve as the key: give the KEY argument as well")
     return msgspec.convert(
         {"id": "", "path": absolute, "key": key or default_key(Path(absolute)), **options}, SyncedFolder
     )

@@ -1,7 +1,7 @@
-"""The list of synced folders. Each user of a machine has their own.
+"""The configuration file that lists a user's synced folders. Each user of a machine has their own.
 
-The list is one JSON file that is always replaced as a whole. A process that changes it wakes the sync daemon with a
-signal. The daemon holds a lock on its pid file for as long as it runs.
+It is one JSON file that is always replaced as a whole. A process that changes it wakes the sync daemon with a signal.
+The daemon holds a lock on its pid file for as long as it runs.
 """
 
 from __future__ import annotations
@@ -42,9 +42,9 @@ class NodeTarget(msgspec.Struct, frozen=True):
 class FolderRequest(msgspec.Struct, frozen=True):
     """A one-time request from the user to the sync daemon about one folder.
 
-    `act` is "run" (compare everything now), "remove" (remove the files that are missing on one side from the other side
-    too) or "keep" (copy them back). `about` identifies the questions that the request answers (`Question.about`).
-    `at_ms` is the time of the request, or 0 for no request.
+    `act` is "run" (compare everything now), "remove" (confirm the pending deletions) or "keep" (copy the missing files
+    back instead). `about` identifies the daemon's questions that the request answers (`Question.about`). `at_ms` is the
+    time of the request, or 0 for no request.
     """
 
     at_ms: int = 0
@@ -237,6 +237,6 @@ def check_new(folders: list[SyncedFolder], path: str, key: str) -> None:
             )
         if one.key == key or one.key.startswith(f"{key}/") or key.startswith(f"{one.key}/"):
             raise InvalidInput(
-                f"{one.path} is already synced with {one.key}/: give this folder a key of its own, such as"
+                f"{one.path} is already synced with {one.key}/: give the new folder a key of its own, such as"
                 f" {Path(path).name}"
             )

@@ -61,9 +61,7 @@ class SyncDaemon:
             await self._connections.close()
 
     async def _apply_config(self, folders: list[SyncedFolder]) -> None:
-        """Start, stop and update workers to match `folders`, and delete the state files of folders that were
-        removed.
-        """
+        """Start, stop and update workers to match `folders`. Delete the state files of folders that are not listed."""
         active = {folder.id: folder for folder in folders if not folder.paused}
         for id_, old in [*self._folders.items()]:
             if id_ not in active or _without_request(active[id_]) != _without_request(old):

@@ -77,8 +77,8 @@ class FolderState(msgspec.Struct, frozen=True):
 def read_state(folder: SyncedFolder, config_dir: Path | None = None) -> FolderState:
     """Read a folder's state file, or return an initial state if it is missing or damaged. Does blocking I/O.
 
-    In the initial state, the user's last request counts as done, so that an old confirmation is not applied to files
-    that went missing later.
+    The initial state marks the user's last request as done. Otherwise the daemon would repeat an old confirmation of
+    deletions, and could apply it to files that went missing later.
     """
     with contextlib.suppress(OSError, ValueError):
         return msgspec.convert(
@@ -88,13 +88,14 @@ def read_state(folder: SyncedFolder, config_dir: Path | None = None) -> FolderSt
 
 
 def question_digests(questions: Sequence[Question]) -> tuple[str, ...]:
-    """Return the digests of the files that these questions are about, for `FolderRequest.about`."""
+    """Return the hashes that identify the files in these questions. An answer carries them in `FolderRequest.about`."""
     return tuple(question.about for question in questions if question.about)
 
 
 def current_state(folder: SyncedFolder, config_dir: Path | None = None) -> FolderState:
-    """Return a folder's state, changed to "paused" if it is paused or "stopped" if no daemon runs. Does blocking
-    I/O.
+    """Return a folder's state as it should be shown to the user. Does blocking I/O.
+
+    The saved status is overridden by "paused" if the folder is paused, or by "stopped" if no daemon is running.
     """
     state = read_state(folder, config_dir)
     if folder.paused:

@@ -1,8 +1,8 @@
 """The worker that keeps one folder in sync until it is cancelled, and reports the folder's status.
 
-Expected errors never stop it: a lost node, a missing disk or a failed file is reported and retried. Where `sync` would
-prompt the user, the worker writes the question into the folder's state and continues with all other files until the
-user answers.
+Expected errors never stop it: a lost node, a missing disk or a failed file is reported and retried. Where the `sync`
+command would prompt for confirmation, the worker writes the question into the folder's state file. It continues to sync
+all other files while it waits for the answer.
 """
 
 from __future__ import annotations
@@ -75,9 +75,7 @@ class FolderWorker:
         on_state_change: Callable[[], None],
         log: Callable[[str], None],
     ) -> None:
-        """`on_state_change` is called whenever the result of `current_state` changes. `log` writes a line to the
-        log.
-        """
+        """`on_state_change` is called whenever the result of `current_state` changes. `log` receives log lines."""
         self.state = state  # without the pending files; see `current_state`
         self._folder, self._connections, self._on_state_change, self._log = folder, connections, on_state_change, log
         self._confirmation = DeleteConfirmation(folder.wish.about)
@@ -98,7 +96,7 @@ class FolderWorker:
         self._registration: FolderAnnouncement | None = None
 
     def submit_request(self, folder: SyncedFolder) -> None:
-        """Take over a new user request, which `folder` carries in its `wish` field, and start a full comparison."""
+        """Accept the user's new request, which is in `folder.wish`, and start a comparison of the whole folder."""
         self._folder, self._confirmation = folder, DeleteConfirmation(folder.wish.about)
         self._woken.set()
         if self._changes is not None:
@@ -157,14 +155,14 @@ class FolderWorker:
             await asyncio.gather(registration_task, return_exceptions=True)
 
     async def _recreate_if_requested(self, path: Path) -> bool:
-        """Recreate the missing directory if the user has requested that, and return whether it was created.
+        """Recreate the missing local directory if the user has asked for it, and return whether it was created.
 
-        Otherwise, put a question for the user into the folder's state.
+        If the user has not, record a question in the folder's state that asks what to do.
         """
         if self._pending_request().act == "keep":
             await asyncio.to_thread(path.mkdir, parents=True, exist_ok=True)
             return True
-        text = "is missing: connect its disk, or bring it back with all its files from the cluster"
+        text = "is missing: connect its disk, or bring the folder back with all its files from the cluster"
         question = Question(self._folder.path, text)
         self._set(state="waits", questions=(question,), problem="")
         return False
@@ -179,8 +177,8 @@ class FolderWorker:
         found = status.cluster
         if self._folder.cluster and found != self._folder.cluster:
             raise ConfigError(
-                f"this folder belongs to cluster {self._folder.cluster[:8]}, and this machine now uses {found[:8]}:"
-                " remove it from the list and add it again to sync it with the new cluster"
+                f"this folder belongs to cluster {self._folder.cluster[:8]}, but this machine now uses {found[:8]}:"
+                " to sync it with the new cluster, remove it from the synced folders and add it again"
             )
         if not status.leader and self._folder.direction != "down":
             raise await stale_listing_error(client)
@@ -214,7 +212,7 @@ class FolderWorker:
                 keys = set()
 
     def _on_change(self) -> None:
-        """Switch the state from "same" to "working" as soon as a change is detected, before it is compared."""
+        """Switch the status from "same" (in sync) to "working" as soon as a change is noticed."""
         if self.state.state == "same":
             self._set(state="working")
 
@@ -378,7 +376,7 @@ class FolderWorker:
         return key.removeprefix(f"{self._root}/")
 
     def _key(self, name: str) -> str:
-        """Return the key for `name`, which is the local path or already the key of a file (`Problem.name`)."""
+        """Return the key of the file `name`, which may be a local path or already a key (see `Problem.name`)."""
         path = Path(name)
         if not path.is_relative_to(self._folder.path):
             return name
