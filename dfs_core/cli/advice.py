@@ -1,4 +1,7 @@
-"""Hints for the user when a key is not found: it may be a folder, removed, a local file, or past its history."""
+"""Hints that tell the user why a key was not found.
+
+The name may be that of a folder or a local file, the key may have been removed, or its history may have expired.
+"""
 
 from __future__ import annotations
 
@@ -21,8 +24,9 @@ if TYPE_CHECKING:
 
 
 async def with_advice(client: Client, error: KeyNotFound) -> KeyNotFound:
-    """Return `error` with a hint added if the key is a folder, was removed, or is a local file that was never
-    stored.
+    """Return `error` with a hint added, if there is a likely reason why the key was not found.
+
+    The name may be that of a folder, a removed key, or a local file that was never stored.
     """
     if error.key.startswith("b3:") or MAYBE_STALE in str(error):
         return error
@@ -55,7 +59,7 @@ def _local_directory_hint(name: str) -> str:
     context = click.get_current_context(silent=True)
     folder = context.params.get("folder") if context else None
     if isinstance(folder, Path) and folder != Path(name):  # the FOLDER argument of 'sync' or 'check'
-        return "the order of the arguments is FOLDER KEY"
+        return "give the local directory first, and then the key"
     return f"'dfs-core store -r {shell_word(name)}' stores it"
 
 

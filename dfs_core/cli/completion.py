@@ -175,7 +175,10 @@ def print_candidates(command: click.Command) -> int:
 
 
 def _for_bash(value: str, typed: PartialLine) -> str:
-    """Return the text that bash should insert for the candidate `value`, escaped to suit the user's open quote."""
+    """Return the text that bash should insert for the candidate `value`.
+
+    How it is escaped depends on whether the user has typed an opening quote, and which one.
+    """
     value = value[typed.cut :]
     if typed.quote == "'":
         return value.replace("'", r"'\''")

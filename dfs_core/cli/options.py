@@ -151,9 +151,10 @@ yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmati
 
 
 def node_options(command: Command, *, operators: bool = True) -> Command:
-    """Add --data-dir, --control, --connect and --operator-dir to a command, which receives them as `where`.
+    """Add the options that select a node to a command: --data-dir, --control, --connect and --operator-dir.
 
-    If `operators` is False, the last two are hidden from the help, because nodes refuse that command to operators.
+    The command receives them as one argument, `where`. Pass `operators=False` for a command that remote clients
+    (operators) may not run; --connect and --operator-dir are then hidden from its help.
     """
 
     def setter(name: str) -> Callable[[click.Context, click.Parameter, Any], Any]:
@@ -292,7 +293,7 @@ def only_one(matching: Sequence[Node], name: str) -> Node:
     if len(matching) > 1:
         which = ", ".join(f"{label_of(node)} ({short_id(node.node)})" for node in matching)
         hint = "'dfs-core peers --json' shows the full ids"
-        raise InvalidInput(f"{name!r} matches {len(matching)} nodes: {which}; enter more of the id: {hint}")
+        raise InvalidInput(f"{name!r} matches {len(matching)} nodes: {which}; enter more of the id ({hint})")
     return matching[0]
 
 

@@ -16,7 +16,7 @@ _GAP = "  "  # between columns
 
 _NOTE_WIDTH_MIN = 40  # notes are never wrapped to fewer columns than this
 
-STALE = with_advice("may be stale: no leader has confirmed it", SEE_HEALTH())
+STALE = with_advice("this result may be stale: no leader has confirmed it", SEE_HEALTH())
 
 
 def out_json(*values: msgspec.Struct, **more: object) -> None:

@@ -50,7 +50,7 @@ class PeriodicProgress:
     """A progress callback for slow operations, which prints a line at most every ten seconds."""
 
     def __init__(self, what: str, done: str) -> None:
-        """`what` and `done` are the words of the progress line: "file" and "compared" give "3 of 7 files compared"."""
+        """Set the wording of the progress line: `what="file"` and `done="compared"` give "3 of 7 files compared"."""
         self._what, self._done = what, done
         self._printed_at = time.monotonic()
 

@@ -1,4 +1,4 @@
-"""Read a recovery sheet from a file, the command line or standard input."""
+"""Read a recovery sheet (the printout of the cluster's secrets) from a file, the command line or standard input."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def read_sheet(words: Sequence[str]) -> RecoverySheet:
 
     if not words or list(words) == ["-"]:
         if sys.stdin.isatty():
-            say("type or paste the recovery sheet, then Ctrl-D")
+            say("type or paste the recovery sheet, then press Ctrl-D")
         text = sys.stdin.isatty() or not hasattr(sys.stdin, "buffer")
         given = sys.stdin.read() if text else sys.stdin.buffer.read()
         if not given.strip():
@@ -36,5 +36,5 @@ def read_sheet(words: Sequence[str]) -> RecoverySheet:
             raise FileUnusable(words[0], f"cannot be read: {error.strerror}") from error
     if len(words) == 1 and PREFIX not in words[0].lower():
         # Do not echo the argument: it may be most of a secret recovery code.
-        raise FileUnusable("the sheet", f"no such file; a recovery code begins with {PREFIX!r}")
+        raise FileUnusable("the sheet", f"no such file, and not a recovery code either (those begin with {PREFIX!r})")
     return RecoverySheet.parse(" ".join(words))

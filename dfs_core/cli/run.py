@@ -178,8 +178,8 @@ async def _check_cluster(client: Client, cluster: str) -> None:
     found = (await client.status()).cluster
     if found != cluster:
         raise ConfigError(
-            f"queued for cluster {cluster[:8]}, but this machine now uses cluster {found[:8]}: to store the files"
-            " there, repeat the command"
+            f"the command was queued for cluster {cluster[:8]}, but this machine now uses cluster {found[:8]}: to store"
+            " the files there, repeat the command"
         )
 
 

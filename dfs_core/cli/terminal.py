@@ -19,7 +19,7 @@ from dfs_core.errors import InvalidInput
 from dfs_core.util.format import escaped
 
 _REMOVE_LINE = "\r\x1b[2K"
-_NO_TERMINAL = "this needs a confirmation and there is no terminal: add --yes"
+_NO_TERMINAL = "this command needs a confirmation and there is no terminal: add --yes"
 
 
 def printable(text: str) -> str:
@@ -87,10 +87,11 @@ class StatusLine:
 
 
 def _encode(text: str, stream: TextIO) -> bytes:
-    """Encode `text` in the terminal's encoding, or for a file or pipe as UTF-8 that preserves the bytes of names.
+    """Encode `text` for `stream`: in the terminal's encoding, or as UTF-8 for a file or pipe.
 
-    If a progress bar is shown, the escape sequence that erases it is prepended. Both must go out in one write, because
-    another thread may redraw the bar at any time.
+    In a file or pipe, file names that are not valid UTF-8 keep their original bytes. If a progress bar is shown, the
+    escape sequence that erases it is prepended. It must go out in the same write as the text, because another thread
+    may redraw the bar at any time.
     """
     if stream.isatty():
         return ((_REMOVE_LINE if ProgressBarState.shown else "") + text).encode(stream.encoding, "backslashreplace")

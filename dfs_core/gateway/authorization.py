@@ -52,8 +52,10 @@ class Authorizer:
         find: Callable[[Bucket, str, str], Awaitable[KeyEntry]],
         initial_headers: Callable[[S3Request], Awaitable[Mapping[str, str]]],
     ) -> None:
-        """`find` returns the object version for a bucket, a key and a version id. `initial_headers` returns the headers
-        of the CreateMultipartUpload request that started the upload to which a request belongs.
+        """Create an authorizer with two lookup functions.
+
+        `find` returns the object version for a bucket, a key and a version id. `initial_headers` takes a request that
+        is part of a multipart upload, and returns the headers with which that upload was created.
         """
         self._buckets, self._public_access, self._find, self._initial_headers = (
             buckets,
@@ -167,7 +169,8 @@ class Authorizer:
     async def _check_source(self, request: S3Request, source: CopySource) -> frozenset[int]:
         """Check that the requester may read the source of a copy. Raises S3Error if access is denied.
 
-        Returns the source version whose tags the policy tested, as a set. The set is empty if no tags were tested.
+        If the bucket policy tested the source's tags, returns a set with the number of the version that was tested.
+        Otherwise returns an empty set.
         """
         bucket, key, version_id = source
         query = {"versionId": version_id} if version_id else {}

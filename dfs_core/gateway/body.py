@@ -219,9 +219,10 @@ class Body:
         return line.removesuffix(b"\r")
 
     async def _read_trailers(self) -> None:
-        """Read the trailing headers after the last chunk, verify their signature, and record the checksum in them.
+        """Read the trailing headers that follow the last chunk, and verify their signature.
 
-        Some clients omit the final empty line.
+        If they contain a checksum, save it so that the body can be verified against it. Some clients omit the final
+        empty line.
         """
         found: dict[str, str] = {}
         signature = ""

@@ -1,7 +1,8 @@
 """S3 buckets, which are the top-level folders of the cluster, with their versioning state and configuration.
 
 dfs keeps versions of every key, but S3 exposes them only once versioning is enabled (`model/s3_versioning.py`). The
-versioning state and the configuration documents are attributes of the bucket's folder entry.
+versioning state and the configuration documents are attributes of the bucket's folder entry, the hidden key that
+represents the folder itself.
 """
 
 from __future__ import annotations
@@ -47,14 +48,14 @@ _NOT_FOUND_CODES = {  # subresource -> error code if the bucket has no such conf
 
 
 class Bucket(NamedTuple):
-    """The state of an S3 bucket, as read from its folder entry.
+    """The state of an S3 bucket, as read from its folder entry (the hidden key that represents the folder).
 
-    `spans` are the ranges of version numbers during which versioning was enabled; only versions in them have an S3
-    version id. `documents` holds the configuration documents by subresource, such as "cors".
+    `spans` are the ranges of version numbers during which versioning was enabled; only versions in these ranges have an
+    S3 version id. `documents` holds the configuration documents by subresource, such as "cors".
 
-    `log_began_ms` is the wall-clock time at log time 0, in milliseconds since 1970, or 0 if unknown. It is derived from
-    the clock that wrote the configuration. That clock can be trusted, because the gateway rejects requests whose
-    signing time differs from it.
+    `log_began_ms` converts between dates and log time, the cluster's own clock. It is the wall-clock time at log time
+    0, in milliseconds since 1970, or 0 if unknown. It is derived from the time at which the configuration was written.
+    That time can be trusted, because the gateway rejects a request if the client's clock disagrees with its own.
     """
 
     name: str
@@ -277,7 +278,10 @@ class Buckets:
         return S3Response(204)
 
     async def _removed_versions(self, bucket: Bucket) -> list[str]:
-        """Return a list with the first deleted key whose delete marker has a version id, or [] if there is none."""
+        """Find a deleted key whose delete marker is visible through S3, which means that the bucket is not empty.
+
+        Returns a list with the first such key, or [] if there is none.
+        """
         after = ""
         while True:
             page = await page_of(self._client, f"{bucket.name}/", after=after, removed=True)
@@ -351,7 +355,8 @@ class Buckets:
 def _format_spans(spans: tuple[tuple[int, int], ...]) -> str:
     """Serialise the ranges of version numbers that have versioning enabled, merging adjacent ranges.
 
-    A range that is still open is written without an end. It then ends at the folder entry that is about to be written.
+    A range that is still open is written without an end. The text is stored in the bucket's new folder entry, and
+    readers take that entry's version number as the end.
     """
     merged: list[tuple[int, int]] = []
     for first, last in spans:
@@ -384,10 +389,10 @@ def _initial_tags(configuration: Element) -> dict[str, str]:
 
 
 def _check_no_conflict(bucket: Bucket, documents: Mapping[str, str]) -> None:
-    """Raise S3Error if an existing bucket's tags or Object Ownership conflict with `documents` from a CreateBucket.
+    """Raise S3Error if CreateBucket asks for other tags or another Object Ownership than the existing bucket has.
 
-    A setting that the bucket does not have is no conflict, so that programs which create their bucket at every start
-    keep working.
+    `documents` holds the requested settings. It is no conflict if the bucket lacks such a setting, so that programs
+    that create their bucket at every start keep working.
     """
     requested = {subresource: text for subresource, text in documents.items() if subresource in bucket.documents}
     wanted = bucket._replace(documents={**bucket.documents, **requested})

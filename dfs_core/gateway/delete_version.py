@@ -9,8 +9,9 @@ from dfs_core.gateway.buckets import Bucket
 async def delete_version(client: Client, bucket: Bucket, entry: KeyEntry, *, bypass: bool = False) -> None:
     """Permanently delete a version that is visible through S3, and any older versions that it hides.
 
-    Of the versions without a version id, S3 shows only the newest (the null version). The hidden ones are deleted
-    first, so that an interruption cannot make one of them current. Raises Refused if the version is locked.
+    dfs also keeps the versions that were written while S3 versioning was off, but S3 shows only the newest of them (the
+    null version). The older ones are deleted first, so that an interruption cannot make one of them current. Raises
+    Refused if the version is locked.
     """
     numbers = [entry.version]
     if not bucket.has_id(entry.version):

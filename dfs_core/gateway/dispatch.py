@@ -1,4 +1,7 @@
-"""Dispatch S3 requests, independently of HTTP: find the operation and its scope, authorize it, then execute it."""
+"""Dispatch S3 requests, independently of HTTP.
+
+For each request, find the operation and the keys that it may touch, authorize it, and then execute it.
+"""
 
 from __future__ import annotations
 

@@ -51,13 +51,17 @@ def copy_source(text: str) -> CopySource:
 def uploads_prefix(bucket: str) -> str:
     """Return the prefix of the hidden keys that hold a bucket's multipart uploads.
 
-    The uploads of a bucket whose name continues with `~` have this prefix too; `is_upload_into` tells them apart.
+    The prefix ends in `~`, so the prefix for the bucket `a` also matches the uploads of a bucket named `a~b`. Use
+    `is_upload_into` to exclude those.
     """
     return f"{UPLOADS}/{bucket}~"
 
 
 def is_upload_into(bucket: str, key: str) -> bool:
-    """Return whether a hidden key belongs to a multipart upload into `bucket`, and not into a bucket `bucket~...`."""
+    """Return whether the hidden key `key` belongs to a multipart upload into `bucket`.
+
+    Testing the prefix is not enough: that of the bucket `a` also matches the uploads of a bucket named `a~b`.
+    """
     begins = uploads_prefix(bucket)
     return key.startswith(begins) and "~" not in key[len(begins) :].partition("/")[0]
 
@@ -121,12 +125,12 @@ def dfs_prefix(prefix: str) -> str:
 
 
 def has_prefix(key: str, prefix: str) -> bool:
-    """Return whether `key` starts with `prefix`, ignoring Unicode normalization as a node does when it finds a key."""
+    """Return whether `key` starts with `prefix`. Like a node's key lookup, this ignores Unicode normalization."""
     return to_nfc(key).startswith(to_nfc(prefix))
 
 
 def sorts_differently(key: str) -> bool:
-    """Return whether this S3 key sorts differently as a dfs key, because its last component is escaped."""
+    """Return whether this S3 key's last component is escaped in its dfs key, which changes its sort position."""
     return key.rpartition("/")[2] in ("", ".", "..")
 
 

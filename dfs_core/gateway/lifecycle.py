@@ -1,13 +1,13 @@
 """Apply the lifecycle rules of buckets: expire objects, noncurrent versions and incomplete multipart uploads.
 
-Ages are measured in log time, which is the same on all nodes, is not affected by wrong clocks, and stands still while
-the cluster is down. A rule with a date is also converted to log time: the date is reached when enough log time has
-passed since the bucket's rules were written.
+Ages are measured in log time, a clock that advances with the Raft log. It is the same on all nodes, is not affected by
+wrong system clocks, and stands still while the cluster is down. A rule with a date is also converted to log time: the
+date is reached when enough log time has passed since the bucket's rules were written.
 
-The rules are applied once a day by one of the running gateways: the first to write the next version of a hidden key.
-That gateway writes another version when it has finished. If this version is still missing after some hours, the next
-gateway starts over. An object that is overwritten during a pass is kept, because each deletion is conditional on the
-version that was listed.
+One of the running gateways applies the rules once a day. It claims this pass by being the first to write a new version
+of a hidden key, and writes another version when it has finished. If it has not finished after some hours, another
+gateway starts the pass again. An object that is overwritten during a pass is kept, because each deletion is conditional
+on the version that was listed.
 """
 
 from __future__ import annotations
@@ -90,8 +90,9 @@ class Lifecycle:
         return now_ms
 
     async def end_turn(self) -> None:
-        """Mark the lifecycle pass as finished, so that the next is due in a day, unless another gateway took it
-        over.
+        """Record that the lifecycle pass is finished, so that the next one is due in a day.
+
+        Does nothing if another gateway has taken over the pass in the meantime.
         """
         with contextlib.suppress(VersionChanged):
             await self._client.store(_TURN, _FINISHED, expects=self._turn)
@@ -179,11 +180,12 @@ class Lifecycle:
         return True
 
     async def _expire_noncurrent(self, bucket: Bucket, rule: Rule, now_ms: int, before_ms: int) -> int:
-        """Delete expired noncurrent versions, and delete markers that have no older versions left. Return their number.
+        """Delete a rule's expired noncurrent versions and leftover delete markers, and return how many were deleted.
 
-        As in S3 ("Expiring objects" in the user guide), a rule that expires objects also deletes such markers once they
-        reach the same age, unless it filters by tags, which markers do not have. `before_ms` is the log time up to
-        which objects have expired, or negative if none have.
+        A delete marker is left over if its key has no older versions. As in S3 ("Expiring objects" in the user guide),
+        a rule that expires objects also deletes such markers at the same age. A rule that filters by tags does not,
+        because markers have no tags. Objects written up to the log time `before_ms` have expired; it is negative if
+        none have.
         """
         markers_ms = -1 if rule.tags else before_ms
         has_versions = bool(rule.noncurrent_days or rule.noncurrent_kept)

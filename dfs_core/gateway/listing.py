@@ -1,8 +1,9 @@
 """List the objects and the object versions of a bucket.
 
-A node lists in the order of dfs keys. This matches S3's order except for `dir/`, `dir/.` and `dir/..`, which are
-escaped (`key_mapping.py`): S3 sorts them first in their folder, while their dfs keys sort among the others. So when a
-page ends past their S3 position, they are looked up separately.
+A node lists keys in the order of their dfs names. This matches S3's order, except for `dir/`, `dir/.` and `dir/..`,
+whose dfs names are escaped (`key_mapping.py`). S3 sorts these first in their folder, but the node sorts them among the
+other keys, so they could end up on the wrong page of a listing. They are therefore looked up separately at the end of
+each page.
 """
 
 from __future__ import annotations
@@ -110,11 +111,11 @@ class Listings:
     async def _fetch_page(
         self, bucket: str, prefix: str, delimiter: str, at: str, limit: int, removed: bool
     ) -> tuple[dict[str, KeyEntry | None], str]:
-        """Fetch one page from the node, starting after the dfs key `at`.
+        """Fetch one page of a listing from the node, starting after the dfs key `at`.
 
-        Returns the items by S3 key, and the dfs key after which the next page starts ("" at the end). The node groups
-        dfs keys by the delimiter, unless the delimiter has a character that escaping can add; then they are grouped
-        here.
+        Returns the items by S3 key, and the dfs key after which the next page starts ("" at the end). Normally the node
+        groups the keys into common prefixes. If the delimiter contains a character that also occurs in escaped keys,
+        this method groups them instead.
         """
         start = f"{bucket}/{dfs_prefix(prefix)}"
         node_groups = delimiter == "/" or not set(delimiter) & _ESCAPE_CHARS
@@ -224,9 +225,10 @@ class Listings:
     async def _keys_with_versions(
         self, bucket: Bucket, prefix: str, delimiter: str, after: str, limit: int
     ) -> tuple[list[tuple[str, KeyEntry | None]], bool]:
-        """Return the next current and deleted keys in order, and whether more follow.
+        """Return the next keys after `after`, both current and deleted ones, in order, and whether more follow.
 
-        The two kinds are listed separately, so the result stops at the end of the truncated listing that ends first.
+        Current and deleted keys come from two separate listings. If either is truncated, the result stops where it
+        ends, so that no key is skipped.
         """
         pages = [await self.list_page(bucket.name, prefix, delimiter, after, limit)]
         if bucket.status:

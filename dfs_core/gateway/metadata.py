@@ -136,7 +136,7 @@ def imported_attributes(headers: Mapping[str, str]) -> dict[str, str]:
 def option_attributes(headers: Mapping[str, str]) -> dict[str, str]:
     """Return the attributes for the storage class, encryption, redirect, tags and ACL that `headers` specify.
 
-    Unlike content attributes, these are not inherited through `inherited_attributes` when an object is copied.
+    When an object is copied, `inherited_attributes` does not pass these on to the copy.
     """
     found = {
         name: _decode_header(headers[name]) for name in _STORED_ONLY if headers.get(name, "STANDARD") != "STANDARD"
@@ -149,7 +149,10 @@ def option_attributes(headers: Mapping[str, str]) -> dict[str, str]:
 
 
 def changes_copy(headers: Mapping[str, str]) -> bool:
-    """Return whether a CopyObject request changes anything, which S3 requires to copy an object onto itself."""
+    """Return whether a CopyObject request changes anything about the object.
+
+    S3 allows copying an object onto itself only if it does.
+    """
     replaces = any(headers.get(f"x-amz-{what}-directive", "").upper() == "REPLACE" for what in ("metadata", "tagging"))
     return replaces or any(name in headers for name in _STORED_ONLY) or "?versionId=" in headers["x-amz-copy-source"]
 
@@ -175,9 +178,10 @@ def storage_class(entry: KeyEntry) -> str:
 
 
 def listed_class(entry: KeyEntry) -> str:
-    """Return the storage class to report in listings, in which archive classes appear as GLACIER_IR.
+    """Return the storage class to report in listings. Archive classes are reported as GLACIER_IR.
 
-    Listings cannot show that an archived object is restored, so clients would otherwise skip it.
+    In dfs, archived objects are always readable, but a listing has no way to say so. Clients would skip an object that
+    is listed with an archive class.
     """
     named = storage_class(entry)
     return "GLACIER_IR" if named in ARCHIVES else named

@@ -127,7 +127,10 @@ class MultipartUploads:
         raise S3Error("NoSuchUpload", "The specified multipart upload does not exist", {"UploadId": upload_id})
 
     async def _find_cached(self, request: S3Request) -> tuple[Bucket, Upload]:
-        """Like `_find`, but cache the upload for a second, because a lookup for each part causes work on every node."""
+        """Return the bucket and the multipart upload of a request, like `_find`, but cache the upload for a second.
+
+        Without the cache, every part would need a lookup, which causes work on every node.
+        """
         name = request.query["uploadId"]
         at, upload = self._cache.get(name, (-CACHE_TTL_S, None))
         now = time.monotonic()
@@ -141,9 +144,10 @@ class MultipartUploads:
         return bucket, upload
 
     async def initial_headers(self, request: S3Request) -> dict[str, str]:
-        """Return the policy-relevant headers of the CreateMultipartUpload request that started this request's upload.
+        """Return the headers with which this request's multipart upload was created, for checks against a policy.
 
-        The completed object keeps them too, so that a completion can be authorized again if its response was lost.
+        They are also saved with the completed object. So if a client repeats CompleteMultipartUpload after a lost
+        response, the request can still be authorized.
         """
         try:
             known = (await self._find_cached(request))[1].attributes
@@ -223,7 +227,8 @@ class MultipartUploads:
     async def _sources(self, upload: Upload, parts: list[KeyEntry]) -> list[FileVersion]:
         """Return the versions to concatenate into the completed object.
 
-        Parts that refer to copied ranges are stored as real data first, unless together they cover exactly one source.
+        A part made by UploadPartCopy may only refer to a range of its source. If such parts together cover exactly one
+        whole source, that source is returned. Otherwise the bytes of each range are stored first.
         """
         ranges = [_range_of(part) for part in parts]
         versions = {found[0] for found in ranges if found}
@@ -344,8 +349,9 @@ class MultipartUploads:
     async def _resume_completion(
         self, request: S3Request, bucket: Bucket, upload: Upload, created: KeyEntry
     ) -> S3Response:
-        """Finish a completion that was interrupted after it created the object: set a missing lock and delete the
-        parts.
+        """Finish a CompleteMultipartUpload that was interrupted after it had created the object.
+
+        Apply the upload's Object Lock settings if they are still missing, and delete the parts.
         """
         if await self._objects.locks.lock_of(bucket, created) == RequestedLock():
             await self._objects.locks.apply(created, requested_lock(saved_lock_headers(upload.attributes), bucket))

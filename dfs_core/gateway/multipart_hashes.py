@@ -58,7 +58,10 @@ class RunningHashes:
         return ArrivingPart(self, folder, self._uploads.get(folder))
 
     def hash_of(self, folder: str, versions: Sequence[int]) -> str:
-        """Return the hex hash of the concatenated parts with these versions, or "" unless exactly they were hashed."""
+        """Return the hex hash of an upload's whole content, given the `versions` of its parts in order.
+
+        Returns "" if the parts that were hashed are not exactly these.
+        """
         upload = self._uploads.get(folder)
         return upload.hasher.hexdigest() if upload is not None and upload.hashed == list(versions) else ""
 

@@ -92,7 +92,7 @@ def _creation_event(entry: KeyEntry, before: KeyEntry | None) -> str:
 
 
 def _content(entry: KeyEntry) -> tuple[object, ...]:
-    """Return the properties of a version that a change of its tags or ACL leaves untouched."""
+    """Return everything about a version except its tags and ACL, to detect a change that affects only those."""
     kept = {name: text for name, text in entry.attributes.items() if name not in (TAGGING, ACL, IMPORTED)}
     return entry.hash, entry.mtime_ns, entry.mode, kept
 
@@ -101,7 +101,10 @@ class EventNotifier:
     """The background task of a gateway that posts S3 event notifications to one webhook."""
 
     def __init__(self, client: Client, url: str, patterns: Sequence[str] = ()) -> None:
-        """`url` is the webhook. If `patterns` are given, such as `photos/*.jpg`, only matching objects are reported."""
+        """Create a notifier for the webhook `url`.
+
+        If `patterns` are given, such as `photos/*.jpg`, only matching objects are reported.
+        """
         self._client, self._url, self._patterns = client, url, patterns
         self._buckets = Buckets(client)
         self._host = urlsplit(url).hostname  # log only the host: the rest of a webhook URL is often secret
@@ -176,9 +179,10 @@ class EventNotifier:
         return (await self._client.store(self._checkpoint_key, b"0")).version
 
     async def _save_checkpoint(self) -> None:
-        """Write the checkpoint if it is due, so that a restart resends only the last _CHECKPOINT_INTERVAL_S of changes.
+        """Save the number of the last delivered version, at most once every _CHECKPOINT_INTERVAL_S.
 
-        An unchanged checkpoint is rewritten once a day, so that it does not expire.
+        After a restart, only the changes since this checkpoint are sent again. An unchanged checkpoint is rewritten
+        once a day, so that it does not expire.
         """
         now = time.monotonic()
         if now - self._checkpointed_at >= (

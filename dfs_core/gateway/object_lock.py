@@ -120,7 +120,10 @@ def saved_lock_headers(attributes: Mapping[str, str]) -> dict[str, str]:
 
 
 def may_bypass(request: S3Request) -> bool:
-    """Return whether the request asks to bypass governance-mode retention, and its access key is not add-only."""
+    """Return whether the request asks to bypass governance-mode retention and is allowed to.
+
+    An add-only access key is not allowed to.
+    """
     return request.headers.get(_BYPASS, "").lower() == "true" and not request.access.can
 
 

@@ -367,10 +367,10 @@ class Objects:
             )
 
     async def expected_version(self, request: S3Request, bucket: Bucket) -> int:
-        """Check If-Match and If-None-Match for a write, and return the version that must still be current at commit.
+        """Check If-Match and If-None-Match for a write, and return the version number that the write depends on.
 
-        Returns -1 if the write is unconditional, and 0 if the object must not exist. Raises S3Error if a condition
-        fails.
+        The write may only be committed if that version is still current. Returns -1 if the write is unconditional, and
+        0 if the object must not exist. Raises S3Error if a condition fails.
         """
         match, none_match = request.headers.get("if-match"), request.headers.get("if-none-match")
         if match is None and none_match is None:
@@ -507,10 +507,11 @@ class Objects:
         return any([await self._finish_removal(key, lost) for key in ([keys] if isinstance(keys, str) else keys)])
 
     async def _finish_removal(self, key: str, lost: PeerUnreachable) -> bool:
-        """Finish a deletion that was sent to a node that was then lost, and return whether the key has any versions.
+        """Finish deleting `key` after the connection to a node was lost in the middle of the deletion.
 
-        If the history shows that the current version may have been uploaded after the deletion, keep it and raise
-        `lost`.
+        Returns whether the key has any versions. The first attempt may have succeeded, and another client may have
+        uploaded the key again since. If the history suggests that, keep the new version and raise `lost`, the
+        connection error.
         """
         try:
             entries = (await self._client.page_history(key, 0, 2)).entries
@@ -539,8 +540,8 @@ class Objects:
     async def _remove_matching(self, bucket: Bucket, key: str, match: str) -> None:
         """Delete an object if its ETag matches. Raises S3Error if it does not, or if the object changes concurrently.
 
-        The log can remove a specific version only by moving it, so the version is moved to a hidden key and purged
-        there.
+        Removing a key cannot be made conditional on its version, but moving it can. So the object is moved to a hidden
+        key and purged there.
         """
         entry = await self.find(bucket, key)
         stored = dfs_key(bucket.name, key)
@@ -560,7 +561,10 @@ class Objects:
             await self._client.remove(hidden, purge=True)
 
     async def _newest_marker_id(self, bucket: Bucket, stored: str) -> str:
-        """Return the version id of a key's newest delete marker, or "". Newer versions may have been uploaded since."""
+        """Return the version id of a key's newest delete marker, or "" if it has none.
+
+        The history is searched, because the key may have been uploaded again since it was deleted.
+        """
         before = 0
         while entries := (await self._client.page_history(stored, before, 1)).entries:
             if entries[0].removed:

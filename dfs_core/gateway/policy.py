@@ -247,8 +247,9 @@ class Policy(NamedTuple):
         )
 
     def tests_key(self, name: str, action: str, kind: str) -> bool:
-        """Return whether a statement for the access key `name` and `action` tests a condition key with the prefix
-        `kind`.
+        """Return whether the policy tests a condition key that starts with `kind`.
+
+        Only the statements that cover the access key `name` and `action` are considered.
         """
         return any(
             condition.name.startswith(kind)
@@ -356,8 +357,7 @@ def _resource(text: str, bucket: str) -> str:
 def _conditions(conditions: Mapping[str, Mapping[str, Any]], actions: set[str]) -> Iterator[Condition]:
     """Parse the Condition block of a statement whose actions are `actions`.
 
-    Raises S3Error if a condition is not supported, or if its key does not apply to all actions and so would be
-    meaningless.
+    Raises S3Error if a condition is not supported, or if its condition key has no meaning for one of the actions.
     """
     for written, wanted in conditions.items():
         name = written.lower()
@@ -386,8 +386,9 @@ def _conditions(conditions: Mapping[str, Mapping[str, Any]], actions: set[str]) 
 
 
 def _check_types(operator: str, condition_key: str, values: tuple[str, ...]) -> None:
-    """Raise S3Error if the operator, the condition key and the values differ in type, so that they could never
-    match.
+    """Raise S3Error unless a condition's operator, key and values all have the same type.
+
+    A condition that mixes types could never match.
     """
     type_ = next((each for each in _EXAMPLES if operator.startswith(each)), "")
     key_type = _TYPES.get(condition_key, "")

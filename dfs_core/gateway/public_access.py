@@ -129,9 +129,9 @@ class PublicAccess:
         return bool(found) and not (await self._buckets.get(bucket)).blocks("RestrictPublicBuckets")
 
     async def authorize_anonymous(self, request: S3Request) -> S3Request:
-        """Authorize a request by the bucket's public permissions alone, and return it restricted to them.
+        """Authorize a request as if it were anonymous, using only the bucket's public permissions.
 
-        Raises S3Error if they do not allow the request.
+        Returns a copy of the request that is limited to those permissions. Raises S3Error if they do not allow it.
         """
         bucket, key = request.bucket, request.key
         try:
@@ -313,10 +313,10 @@ class PublicAccess:
         return S3Response(204)
 
     async def _save_policy_text(self, bucket: str, data: bytes) -> None:
-        """Save the text of a simple public-read policy with the bucket, and remove any other policy.
+        """Save the text of a simple policy (one that only lets everyone read or list), replacing any other policy.
 
-        Failing to save the text is not an error. Only the permissions are enforced, and `get_policy` can generate a
-        policy from them.
+        Failing to save the text is not an error. Access is decided by the bucket's public permissions, and `get_policy`
+        can generate an equivalent policy from them.
         """
         text = data.decode(errors="ignore")
         if text.encode() != data:
@@ -388,7 +388,7 @@ class PublicAccess:
                 raise
             if wanted[:3] in {each[:3] for each in await self._all_permissions(refresh=True)}:
                 return  # another request has already created it
-            raise S3Error("InvalidRequest", f"{error}; revoke it, or give it another name") from None
+            raise S3Error("InvalidRequest", f"{error}; revoke or rename that access key") from None
         if not _ID.fullmatch(created.access_key_id):
             await self._client.revoke_access(created.access_key_id)
             raise not_implemented("Public access while a node runs an older release of dfs")

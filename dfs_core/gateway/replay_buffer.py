@@ -21,8 +21,7 @@ class ReplayBuffer:
         self._buffered_bytes = 0
 
     async def send(self, blocks: AsyncIterator[bytes], store: Callable[[AsyncIterator[bytes]], Awaitable[T]]) -> T:
-        """Call `store` with the blocks. If the node is lost before it has stored anything, replay them in a second
-        call.
+        """Upload `blocks` by passing them to `store`, and retry once if the node is lost before it has stored the file.
 
         Raises PeerUnreachable if the node is lost and the blocks did not fit in the buffer, or if the retry also loses
         its node.

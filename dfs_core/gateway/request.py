@@ -91,8 +91,8 @@ class Access(Protocol):
 class GrantedAccess(NamedTuple):
     """An unrestricted stand-in for an access key.
 
-    It is used for anonymous requests, and for a request that a bucket policy or public access allows although the
-    restrictions of its own access key do not.
+    It is used for anonymous requests. It also replaces the access key of a signed request that the key's own
+    restrictions would forbid, but that a bucket policy or public access allows.
     """
 
     name: str = ""
@@ -230,14 +230,17 @@ class S3Request:
             raise access_denied()
 
     def check_version(self, version: int) -> None:
-        """Raise a retryable S3Error if the request was authorized by the tags of a version other than `version`."""
+        """Raise a retryable S3Error if `version` is not the version for which the request was authorized.
+
+        This applies only if a bucket policy tested the object's tags, because another version may have different tags.
+        """
         if self.allowed_versions and version not in self.allowed_versions:
             raise S3Error(
                 "ServiceUnavailable", "The object changed during the request; try again", headers={"retry-after": "1"}
             )
 
     def check_object_acl(self, acl: str) -> None:
-        """Raise S3Error if the request relies on public access, and that does not cover an object with this ACL."""
+        """Raise S3Error if the request is allowed only by public access, and an object with this ACL is not public."""
         if self.public_kinds is None or "READ" in self.public_kinds:
             return
         by_object = acl.startswith("public-read") and self.public_kinds & {"ACL", "OBJECTS"}
@@ -301,10 +304,10 @@ async def page_of(
 
 
 async def with_failover(call: Callable[[], Awaitable[T]]) -> T:
-    """Await `call()`, and retry once if the node is lost. By then the client uses another node, or the restarted one.
+    """Await `call()`, and retry once if the connection to the node is lost.
 
-    This is safe for reads. It is also safe for the client's uploads, which raise PeerUnreachable only if nothing was
-    stored.
+    The client reconnects to the same node or another one for the retry. Retrying is safe for reads. It is also safe for
+    uploads, because the client raises PeerUnreachable only if nothing was stored.
     """
     try:
         return await call()

@@ -85,7 +85,7 @@ async def watch_certificate(context: ssl.SSLContext, certificate: Path, key: Pat
                 log.info("%s was renewed and is used from now on", certificate)
             known = found
         except (ConfigError, OSError) as error:
-            log.warning("the previous certificate stays in use: %s", error)
+            log.warning("could not load the new certificate, so the previous one stays in use: %s", error)
         await asyncio.sleep(CERTIFICATE_POLL_S)
 
 

@@ -96,7 +96,9 @@ class Connection(web.RequestHandler):
             log.error("%s %s failed", request.method, request.path, exc_info=exc)
             error = S3Error("InternalError", "We encountered an internal error. Please try again")
         if request.writer.output_size > 0:
-            raise ConnectionError("the response has already started, so the connection must be closed")
+            raise ConnectionError(
+                "cannot send an error because the response has already started; closing the connection"
+            )
         response = web.Response(
             status=error.status, content_type="application/xml", body=_error_document(error, request, "")
         )
@@ -108,7 +110,7 @@ class S3Gateway:
     """The HTTP request handler of the S3 gateway. It serves a cluster's files to S3 clients through one `Client`."""
 
     def __init__(self, client: Client, domains: Sequence[str] = ()) -> None:
-        """`domains` are the domains, in addition to `localhost`, under which BUCKET.DOMAIN addresses a bucket."""
+        """Create a gateway that accepts the host name BUCKET.DOMAIN for `localhost` and for each of `domains`."""
         self._client, self._domains = client, domains
         self._access_cache: dict[str, tuple[float, Access]] = {}
         self._lookups: dict[str, asyncio.Task[Access]] = {}
@@ -376,8 +378,8 @@ class S3Gateway:
 def _with_md5(body: Body) -> Body:
     """Make `body` compute its MD5, whatever its size. This is for anonymous, presigned and form uploads.
 
-    They do not come from an S3 SDK, and their senders (GitLab, for example) compare the ETag with their own MD5. No
-    other digest is computed for these bodies.
+    Such uploads do not come from an S3 SDK, and their senders (GitLab, for example) compare the ETag with their own
+    MD5. No other digest is computed for these bodies.
     """
     body.add_digest("md5")
     return body

@@ -28,7 +28,7 @@ async def link_to(client: Client, key: str, for_s: float = EXPIRES_MAX_S, endpoi
     bucket, slash, _ = key.partition("/")
     if not slash:
         move = shell_line(["dfs-core", "mv", key, f"FOLDER/{key}"])
-        raise InvalidInput(f"only files in a folder can be shared: move it with '{move}'")
+        raise InvalidInput(f"only files in a folder can be shared: move the file with '{move}'")
     url = given or _normalise_url(_best_gateway([one for peer in await client.peers() for one in peer.gateways]))
     signer = await _signer(client)
     path = f"{bucket}/{object_key(found.key)}"
@@ -63,7 +63,7 @@ def _normalise_url(endpoint: str) -> str:
     except (KeyError, ValueError):
         parts = urlsplit("")
     if not parts.hostname:
-        raise InvalidInput(f"--endpoint is a URL like https://s3.example.org, not {endpoint!r}")
+        raise InvalidInput(f"--endpoint must be a URL like https://s3.example.org, not {endpoint!r}")
     url = f"{parts.scheme}://{parts.netloc.lower().removesuffix(usual)}{parts.path.rstrip('/')}"
     if _reachability(url) == _UNKNOWN:
         example = f"{parts.scheme}://HOST{'' if port is None else f':{port}'}"

@@ -1,4 +1,4 @@
-"""Run the dashboard app, and restore the terminal and deal with its local nodes however the app ends."""
+"""Run the dashboard app, and clean up no matter how it ends: restore the terminal and, if needed, stop local nodes."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ EXCLUDED_MODULES = ("dfs_tui.__main__", "dfs_tui.web")
 def run(app: DfsApp, splash: SplashScreen, shutdown: Shutdown) -> None:
     """Run the app until it exits, then restore the terminal.
 
-    If the terminal is gone, so that the user cannot learn that nodes are still running, the nodes that the dashboard
-    started are stopped.
+    If the terminal has been closed, also stop the nodes that the dashboard started. There would be no way to tell the
+    user that they are still running.
     """
     gc.freeze()  # imported modules are never freed, so spare the garbage collector from scanning them
     gc.enable()
@@ -62,10 +62,10 @@ async def _import_rest() -> None:
 
 
 def import_deferred() -> None:
-    """Import the modules whose import is deferred for a fast start, such as dialogs and rarely used features.
+    """Import the modules that were skipped for a fast start, such as dialogs and rarely used features.
 
-    An upgrade can replace the program's files while it runs. A module imported after that would be missing or from
-    another version.
+    They cannot wait until their first use, because an upgrade may replace the program's files while it runs. A module
+    imported after the upgrade would be missing or from another version.
     """
     inside = (
         found.name

@@ -69,10 +69,11 @@ def _dfs_core_command() -> str:
 class Shutdown:
     """A context manager that turns signals into an orderly shutdown of the dashboard.
 
-    `restore` restores the terminal and must be safe to call at any time, even during another call of itself. A signal
-    calls `leave`. Until that is set, a signal raises SystemExit, or exits the process immediately if `is_process` is
-    true: C extension modules ignore an exception during their import, and the interpreter later crashes when they are
-    used.
+    `restore` restores the terminal. It must be safe to call at any time, even while another call of it is in progress.
+
+    A signal calls the callback in the attribute `leave`. While that attribute is still unset, during startup, a signal
+    raises SystemExit instead. If `is_process` is true, it exits the process immediately, because an exception is not
+    safe there: a C extension module that is being imported would ignore it, and crash the interpreter later.
     """
 
     def __init__(self, restore: Callable[[], None], *, is_process: bool = False) -> None:

@@ -124,6 +124,10 @@ class SplashScreen:
         return SplashDriver
 
     def _write(self, text: str) -> None:
-        """Write to the terminal unbuffered, because a signal handler may interrupt this and restore the terminal."""
+        """Write `text` to the terminal without buffering.
+
+        A signal handler may interrupt this call and write to the terminal itself, which is not safe with a buffered
+        file.
+        """
         assert self._file is not None
         os.write(self._file.fileno(), text.encode())

@@ -36,7 +36,8 @@ _TMUX_QUERY = ("tmux", "display-message", "-p", "#{allow-passthrough} #{client_t
 class Capabilities:
     """Detects the terminal's image protocol and cell size.
 
-    `wanted` is the value of the `pictures` setting. `write` is set only while the dashboard controls the terminal.
+    `wanted` is the value of the `pictures` setting. The attribute `write` is a function that writes to the terminal, or
+    None while the dashboard does not control the terminal.
     """
 
     def __init__(self, wanted: str, variables: Mapping[str, str]) -> None:
@@ -126,14 +127,16 @@ class Capabilities:
 
     @property
     def may_hold_key(self) -> bool:
-        """True if the held-back input is so short that it may be a key, such as escape, and not the start of a
-        reply.
+        """True if the input that `filter_input` is holding back is short enough to be a key press, such as escape.
+
+        Otherwise it is the start of the terminal's reply to a query, or there is none.
         """
         return 0 < len(self._held) < 3
 
     def filter_input(self, text: str) -> str:
-        """Return the input `text` without the terminal's replies, which are recorded. An incomplete reply is held
-        back.
+        """Remove the terminal's replies to our queries from the input `text`, record them, and return the rest.
+
+        If the input ends in what may be an incomplete reply, that part is held back until the next call.
         """
         text, self._held = self._held + text, ""
         typed = _REPLIES.sub(self._record_reply, text)
@@ -143,7 +146,7 @@ class Capabilities:
         return typed
 
     def release(self) -> str:
-        """Return and clear the held-back input, once it has turned out not to be the start of a reply."""
+        """Return the input that `filter_input` held back, and forget it. Call this if it was not a reply after all."""
         held, self._held = self._held, ""
         return held
 

@@ -97,7 +97,10 @@ class BlockingDriver(LinuxDriver):
         self._sigcont_application()
 
     def write(self, data: str) -> None:
-        """Write the part of `data` that changes the screen, with images encoded in the terminal's protocol."""
+        """Write `data` to the terminal, leaving out the cells that are already on the screen.
+
+        Images are encoded in the terminal's image protocol.
+        """
         data = self.screen_diff.diff(data)
         if self.capabilities is not None and self.capabilities.known is not None:
             data = self.capabilities.known.substitute(data)

@@ -119,8 +119,9 @@ class AccessControl:
         return f"http://{where.text}/enter?token={self._token}"
 
     def enter(self, token: str, password: str | None) -> TokenCheck:
-        """Check a login token, and the password if one is required. Success or too many wrong passwords use up the
-        token.
+        """Check a login token, and the password if one is required.
+
+        The token becomes invalid after a successful login, or after too many wrong passwords.
         """
         if not self._token or not _same(token, self._token):
             return TokenCheck.REFUSED

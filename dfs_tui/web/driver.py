@@ -22,7 +22,10 @@ REPLACED_SIGNALS = (signal.SIGINT, signal.SIGTERM)  # signals whose handlers Tex
 
 
 class BrowserDriver(WebDriver):
-    """A web driver that keeps the dashboard's signal handlers and calls `hang_up` when a pipe to the server closes."""
+    """A Textual web driver that shuts the dashboard down when a pipe to the web server closes.
+
+    Unlike Textual's own driver, it leaves the dashboard's signal handlers in place.
+    """
 
     def __init__(self, app: App[object], **options: Any) -> None:
         super().__init__(app, **options)
@@ -31,7 +34,7 @@ class BrowserDriver(WebDriver):
         self.screen_diff = getattr(app, "screen_diff", ScreenDiff())
 
     def write(self, data: str) -> None:
-        """Send the part of `data` that changes the screen to the browser window."""
+        """Send `data` to the browser window, leaving out the cells that are already on the screen."""
         super().write(self.screen_diff.diff(data))
 
     def start_application_mode(self) -> None:

@@ -46,7 +46,7 @@ def password_for(address: ListenAddress, variables: Mapping[str, str]) -> str:
     if given or address.is_loopback:
         return given
     if not sys.stdin.isatty():
-        raise ValueError(f"{address.host} is reachable from other machines: set {PASSWORD}")
+        raise ValueError(f"{address.host} is reachable from other machines: set {PASSWORD} to a password for browsers")
     return getpass.getpass(f"Password for browsers, at least {PASSWORD_LENGTH_MIN} characters: ")
 
 

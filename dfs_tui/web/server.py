@@ -36,9 +36,9 @@ Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 class WebServer:
-    """Runs the command `arguments` for each browser window that passes the checks of `access`.
+    """The web server of the dashboard. It starts one dashboard process for each browser window that has logged in.
 
-    `admitted` is called whenever a login link has been used.
+    `arguments` is the command line of that process. `admitted` is called whenever a login link has been used.
     """
 
     def __init__(
@@ -153,8 +153,9 @@ class WebServer:
             await _stop_dashboard(service)
 
     async def _upload(self, request: web.Request) -> web.StreamResponse:
-        """Save a file that was dropped on a browser window, and paste its path into the dashboard as a terminal
-        would.
+        """Save a file that the user dropped on a browser window, and paste the saved file's path into the dashboard.
+
+        To the dashboard, this looks the same as a file that is dropped on a terminal.
         """
         if request.match_info["window"] not in self._uploads:
             raise web.HTTPNotFound(text="This window has no dashboard.\n")
@@ -218,9 +219,9 @@ async def _drain(process: asyncio.subprocess.Process) -> None:
 
 
 async def _forward_message(text: str, socket: web.WebSocketResponse, service: AppService) -> None:
-    """Forward one WebSocket message from the page to the dashboard. Invalid messages are ignored.
+    """Forward one WebSocket message from the web page to the dashboard process.
 
-    They must be expected, because the user can edit the page.
+    Invalid messages are ignored: the user can edit the page, so it may send anything.
     """
     try:
         match json.loads(text):

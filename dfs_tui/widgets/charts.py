@@ -141,8 +141,9 @@ def _row(values: Sequence[float], width: int, rows: int, row: int, top: float, g
 
 
 def _filled(value: float, top: float, rows: int, row: int) -> int:
-    """Return how many of the four vertical steps in `row` the value fills. A positive value fills at least one in row
-    0.
+    """Return the height of the bar for `value` within one text row of a graph, from 0 to 4 steps.
+
+    In the row next to the baseline (row 0), a positive value gets at least one step, so that it is visible.
     """
     if value <= 0:
         return 0

@@ -135,9 +135,10 @@ class Dialog(ModalScreen[Result], Generic[Result]):
         return DimmedScreen(below.screen, below.color) if isinstance(below, BackgroundScreen) else below
 
     def opens_field(self, key: str) -> bool:
-        """Return whether pressing `key` opens a text field in this dialog.
+        """Open the text field that `key` is the shortcut for, if this dialog has one, and return whether it does.
 
-        An override opens the field immediately, so that the characters typed next reach it.
+        The default has none. A subclass must open the field before it returns, so that the next typed characters reach
+        it.
         """
         return False
 

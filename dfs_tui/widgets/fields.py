@@ -39,9 +39,10 @@ class Field(LazyStyles, Input):  # type: ignore[misc]  # a class method of Textu
 
 
 class DropInput(Field):
-    """A text field that posts a `TextPasted` message instead of inserting pasted text, which may be dropped file paths.
+    """A text field on which the user can drop files. A terminal delivers dropped files as pasted paths.
 
-    The message's handler either processes the files or passes the text back with `insert_pasted`.
+    Pasted text is therefore not inserted, but posted in a `TextPasted` message. The handler either processes the files,
+    or passes ordinary text back with `insert_pasted`.
     """
 
     @dataclass

@@ -71,7 +71,10 @@ class Filter(msgspec.Struct, frozen=True):
     nodes: tuple[str, ...] = ()  # nodes that must hold a copy; not checked by `select`, but by `KeyIndex`
 
     def matches_words(self, text: str) -> bool:
-        """Return whether `text` matches the filter's words (`word`, `!word`, `~fuzzy`). Comparisons are ignored."""
+        """Return whether `text` matches the filter's words (`word`, `!word`, `~fuzzy`).
+
+        Terms that compare a value, such as `size>1g`, are not checked here.
+        """
         text = search_form(text)
         return (
             all(word in text for word in self.words)
@@ -308,7 +311,7 @@ def _parse_row_test(part: str, names: dict[str, str]) -> RowTest | None:
 def _compares(cell_text: str, sign: str, value: str) -> bool:
     """Compare `cell_text` with `value` using the operator `sign`.
 
-    `value` is interpreted in the cell's kind of unit: 5m is five minutes for a duration and 5 MiB for a size.
+    The unit in `value` depends on the cell: 5m means five minutes if the cell shows a duration, and otherwise 5 MiB.
     """
     found = parse_quantity(cell_text)
     if found is None:
@@ -324,7 +327,7 @@ def _compares(cell_text: str, sign: str, value: str) -> bool:
 
 
 def _bytes(value: str) -> float | None:
-    """Parse a plain number, which may be a fraction, or a size such as 5m in bytes. Returns None if it is neither."""
+    """Parse a number such as 1.5, or a size such as 5m (converted to bytes). Returns None if it is neither."""
     try:
         return float(value)
     except ValueError:

@@ -147,8 +147,9 @@ def milliseconds(taken_ms: float) -> str:
 
 
 def percent(done: int, total: int, *, ended: bool = False) -> str:
-    """Format progress, such as "71%". It stops at 99% until `ended` is true, because copies may still be in
-    progress.
+    """Format progress as a percentage, such as "71%".
+
+    It stays at 99% until `ended` is true, because an upload that has sent all its bytes may still be making copies.
     """
     if total < 0:
         return ""

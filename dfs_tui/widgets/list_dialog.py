@@ -28,7 +28,7 @@ class ListDialog(Dialog[Result]):
         below: Widget | None = None,
         keys: str = "esc closes",
     ) -> None:
-        """`keys` is the hint about key bindings that is shown in the bottom border."""
+        """Create the dialog. `keys` is the hint about key bindings that is shown in its bottom border."""
         super().__init__(glyphs)
         self.heading, self.table, self.keys = title, table, keys
         self._parts = [part for part in (above, table, below) if part is not None]

@@ -23,10 +23,10 @@ CHOICES_SHOWN = 4
 
 
 class PathDialog(AskDialog[Result]):
-    """A dialog that prompts for a path, with tab completion. `footer` returns the last lines: hints and shortcuts.
+    """A dialog that prompts for a path, with tab completion.
 
-    If the field starts out with a directory, typing or pasting an absolute path (or one that starts with `~/`) after it
-    replaces that directory.
+    The field may be prefilled with a directory. If the user then types or pastes a path that starts with `/` or `~/`,
+    it replaces that directory. `footer` returns the dialog's last lines, with hints and shortcuts.
     """
 
     takes_text = False
@@ -131,7 +131,9 @@ class BrowseDialog(ListDialog[tuple[str, ...]]):
         shown = [name for name in names if self._show_hidden or not name.startswith(".")]
         self._names = sorted(shown, key=lambda name: (not name.endswith("/"), name.casefold(), name))
         hidden = len(names) - len(shown)
-        nothing = f"Only {fmt.plural(hidden, 'hidden name')}: . shows them." if hidden else "This directory is empty "
+        nothing = (
+            f"Only {fmt.plural(hidden, 'hidden name')}: press . to show them." if hidden else "This directory is empty "
+        )
         nothing += "" if hidden else "or unreadable. Press left to go up."
         self.table.set_rows(self._names, self._cells, empty=[(), cell(nothing, "dim")])
         if not self.table.select(at) and self._names:

@@ -63,14 +63,18 @@ class MainScreen(Screen[None]):
         self._refresh_layout()
 
     def _screen_resized(self, size: Size) -> None:
-        """Repaint everything after a resize. If the window shrank only briefly, Textual would not redraw what was cut
-        off.
+        """Repaint the whole screen after a resize.
+
+        If the window shrinks and quickly grows back, Textual alone would not redraw the part that was cut off.
         """
         super()._screen_resized(size)
         if self.app._dom_ready:
             self.refresh(size.region)
 
     def _compositor_refresh(self) -> None:
-        """Repaint, including changes that widgets have not reported yet, so that they do not cause a second repaint."""
+        """Repaint the screen, treating every visible widget as changed.
+
+        This picks up changes that widgets have not reported yet, which would otherwise cause a second repaint.
+        """
         self._compositor.update_widgets(set(self._compositor.visible_widgets))
         super()._compositor_refresh()

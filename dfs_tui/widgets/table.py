@@ -79,8 +79,9 @@ class CachedScrollView(ScrollView, can_focus=True):
         self.has_focus = False
 
     def watch_has_focus(self, has_focus: bool) -> None:
-        """Restyle the widget after a focus change, unless it is hidden and will regain the focus when it is shown
-        again.
+        """Restyle the widget after it gains or loses the focus.
+
+        This is skipped if it lost the focus because it was hidden, and will get the focus back when it is shown again.
         """
         hidden = any(not part.display for part in self.ancestors_with_self)
         if has_focus == self.styled_focused or (self.regains_focus and not has_focus and hidden):
@@ -125,10 +126,11 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         sorts: Literal["", "rows", "app"] = "",
         noun: str = "",
     ) -> None:
-        """`sorts` is "rows" if the table sorts on a click on a heading, "app" if the app does, or "" for no sorting.
+        """Create an empty table.
 
-        The app is notified with `HeadingClicked`. `noun` is what one row is called ("node"). If it is set, the table
-        filters its rows by their text.
+        `sorts` says who sorts the rows when the user clicks a heading: "rows" for the table itself, "app" for the app
+        (which gets a `HeadingClicked` message), or "" for nobody. `noun` is what one row is called, such as "node". If
+        it is set, the table can filter its rows by their text.
         """
         super().__init__(id=f"{name}-table")
         self.sorts = sorts
@@ -250,8 +252,9 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
                 self.refresh_line(y + self.scroll_offset.y)
 
     def select(self, row_id: str) -> bool:
-        """Move the cursor to the row `row_id`, clearing the filter if it hides that row. Returns False if there is
-        none.
+        """Move the cursor to the row `row_id`, and return whether that row exists.
+
+        If the filter hides the row, the filter is cleared.
         """
         position = self._position(row_id)
         if position is None and self.filter and row_id in self._unfiltered[0]:

@@ -50,8 +50,9 @@ class TextDialog(ListDialog[str]):
         return {"text": self._lines[int(row)]}
 
     def action_again(self) -> None:
-        """Close the dialog with the result "again", so that the caller reloads the text. Does nothing without a hint
-        for `r`.
+        """Close the dialog with the result "again", so that the caller reloads the text.
+
+        Does nothing if the dialog was created without a `reload_hint`.
         """
         if self._reload_hint:
             self.dismiss("again")

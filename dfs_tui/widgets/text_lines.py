@@ -103,7 +103,8 @@ def blanks(width: int) -> str:
 class BoxTitles:
     """A mixin that sets the titles in a widget's border. They are never parsed as markup, and repainted only on change.
 
-    It does not derive from Widget, because Textual looks up a widget's styles through its first base class that does.
+    It must not derive from Widget. Textual takes a widget's styles from the first base class that is a Widget, and
+    would then pick this mixin.
     """
 
     _titles = ("", "")

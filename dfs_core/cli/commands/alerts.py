@@ -47,7 +47,7 @@ def add(kind: str, address: str, as_json: bool, where: NodeSelector) -> int:
     """
     given = sys.stdin.readline().strip() if address == "-" else address
     if not given:
-        raise InvalidInput("standard input contains no address")
+        raise InvalidInput("ADDRESS is '-', but standard input contains no address")
 
     async def run(client: Client) -> int:
         receiver = await client.add_alert(kind, given)

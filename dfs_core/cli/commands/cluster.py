@@ -110,7 +110,9 @@ def _free_space_text(found: NodeStatus) -> str:
         return here
     taking = sum(peer.member_state == "joined" and peer.capacity > 0 and peer.free >= 0 for peer in found.peers)
     copies = "all copies" if taking >= found.copies else f"{taking} of {counted(found.copies, 'copy')}"
-    return f"{here} here; the cluster has space for {format_size(found.room.free_bytes)} of files, with {copies}"
+    return (
+        f"{here} on this node; the cluster has space for {format_size(found.room.free_bytes)} of files, with {copies}"
+    )
 
 
 def _held_text(found: NodeStatus) -> str:
@@ -125,7 +127,7 @@ def _node_label(found: NodeStatus) -> str:
 
 def _log_fields(found: NodeStatus) -> list[tuple[str, str]]:
     if found.role != "full":  # a vault would show zeros, as if there were no leader and no files
-        return [("log", "known to full nodes only: query a full node to see the files and the leader")]
+        return [("log", "known to full nodes only: run 'status' on a full node to see the files and the leader")]
     voters = sum(peer.voter and peer.liveness in ("self", "up") for peer in found.peers)
     names = {peer.node: peer.name for peer in found.peers}
     leader = f"{names.get(found.leader) or short_id(found.leader)}, term {found.term}" if found.leader else "none known"
@@ -248,7 +250,10 @@ def _row(peer: PeerStatus) -> tuple[str, ...]:
 
 
 def _notes(peer: PeerStatus, names: Mapping[str, str]) -> list[str]:
-    """Return the lines to show below a node's row: a ban, a connection error, a relay, nodes that cannot reach it."""
+    """Return the notes to print below a node's row in `peers`.
+
+    They mention a ban, a connection error, the node that relays for it, and the nodes that cannot reach it.
+    """
     banned = f"banned, ends in {format_duration(peer.banned_s)}" if peer.banned_s else ""
     via = f"reached through {names.get(peer.via, short_id(peer.via))}" if peer.via else ""
     cut_off = ", ".join(names.get(node, short_id(node)) for node in peer.unheard_by)
@@ -310,7 +315,10 @@ def _show(as_json: bool, where: NodeSelector) -> int:
 
 
 def _free_space_fields(found: LayoutFound) -> list[tuple[str, str]]:
-    """Return the output rows for the cluster's free space, and for the nodes that limit it by filling up first."""
+    """Return the output rows that show the cluster's free space.
+
+    If some nodes will fill up early and leave much space unusable on the others, a second row names them.
+    """
     space = found.room
     if space.free_bytes < 0:  # older nodes do not report the cluster's free space
         return []
@@ -438,7 +446,10 @@ async def _watch_drain(client: Client, node: str) -> None:
 
 
 def _why_not_removable(found: LayoutFound) -> str:
-    """Return a note that too few other nodes remain to take over a draining node's copies, or "" if enough remain."""
+    """Return a warning for the progress line if too few nodes remain to take over a draining node's copies.
+
+    Returns "" if there are enough.
+    """
     others = sum(
         # An offline laptop may not return soon
         each.state == "joined" and each.capacity > 0 and (each.up or not each.away_s)
@@ -542,7 +553,7 @@ START_S = 15.0  # how long `invite` waits for a starting node, as in 'dfs-core n
     show_default=True,
     help=("Number of invitations, each for one new node."),
 )
-@click.option("--no-address", is_flag=True, help=("Omit the addresses; a machine on the local network uses mDNS."))
+@click.option("--no-address", is_flag=True, help=("Omit this node's addresses; the new node finds it by mDNS."))
 @json_option
 @node_options
 def invite(
@@ -570,7 +581,8 @@ def invite(
         if not as_json:
             each = "" if count == 1 else "each "
             say(
-                f"{each}valid for one {role} node, for {format_duration(expires)}: run 'dfs-core join INVITATION' there"
+                f"{each}valid for one {role} node, for {format_duration(expires)}: "
+                "on the new machine, run 'dfs-core join INVITATION'"
             )
         return 0
 
@@ -679,9 +691,10 @@ def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:
 
 
 async def _report_revocations(client: Client, node: str) -> None:
-    """List the invitations, operators and access keys that are revoked together with the operator named `node`.
+    """Print what else is revoked when the operator named `node` is removed.
 
-    Also warn about the nodes that the operator invited, since they remain members.
+    That is its invitations, the operators that it invited, and their access keys. Also warn about the nodes that these
+    operators invited, since they remain members.
     """
     operators = await client.operators()
     removed = [one.node for one in nodes_named(operators, node)]
@@ -692,15 +705,15 @@ async def _report_revocations(client: Client, node: str) -> None:
     say("removing this operator also revokes all unused invitations that it created")
     for one in operators:
         if one.node in removed[1:]:
-            say(f"this also removes the operator {one.name}, whom it invited")
+            say(f"this also removes the operator {one.name}, whom the removed operator invited")
     for key in await client.list_access():
         if key.made_by in removed:
             say(f"this also revokes the access key {key.access_key_id} ({key.name})")
     for peer in await client.peers():
         if peer.invited_by in removed:
             say(
-                f"it invited the {peer.role} node {label_of(peer)}, which remains: if you do not recognise it, run"
-                f" 'dfs-core drain {label_of(peer)}', then remove it, too"
+                f"this operator invited the {peer.role} node {label_of(peer)}, which remains: if you do not recognise"
+                f" it, run 'dfs-core drain {label_of(peer)}', then remove it, too"
             )
 
 

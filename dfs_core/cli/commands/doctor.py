@@ -188,15 +188,15 @@ def _check_members(status: NodeStatus, members: list[MemberExamined] | None) -> 
 
 
 def _check_often_offline(status: NodeStatus, members: list[MemberExamined]) -> Iterator[Finding]:
-    """Yield a note for each node that is often offline but is not marked as intermittent.
+    """Yield a note for each node that is often offline but is not marked as intermittent (expected to be offline).
 
-    An intermittent node does not vote. If that would leave two of three voters, both would have to be online at all
-    times, so the advice is to add another voter first.
+    Marking a node as intermittent takes away its vote. With three voters, that would leave two, and writes would stop
+    whenever either was offline. In that case, the advice is to add another voter first.
     """
     voters = [peer for peer in status.peers if peer.voter]
     for member in members:
         if member.often_away and not member.away_s:
-            text = f"{member.name} is often offline, and each time other nodes rebuild its copies"
+            text = f"{member.name} is often offline, which makes other nodes rebuild its copies each time"
             leaves_two = len(voters) == 3 and all(peer.role == "full" for peer in voters)
             first = (_add_voter_advice(status),) if leaves_two else ()
             yield Finding("presence", "note", text, "; ".join((*first, ALLOW_OFFLINE(node=member.name))))
@@ -225,9 +225,9 @@ def _check_copies(status: NodeStatus, members: list[MemberExamined]) -> Iterator
 
 
 def _check_voters(status: NodeStatus, members: list[MemberExamined]) -> Iterator[Finding]:
-    """Yield a note if two full nodes are the only voters, so that writes stop when either is offline.
+    """Yield a note if two full nodes are the only voters, because writes then stop when either is offline.
 
-    A vault that does not vote does not know the voters, and so yields nothing.
+    Yields nothing if the examined node is a non-voting vault, which does not know who the voters are.
     """
     intermittent = {member.node for member in members if member.away_s}
     full = [peer for peer in status.peers if peer.role == "full" and peer.node not in intermittent]
@@ -253,7 +253,7 @@ def _check_ports(status: NodeStatus, responders: list[MemberExamined]) -> Iterat
 
 
 def _check_clocks(status: NodeStatus, responders: list[MemberExamined]) -> Iterator[Finding]:
-    """Yield a finding for each skewed clock, or one that all agree.
+    """Yield a finding for each node whose clock is wrong, or a single "ok" finding if all clocks agree.
 
     With three or more nodes, clocks are compared with the median, so that the node with the wrong clock is named.
     """
@@ -374,7 +374,10 @@ def _check_checksums(_: Path) -> Iterator[Finding]:
 
     if MISSING:
         yield Finding(
-            "databases", "note", f"corruption of the log and the catalog is detected late: {MISSING}", INSTALL_APSW()
+            "databases",
+            "note",
+            f"corruption of the log or the catalog would be detected late: {MISSING}",
+            INSTALL_APSW(),
         )
     else:
         yield Finding("databases", "ok", "the log and the catalog have page checksums")

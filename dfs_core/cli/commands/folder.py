@@ -57,7 +57,9 @@ def folder() -> None:
 @click.option("--down", is_flag=True, help="Only copy from KEY to FOLDER.")
 @click.option("--up", is_flag=True, help="Only copy from FOLDER to KEY.")
 @click.option(
-    "--no-delete", is_flag=True, help="Never delete: files deleted locally come back, or stay in KEY with --up."
+    "--no-delete",
+    is_flag=True,
+    help="Never delete. A file that you delete locally is downloaded again (with --up, it just stays in KEY).",
 )
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @links_option()

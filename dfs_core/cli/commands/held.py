@@ -1,4 +1,8 @@
-"""`dfs-core held`: show or release the deleted chunks that this machine's vault keeps under its deletion hold."""
+"""`dfs-core held`: show or release the deleted chunks that this machine's vault still keeps.
+
+A vault is a node that stores only encrypted chunks. Its deletion hold keeps them for a time after the cluster has
+deleted them, so that an attacker cannot destroy the backup.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,7 @@ if TYPE_CHECKING:
     "--arrived-after",
     type=POINT_IN_TIME,
     metavar="TIME",
-    help="Only chunks received after TIME, such as an attacker's junk.",
+    help="Only chunks received after TIME, such as those that an attacker uploaded.",
 )
 @yes_option
 @json_option

@@ -374,7 +374,10 @@ async def _restore_removed(client: Client, prefix: str, since: datetime | None, 
 
 
 async def _suggest_since(removals: AsyncIterator[KeyEntry]) -> None:
-    """Suggest --since if the removals to be restored span a day or more, as the user may want only the latest."""
+    """Suggest --since if the keys to be restored were removed at least a day apart.
+
+    The user may want to undo only the latest removal.
+    """
     times_ms = [entry.stored_ms async for entry in removals]
     if times_ms and max(times_ms) - min(times_ms) >= _DAY_MS:
         first, last = (format_wall(when).partition(" ")[0] for when in (min(times_ms), max(times_ms)))

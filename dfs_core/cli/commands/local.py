@@ -63,14 +63,14 @@ def up(nodes: int, base_port: int | None, root: Path | None, as_json: bool) -> i
         running = [node.name for node in LocalCluster(root).nodes() if node.pid is not None]
         if running:
             root_flag = f" --root {shell_word(str(root))}" if root else ""
-            say(f"{', '.join(running)} already started and still running; 'dfs-core local down{root_flag}' stops them")
+            say(f"these nodes keep running: {', '.join(running)}; 'dfs-core local down{root_flag}' stops them")
         raise
     _show(cluster, as_json)
     if fresh and not as_json:
         say(f"the recovery sheet is in {cluster.root / SHEET_NAME}; without it, losing all nodes loses all files")
     if own_node() is not None:
         first = shell_word(cluster.nodes()[0].data_dir)
-        say(f"other commands use this machine's own node; for this cluster, add --data-dir {first}")
+        say(f"other commands use this machine's own node; to use the local cluster, add --data-dir {first}")
     return 0
 
 

@@ -153,7 +153,7 @@ def lost(
     The exit code is 0 if nothing is lost, or everything was restored or given up, and 1 if something is still lost.
     """
     if source is not None and (len(keys) != 1 or give_up):
-        raise click.UsageError("--from FILE restores one KEY; name exactly one")
+        raise click.UsageError("--from FILE needs exactly one KEY, and cannot be combined with --give-up")
     if version is not None and source is None:
         raise click.UsageError("--version needs --from FILE")
 
@@ -203,7 +203,7 @@ def _no_lost_files_text(lost_chunks: int) -> str:
         return "no chunk is known to be lost"
     return (
         f"{counted(lost_chunks, 'chunk')} of catalog snapshots lost, but no file is affected: take a new snapshot with "
-        "'dfs-core recovery snapshot'; the damaged snapshots are deleted later"
+        "'dfs-core recovery snapshot'; the cluster deletes the damaged snapshots later"
     )
 
 
@@ -241,7 +241,7 @@ async def _abandon_versions(client: Client, found: Sequence[HealthItem], *, yes:
             kept += 1
             say(
                 f"{key}: version {version} is the current one and was not deleted. First restore an older one "
-                "('dfs-core restore KEY --version N') or remove the key ('dfs-core rm KEY'), then repeat this"
+                "('dfs-core restore KEY --version N') or remove the key ('dfs-core rm KEY'), then repeat this command"
             )
     say(f"{counted(len(found) - kept, 'version')} deleted")
     return PARTIAL if kept else OK

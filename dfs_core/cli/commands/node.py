@@ -52,7 +52,7 @@ away_option = click.option(
     default=0.0,
     help="Mark this machine as intermittent, like a laptop: it may be offline for this long, like 3d.",
 )
-start_option = click.option("--start", is_flag=True, help="Then run the node, as 'dfs-core node' does.")
+start_option = click.option("--start", is_flag=True, help="Also run the node, as 'dfs-core node' does.")
 
 
 @click.command()
@@ -156,7 +156,7 @@ def join(
         )
     operator = Invitation.parse(line).role == "operator"
     if operator and (start or away):
-        raise InvalidInput(f"an operator has no node: leave out {'--start' if start else '--away'}")
+        raise InvalidInput(f"an operator invitation creates no node: leave out {'--start' if start else '--away'}")
     directory = operator_dir() if operator and data_dir is None else _resolve_data_dir(data_dir)
     if not operator:
         capacity = _checked_capacity(directory, capacity, chunks)
@@ -164,14 +164,17 @@ def join(
         line.strip(), directory, listen=listen, zone=zone, capacity=capacity, chunks=chunks, name=name, away_s=away
     )
     if away and not joined.away_s:
-        say("an older node ignored --away: upgrade all nodes, then use 'dfs-core layout set NODE --away …'")
+        say(
+            "--away had no effect, because a node runs an older release: upgrade all nodes, then use"
+            " 'dfs-core layout set NODE --away …'"
+        )
     if as_json:
         _out_json_fields(joined, "node_id", "cluster_id", "role", "data_dir")
         return _run(data_dir) if start else 0
     if operator:
         out(f"this machine can now control cluster {joined.cluster_id}, as operator {short_id(joined.node_id)}")
         dir_argument = f" --operator-dir {data_dir}" if data_dir else ""
-        say(f"try it: dfs-core status --connect HOST:PORT{dir_argument}")
+        say(f"try it with the address of a node: dfs-core status --connect HOST:PORT{dir_argument}")
         return 0
     out(f"joined cluster {joined.cluster_id} as {joined.role} node {short_id(joined.node_id)}")
     if start:
@@ -307,9 +310,9 @@ def _resolve_data_dir(data_dir: Path | None) -> Path:
 
 
 def _checked_capacity(data_dir: Path, capacity: int | None, chunks: str | None) -> int | None:
-    """Return `capacity` if the disk is that large, and otherwise None, which selects the default capacity.
+    """Return `capacity` if it fits on the disk of `data_dir`, or else None, which selects the default capacity.
 
-    On a terminal, the user must confirm the default. Raises InvalidInput if they decline.
+    On a terminal, the user must first agree to the default. Raises InvalidInput if they decline.
     """
     from dfs_core.server.cluster_init import disk_usage_for
     from dfs_core.server.config import NodeConfig
@@ -320,7 +323,7 @@ def _checked_capacity(data_dir: Path, capacity: int | None, chunks: str | None) 
     if capacity <= disk_size:
         return capacity
     say(f"{format_size(capacity)} is more than the size of the disk of {data_dir} ({format_size(disk_size)})")
-    if sys.stdin.isatty() and not confirmed("Offer 90% of its free space instead?"):
+    if sys.stdin.isatty() and not confirmed("Offer 90% of the disk's free space instead?"):
         raise InvalidInput(
             "nothing was done: give a smaller --capacity, or a directory on another disk with --data-dir"
         )

@@ -77,8 +77,9 @@ class Job(msgspec.Struct):
 
     @property
     def next_ms(self) -> int:
-        """The earliest time to retry a job that the cluster refused (exponential backoff), or 0 if it was not
-        refused.
+        """The earliest time for the next attempt, if the cluster refused the job, and otherwise 0.
+
+        The delay doubles with each refusal, up to `REFUSED_S_MAX`.
         """
         pause_s = min(PAUSE_S_MIN * 2.0 ** min(self.refused, 30), REFUSED_S_MAX)
         return self.at_ms + int(pause_s * 1000) if self.refused else 0
@@ -154,7 +155,7 @@ def enqueue(words: Sequence[str], given: Mapping[str, Any]) -> int:
             (_queue_dir() / f"{each.id}.json").unlink(missing_ok=True)
     say(f"{'queued already' if same else 'queued'}, not stored yet; 'dfs-core queue' shows the status")
     for other in stuck_jobs():
-        say(f"'{other.command}' has not stored all its files either: {printable(other.problem)}")
+        say(f"the queued command '{other.command}' has not stored all its files either: {printable(other.problem)}")
     resume()
     return QUEUED
 
@@ -285,7 +286,7 @@ def send() -> int:
     """
     with _sender_lock() as acquired:
         if not acquired:
-            say("another process is already sending the queue")
+            say("another process is already running the queued commands")
             return OK
         for job in _jobs():
             if job.refused and sys.stderr.isatty():  # a user who runs this by hand may have added a node
@@ -344,15 +345,16 @@ def _missing_disk(job: Job) -> str:
         now = mount_uuids(Path(source.path))
         for mount, disk in source.disks.items():
             if mount not in now or (disk and now[mount] and disk != now[mount]):
-                return f"{source.path}: waiting for the disk that was mounted at {mount} when this was queued"
+                return f"{source.path}: waiting for the disk that was mounted at {mount} when the command was queued"
     return ""
 
 
 def _blocking_job(job: Job) -> str:
     """Return a message if the job must wait for an earlier job that writes the same key, otherwise "".
 
-    Without this order, the older file would replace the newer one. A directory upload does not wait for an earlier job
-    whose disk is missing, because two memory cards can both have a `DCIM` directory, with different photos.
+    If the earlier job ran last, its older file would replace the newer one. There is one exception: a directory upload
+    does not wait for a job whose disk is missing. Two memory cards can both have a `DCIM` directory with different
+    photos, and one card must not hold up the other.
     """
     for other in _jobs():
         if other.id == job.id:

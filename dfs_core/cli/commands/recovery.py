@@ -1,4 +1,8 @@
-"""`dfs-core recovery` and `rotate`: manage the recovery sheet, restore a lost cluster, and rotate its secret."""
+"""`dfs-core recovery` and `rotate`: manage the recovery sheet, restore a lost cluster, and rotate its secret.
+
+The recovery sheet is a printout of the cluster's secrets. The secrets are numbered: each rotation adds one, and its
+number is called an epoch.
+"""
 
 from __future__ import annotations
 
@@ -70,7 +74,7 @@ def force_majority(
     elif forced.plan is None:
         out("completed an earlier 'force-quorum' that was interrupted")
     else:
-        out(f"this node has begun generation {forced.plan.generation} of the log")
+        out(f"this node is now the only voter, and has begun generation {forced.plan.generation} of the log")
     say(how_to_start(data_dir))
     say("then invite new full nodes, check for missing files, and finally run 'dfs-core recovery lift'")
     return 0
@@ -99,7 +103,7 @@ def _describe_plan(plan: Plan) -> list[str]:
         lines.append(f"these voters are removed permanently: {names}")
     if plan.witnesses:
         names = ", ".join(short_id(node) for node in plan.witnesses)
-        lines.append(f"files that only this witness knows are lost; it stays a member until you remove it: {names}")
+        lines.append(f"files that only the witness {names} knows are lost; it stays a member until you remove it")
     if plan.followers:
         names = ", ".join(short_id(node) for node in plan.followers)
         lines.append(f"these full nodes are removed too, and can rejoin with empty data directories: {names}")
@@ -174,7 +178,7 @@ def export(file: Path, where: NodeSelector) -> int:
 @click.argument("words", metavar="[SHEET]...", nargs=-1)
 @node_options
 def check(words: tuple[str, ...], where: NodeSelector) -> int:
-    """Check that a recovery sheet is up to date. Lists the secret epochs that it can decrypt.
+    """Check that a recovery sheet is up to date, and list the cluster secrets (epochs) that it contains.
 
     SHEET is a file or the recovery code itself. If it is omitted or '-', it is read from standard input (end with
     Ctrl-D). The sheet's secrets are not sent anywhere: they are compared with hashes from the node.
@@ -321,7 +325,7 @@ def _report_restore(result: RestoreResult | ClusterAlive, data_dir: Path | None,
     if isinstance(result, ClusterAlive):
         say(f"the full node {short_id(result.node)} is running, so no restore is needed; this machine can join it:")
         out(f"dfs-core join {result.line}" if not as_json else json.dumps({"join": result.line, "node": result.node}))
-        say("if the voters have no majority any more, first run 'dfs-core recovery force-quorum' there")
+        say("if the voters have no majority any more, first run 'dfs-core recovery force-quorum' on that node")
         say("if that node is compromised, restore without it: add --ignore-full-nodes")
         return 0
     if as_json:
@@ -407,7 +411,7 @@ async def _check_cluster(sheet: RecoverySheet, client: Client) -> None:
     """Raise InvalidInput if the sheet belongs to a different cluster than the node."""
     cluster = (await client.status()).cluster
     if str(sheet.cluster) != cluster:
-        raise InvalidInput(f"this sheet belongs to cluster {sheet.cluster}, but the node to cluster {cluster}")
+        raise InvalidInput(f"this sheet belongs to cluster {sheet.cluster}, but the node is in cluster {cluster}")
 
 
 def _vault_addresses(sheet: RecoverySheet, where: NodeSelector) -> list[str]:
@@ -467,8 +471,8 @@ def _describe_snapshot(found: SnapshotSummary) -> list[str]:
     )
     if found.removed_later:
         lines.append(
-            f"the only later change was the removal of {counted(found.removed_later, 'file')}, which this restore"
-            " undoes; to restore the newest snapshot instead, add --at 1s"
+            f"the only change after this snapshot was the removal of {counted(found.removed_later, 'file')}, which this"
+            " restore undoes; to restore the newest snapshot instead, add --at 1s"
         )
     lines += _lost_files(found)
     lines.append(
@@ -496,7 +500,7 @@ def _confirm(where: NodeSelector) -> None:
 def _show_qr_code(code: str) -> None:
 
     if len(code) > BYTES_MAX:
-        say("the sheet has too many secret epochs for a QR code: use the text")
+        say("the recovery sheet has too many secret epochs to fit in a QR code: use the text instead")
         return
     out("")
     for line in qr_lines(code):

@@ -1,7 +1,8 @@
 """`dfs-core recovery files`: recover files with only the vaults and the recovery sheet.
 
-Most people use this once in their life, after a theft or a fire. Each step therefore ends by printing the next command,
-ready to be copied.
+Vaults are nodes that store only encrypted chunks, and the recovery sheet is a printout of the secrets that decrypt
+them. Most people use this command once in their life, after a theft or a fire. Each step therefore ends by printing the
+next command, ready to be copied.
 """
 
 from __future__ import annotations
@@ -175,14 +176,14 @@ async def _list_snapshots(snapshots: VaultSnapshots, next_command: NextCommand, 
             out(json.dumps({**state, **each.totals._asdict(), **changes, "cliff": each.is_mass_change}))
         return 0
     if not found:
-        raise ChunkNotFound("of every catalog", "no snapshot is complete here: add the other vaults with --from")
+        raise ChunkNotFound("of every catalog", "no snapshot is complete on these vaults: add the others with --from")
     out_table(("ARRIVED", "FILES", "SIZE", "SINCE THE LINE ABOVE"), map(_row, found), right=frozenset((1, 2)))
     cliffs = [index for index, each in enumerate(found) if each.is_mass_change]
     best = found[cliffs[-1] - 1 if cliffs else -1].state
     if cliffs:
         say(
-            f"in a line marked '{LOOK_HERE}', many files were removed or replaced. If that was not you, use the line"
-            " above it"
+            f"in a line marked '{LOOK_HERE}', many files were removed or replaced. If that was not you, use the"
+            " snapshot in the line above it"
         )
     say("next: choose a line and pass its time to --at. For example, this writes the files to the directory 'back':")
     out(next_command(best, to="back"))
@@ -263,7 +264,10 @@ def _print_next_steps(report: RetrieveReport, target: Path) -> int:
     if report.existing:
         say(f"{counted(report.existing, 'file')} already written by an earlier run")
     if any(isinstance(error, FileThere) for error in report.errors):
-        say("existing files with different content were not overwritten: give a new directory with --to to get them")
+        say(
+            "existing files with different content were not overwritten: to get their stored content, give a new"
+            " directory with --to"
+        )
     if any(not isinstance(error, FileThere) for error in report.errors):
         say(
             "some files could not be recovered. If there are other vaults, run the command again with --from for each"

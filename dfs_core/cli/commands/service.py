@@ -127,7 +127,9 @@ def _plan(data_dir: Path, options: tuple[str, ...], user: str, environment: Path
             "data directory with --data-dir"
         )
     if local_cluster_of(data_dir) is not None:
-        raise InvalidInput("this node belongs to a local cluster, which 'dfs-core local up' starts")
+        raise InvalidInput(
+            "this node belongs to a local cluster, so it cannot run as a service: start it with 'dfs-core local up'"
+        )
     node.make_context("dfs-core node", list(options))  # a misspelt option is reported now, not in the log
     config = NodeConfig.load(data_dir)
     chunk_dir = ObjectUrl.parse(config.chunks).directory if config.chunks else None

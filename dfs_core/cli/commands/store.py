@@ -192,7 +192,10 @@ async def _store_paths(client: Client, paths: Sequence[str], options: StoreOptio
 
 
 async def _set_total(roots: Sequence[Root], bar: ProgressBar, excluded: Excluded) -> None:
-    """Add up the sizes of all files in a thread during the upload, so that the bar can show the remaining time."""
+    """Add up the sizes of all files, and set the sum as the total of the progress bar.
+
+    This runs in a thread during the upload, so that it does not delay the start.
+    """
     bar.set_total(await asyncio.to_thread(_bytes_of, roots, excluded))
 
 

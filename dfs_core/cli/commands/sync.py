@@ -246,7 +246,10 @@ class SyncReport(Report):
         out(f"{printable(self.key)}: {'; '.join(parts)}")
 
     def compared(self) -> None:
-        """Reset the errors after a pass of --watch. If the pass had none, clear the problem shown in the dashboard."""
+        """Clear the collected errors after each pass of --watch.
+
+        If the pass had no errors, also clear the problem that the dashboard shows for this folder.
+        """
         if not self.errors:
             self.publish(problem="")
         self.errors.clear()
