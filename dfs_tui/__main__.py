@@ -72,7 +72,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         print("dfs-tui: needs a terminal; 'dfs-core status' prints the same information", file=sys.stderr)
         return 2
     if not in_browser(os.environ) and not (sys.stderr and sys.stderr.isatty()):
-        print("dfs-tui: draws on standard error, which is not a terminal here; remove the redirection (2>)")
+        print("dfs-tui: cannot start: it draws on standard error, which is not a terminal; remove the redirection (2>)")
         return 2
     return _run(options)
 
@@ -88,16 +88,18 @@ def options_of(arguments: Sequence[str] | None) -> argparse.Namespace:
     where = parser.add_argument_group(
         "which cluster", "options can be repeated; press w in the dashboard to list the clusters"
     )
-    where.add_argument("--data-dir", metavar="D", action="append", help="the running node whose data is in D")
+    where.add_argument("--data-dir", metavar="D", action="append", help="the running node with data directory D")
     where.add_argument("--control", metavar="SOCKET", action="append", help="the running node with this control socket")
-    where.add_argument("--connect", metavar="HOST:PORT", action="append", help="a remote node, as an operator")
-    where.add_argument("--operator-dir", metavar="D", default="", help="the operator directory from 'dfs-core join'")
+    where.add_argument(
+        "--connect", metavar="HOST:PORT", action="append", help="a remote node (needs an operator certificate)"
+    )
+    where.add_argument("--operator-dir", metavar="D", default="", help="where 'dfs-core join' put that certificate")
     where.add_argument("--local", action="store_true", help="the local cluster, even if this machine has its own node")
-    where.add_argument("--demo", action="store_true", help="five nodes with sample files, deleted on exit")
+    where.add_argument("--demo", action="store_true", help="a temporary five-node cluster with sample files")
     where.add_argument("--replay", metavar="FILE", action="append", help="a session recorded with --record")
     parser.add_argument("--record", metavar="FILE", help="record the first cluster in FILE, for --replay")
     parser.add_argument("--speed", metavar="X", type=speed, default=1.0, help="play a recording X times as fast")
-    parser.add_argument("--read-only", action="store_true", help="show only: nothing can be changed")
+    parser.add_argument("--read-only", action="store_true", help="only show the cluster; allow no changes")
     parser.add_argument("--detached", action="store_true", help="on exit, leave started nodes running without asking")
     parser.add_argument("--owned", action="store_true", help="on exit, stop started nodes without asking")
     parser.add_argument(
@@ -105,10 +107,10 @@ def options_of(arguments: Sequence[str] | None) -> argparse.Namespace:
     )
     parser.add_argument("--nodes", metavar="N", type=between(1, 50), help="size of a new local cluster (default 3)")
     parser.add_argument(
-        "--base-port", metavar="P", type=between(1024, 65000), help="ports of a new local cluster, from P upwards"
+        "--base-port", metavar="P", type=between(1024, 65000), help="first port number of a new local cluster"
     )
     parser.add_argument("--ascii", action="store_true", help="draw with ASCII only (default without a UTF-8 locale)")
-    parser.add_argument("--no-mouse", action="store_true", help="leave the mouse to the terminal, to select text")
+    parser.add_argument("--no-mouse", action="store_true", help="do not use the mouse, so that you can select text")
     parser.add_argument(
         "--print-settings", action="store_true", help="print a settings file with the defaults and exit"
     )
@@ -204,7 +206,11 @@ def _run(options: argparse.Namespace) -> int:
 
 
 def last_message(app: DfsApp, *, list_nodes: bool) -> str:
-    """Return the text to print on exit: opened files whose changes are not stored, and the nodes that still run."""
+    """Return the text to print when the dashboard exits.
+
+    It names the files that the user opened and changed but did not upload and, if `list_nodes` is true, the nodes that
+    are still running.
+    """
     from dfs_core.util.format import escaped
     from dfs_tui.startup.shutdown import still_running
 
@@ -231,10 +237,10 @@ def _recorder(path: str) -> Recorder | None:
 
 @dataclass(frozen=True)
 class Cluster:
-    """A cluster that the dashboard can show. Nothing is connected or started until `make` creates its source.
+    """A cluster that the dashboard can show. Nothing is connected or started until `make` is called.
 
-    `location` is its address or path in the form that `cluster.connect.dial` takes, or None if the label is the
-    location.
+    `location` is the cluster's network address or path, in the form that `cluster.connect.dial` takes. It is None if
+    `label` is also the location.
     """
 
     label: str
@@ -293,7 +299,10 @@ def _local_cluster(options: argparse.Namespace) -> Cluster:
 
 
 def others_of(options: argparse.Namespace, named: Mapping[str, str]) -> list[Cluster]:
-    """Return the user's other clusters: those on this machine, and `named` (label to location) from the settings."""
+    """Return the clusters to list in addition to those selected on the command line.
+
+    These are the clusters on this machine, and those from the settings file, which `named` maps from label to location.
+    """
     if options.demo or options.replay:
         return []
     from dfs_core.local import DfsError, local_root, own_node

@@ -1,10 +1,9 @@
-"""All actions of the dashboard and their key bindings in one table. The bindings, the footer and the help derive from
-it.
+"""One table of all the dashboard's actions and their key bindings, from which the footer and the help are built.
 
-Upper-case and ctrl keys change the cluster, and so do `z`, `a` in the Cluster and Nodes views, and `c` in the Keys
-view. Escape goes back one step and never quits. An action that is currently unavailable stays in the help, and pressing
-its key shows why. A view may give a key its own meaning (`s` follows the log in Logs and stores files elsewhere), but
-within a view every key does one thing.
+Keys that change the cluster are upper-case or use ctrl. The exceptions are `z`, `a` in the Cluster and Nodes views, and
+`c` in the Keys view. Escape goes back one step and never quits. An action that is currently unavailable stays in the
+help, and pressing its key shows why. A view may give a key its own meaning (`s` follows the log in Logs and stores
+files elsewhere), but within a view every key does one thing.
 """
 
 from __future__ import annotations
@@ -108,7 +107,7 @@ ACTIONS: tuple[Action, ...] = (
         Action("store", "s", "Store", "store files or a folder; or drop them on the window", hint=10),
         ReadAction("retrieve", "r", "Retrieve", "download the marked keys, or the selected one", hint=12),
         ReadAction("look", "i", "Look", "preview the file: text, an image, an archive's contents", _KEYS, 11),
-        ReadAction("open_key", "l", "Open", "open the file in its default app; offer to store changes", _KEYS, 36),
+        ReadAction("open_key", "l", "Open", "open the file in its default app; offer to upload edits", _KEYS, 36),
         Action("rename", "M", "Move", "rename or move the marked keys, or the selected one", _KEYS, 37),
         Action("duplicate", "C", "Copy to", "copy the marked keys, or the selected one, to a new name", _KEYS, 38),
         ReadAction("history", "h", "History", "list versions to compare, restore or retrieve", _KEYS, 16),
@@ -163,7 +162,7 @@ ACTIONS: tuple[Action, ...] = (
             _BOTH_PANES,
             7,
         ),
-        Action("store_these", "s", "Store", "upload like Copy, with a choice of names and excludes", (MACHINE,), 10),
+        Action("store_these", "s", "Store", "upload local files, choosing their keys and exclusions", (MACHINE,), 10),
         ReadAction("look_here", "i", "Look", "preview the file", (MACHINE,), 11),
         ReadAction("open_here", "l", "Open", "open the directory, or the file in its default app", (MACHINE,), 36),
         ReadAction("leave_here", "backspace h", "Leave", "go to the parent directory", (MACHINE,)),
@@ -178,7 +177,7 @@ ACTIONS: tuple[Action, ...] = (
             _PEERS,
             20,
         ),
-        Action("ban", "B", "Ban", "make one node refuse the other for a while, or lift the ban", _PEERS, 21),
+        Action("ban", "B", "Ban", "block this connection for a while, or lift the ban", _PEERS, 21),
         Action(
             "start", "S", "Start", "start the marked local nodes, the selected one, or the only stopped one", hint=85
         ),
@@ -193,7 +192,7 @@ ACTIONS: tuple[Action, ...] = (
     ),
     *_group(
         "Repair",
-        Action("repair_now", "R", "Repair", "repair now, without waiting for retries", ("keys", "repair"), 41),
+        Action("repair_now", "R", "Repair", "repair now, skipping retry delays", ("keys", "repair"), 41),
         Action(
             "limit_less",
             "left_square_bracket",
@@ -219,7 +218,7 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("filter", "slash", "Filter", "show only what matches, as you type", hint=14),
         ReadAction("mark", "space insert", "Mark", "mark or unmark this row", _MARKED, 24),
         ReadAction("range", "v", "Range", "start marking a range of rows, or end it here", _MARKED, 44),
-        ReadAction("mark_to", "ctrl+@", "Mark to", "mark from the last mark to here", _MARKED),
+        ReadAction("mark_to", "ctrl+@", "Mark to", "mark from the last marked row to here", _MARKED),
         ReadAction("invert", "asterisk", "Invert", "invert the marks", _MARKED),
         ReadAction("folders", "e", "Folders", "switch between folders and a flat list of all keys", _KEYS, 32),
         ReadAction("leave", "backspace", "Leave", "go to the parent folder (or ←); enter or → opens one", _KEYS),
@@ -232,9 +231,9 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("wrap", "w", "Wrap", "wrap long lines", _LOGS, 32),
         ReadAction("times", "t", "Time", "switch timestamps: time, date and time, age, none", _LOGS, 36),
         ReadAction("window", "0", "Window", "show only the last minutes or hours", _LOGS, 33),
-        ReadAction("place_mark", "m", "Mark", "put a mark into the log", _LOGS, 34),
-        ReadAction("save_log", "ctrl+s", "Save", "write these lines to a file", _LOGS, 35),
-        ReadAction("level", "L", "Level", "show everything, warnings and errors, or errors", _LOGS, 30),
+        ReadAction("place_mark", "m", "Mark", "add a separator line to the log", _LOGS, 34),
+        ReadAction("save_log", "ctrl+s", "Save", "save the visible log lines to a file", _LOGS, 35),
+        ReadAction("level", "L", "Level", "show all lines, warnings and up, or only errors", _LOGS, 30),
         ReadAction("copy", "y", "Copy", "copy the key, hash, path, id or command of this row", hint=50),
         ReadAction("freeze", "f", "Freeze", "freeze the screen, or resume", hint=66),
     ),
@@ -247,7 +246,7 @@ ACTIONS: tuple[Action, ...] = (
             "transfer_detail",
             "l",
             "Details",
-            "show this transfer's details (or enter, if no file to open)",
+            "show transfer details; enter does too, if it opens no file",
             _TRANSFERS,
             38,
         ),
@@ -294,11 +293,11 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("try_now", "r", "Try now", "reconnect now, even if retries were stopped", _LOST, 1),
         ReadAction("edit_place", "e", "Edit address", "connect to the cluster at another address", _LOST, 2),
         ReadAction("stop_trying", "escape", "Stop trying", "stop reconnecting until you press r", (RECONNECTING,), 3),
-        Action("recovery", "E", "Recovery sheet", "show the sheet and its QR code; confirm that it is kept safe"),
+        Action("recovery", "E", "Recovery sheet", "show the recovery sheet; confirm that it is kept safe"),
         ReadAction("suspend", "ctrl+z", "Suspend", "suspend to the shell; fg resumes"),
         ReadAction("help", "question_mark f1", "Help", "list all key bindings", hint=90),
-        ReadAction("back", "escape", "Back", "go back one step: field, marks, filter, detail, view"),
-        ReadAction("quit", "q ctrl+q ctrl+c", "Quit", "quit; asks about running nodes and transfers", hint=80),
+        ReadAction("back", "escape", "Back", "go back: close a field, clear marks or filter, leave a view"),
+        ReadAction("quit", "q ctrl+q ctrl+c", "Quit", "quit; asks first if nodes or transfers are running", hint=80),
     ),
 )
 
@@ -397,12 +396,18 @@ def in_view(action: Action, view: str) -> bool:
 
 
 def overlay(mode: str, view: str) -> str:
-    """Return the name of the context in which the bindings of `mode` (RECONNECTING, UNCONNECTED) overlay `view`."""
+    """Return the name for the combined key bindings of `view` and `mode` (RECONNECTING or UNCONNECTED).
+
+    The bindings of the mode take precedence.
+    """
     return f"{mode}/{view}"
 
 
 def _layers(view: str) -> tuple[str, ...]:
-    """Return the names of the view and mode whose bindings apply in the context `view`, highest precedence first."""
+    """Split `view`, which may be a view combined with a mode, into the names whose key bindings apply.
+
+    The name with the highest precedence comes first.
+    """
     own, _, below = view.partition("/")
     return tuple(filter(None, (own, below or BASE_VIEW.get(own, ""))))
 

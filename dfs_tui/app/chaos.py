@@ -33,8 +33,9 @@ class ChaosError(Exception):
 class Step(msgspec.Struct, frozen=True):
     """One step of a chaos plan, due `at_s` seconds after the start.
 
-    `action` is "kill", "start" or "freeze" for `node`, or "cut" or "mend" (restore) for its connection to `other`. A
-    cut connection or frozen process recovers by itself after `for_s` seconds.
+    `action` is "kill", "start" or "freeze", which apply to `node`, or else "cut" or "mend" (restore), which apply to
+    the connection between `node` and `other`. A cut connection or frozen process recovers by itself after `for_s`
+    seconds.
     """
 
     at_s: float
@@ -112,7 +113,7 @@ def describe_plan(chaos_plan: Plan) -> list[str]:
         *((f"Connections are cut for some seconds (a ban): {cuts}.",) if cuts else ()),
         *((f"A node is frozen for some seconds (SIGSTOP): {frozen}.",) if frozen else ()),
         "",
-        "At most a minority is down, and no node is killed if files would become unreadable. At the end "
+        "Most nodes always stay up, and no node is killed if files would become unreadable. At the end "
         "all nodes run again.",
         f"':chaos stop' ends it early; ':chaos {chaos_plan.seconds:.0f}s {chaos_plan.seed}' repeats this run.",
     ]
@@ -170,7 +171,7 @@ class Chaos(Controller):
         planned = ", ".join(
             fmt.plural(len(found), w) for w in ("kill", "freeze", "cut") if (found := chaos_plan.steps_of(w))
         )
-        bridge.note(Level.INFO, f"Chaos is over ({planned} planned), every node runs again")
+        bridge.note(Level.INFO, f"Chaos is over (planned: {planned}); every node is running again")
 
     async def _run_step(self, step: Step) -> None:
         match step.action:
@@ -188,7 +189,7 @@ class Chaos(Controller):
         name = step.node
         row = next((row for row in node_rows(self.bridge.view) if row.id == name and row.state not in GONE), None)
         if row is None or consequences(self.bridge.view, row).grave:
-            self.bridge.note(Level.INFO, f"Chaos spares {name}: without it, some files could not be read or stored")
+            self.bridge.note(Level.INFO, f"Chaos spares {name}: reads or uploads would fail without that node")
         elif step.action == "kill":
             self._killed.append(name)
             await run_node(self.bridge, "kill", name)
@@ -196,7 +197,10 @@ class Chaos(Controller):
             await freeze_node(self.bridge, name, row.pid, step.for_s)
 
     async def _cut_link(self, step: Step) -> None:
-        """Cut the connection between two nodes with a ban. The node refuses if that would cost it the majority."""
+        """Cut the connection between two nodes by making one ban the other.
+
+        The node refuses the ban if it could then no longer reach a majority of the voters.
+        """
         links = peer_links(self.bridge.view)
         link = next((each for each in links if (each.seen_by, each.name) == (step.node, step.other)), None)
         if link is not None and not link.peer.banned_s:

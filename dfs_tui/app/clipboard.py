@@ -21,7 +21,10 @@ Copyable = AccessEntry | ActivityEntry | Gateway | KeyEntry | LogLine | NodeRow 
 
 
 def items_of(row: Copyable | None, local_path: str = "") -> list[MenuItem]:
-    """Return a menu item for each non-empty value of `row`. `local_path` is where the row's key was downloaded to."""
+    """Return a menu item for each value of `row` that can be copied to the clipboard.
+
+    If the row is a key that has been downloaded, `local_path` is the path of the downloaded file.
+    """
     found = _texts_of(row, local_path) if row is not None else []
     return [MenuItem(text, key, label, fmt.clip_middle(text, 44, "...")) for key, label, text in found if text]
 

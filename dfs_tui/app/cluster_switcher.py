@@ -27,7 +27,8 @@ from dfs_tui.widgets.path_dialogs import ask_address
 class Clusters(Controller):
     """The controller for switching clusters, reconnecting and quitting.
 
-    `known` maps the label of each known cluster to a factory. Each switch calls the factory to create a new source.
+    `known` maps the label of each known cluster to a function that creates a `Source`, the dashboard's connection to
+    that cluster. Every switch creates a new one.
     """
 
     def prepare(self) -> None:
@@ -169,8 +170,9 @@ class Clusters(Controller):
     # -- while an attached cluster is unreachable
 
     def key_context_for(self, below: str) -> str:
-        """Return the key binding context for the view `below`, with the reconnect bindings on top while
-        disconnected.
+        """Return the name of the key bindings that apply in the view `below`.
+
+        While the dashboard is disconnected, these include the bindings for reconnecting, which take precedence.
         """
         view = self.bridge.view
         if view.connection is Connection.FAILED and not view.opened:
@@ -191,7 +193,7 @@ class Clusters(Controller):
         if self.app.lists.back_out():  # escape first clears a filter or marks
             return
         self.bridge.source.refresh(dial=False)
-        self.show_message("Stopped trying: r tries again, e edits the address.")
+        self.show_message("Stopped reconnecting: r tries again, e edits the address.")
 
     def do_edit_place(self) -> None:
         link = self.bridge.view.next_try()
@@ -219,13 +221,13 @@ class Clusters(Controller):
         text: list[str] = []  # paragraphs, each preceded by a blank line
         if unstored := self.app.transfers.unstored:
             whose = fmt.join_names([path.name for path in unstored])
-            kept = "They are kept until this machine restarts; the path is printed on exit."
+            kept = "The edited files are kept until this machine restarts; their paths are printed on exit."
             text += ["", f"Your changes to {whose} are not stored. {kept}"]
         if running_transfers:
             again = "" if self.location == DEMO else " Repeating an upload sends only what is missing."
             text += ["", f"{fmt.plural(running_transfers, 'transfer')} will be cancelled.{again}"]
         if self.bridge.steps.busy_message:
-            half = "it may stay half done, and z cannot undo it later: only the history of each key can."
+            half = "the change may stay half done. To undo it later, you will need each key's history (h)."
             text += ["", f"Keys are still being changed. If you quit now, {half}"]
         stop = partial(self._leave, stop_nodes=True)
         answers: list[Answer] = [("q", "Quit", stop if nodes and self.nodes_on_exit == "stop" else self._leave)]
@@ -285,10 +287,10 @@ class Clusters(Controller):
                 await source.close(stop_nodes=stop_nodes)
 
     async def close_after_exit(self, *, seen: bool) -> None:
-        """Close all sources if the app exited without the quit dialog, for example after a signal or a crash.
+        """Close the connections to all clusters if the app exited without the quit dialog, as after a signal or crash.
 
-        `seen` is true if the user can still read a message about running nodes. If not, the nodes that this dashboard
-        started are stopped. --detached and --owned override this.
+        The nodes that this dashboard started keep running only if `seen` is true, which means that the user can still
+        read a message about them. --detached and --owned override this.
         """
         if not self._closed:
             stop = self.nodes_on_exit == "stop" or not (self.nodes_on_exit or seen)

@@ -50,20 +50,20 @@ COMMANDS: tuple[CommandSpec, ...] = (  # descriptions have at most 40 characters
     CommandSpec("rm", "rm [KEY]", "delete a key, or all of photos/*", "key"),
     CommandSpec("mv", "mv [KEY] to KEY", "rename or move a key or a folder", "key", 2),
     CommandSpec("cp", "cp [KEY] to KEY", "copy a key or a folder to another name", "key", 2),
-    CommandSpec("copies", "copies KEY N", "set the copies of a folder or file", "key", 2),
-    CommandSpec("drop", "drop [ask|instant]", "ask before storing a dropped file or not", "drop"),
+    CommandSpec("copies", "copies KEY N", "set how many copies a folder or file has", "key", 2),
+    CommandSpec("drop", "drop [ask|instant]", "choose if dropped files need confirming", "drop"),
     CommandSpec("history", "history [KEY]", "list the versions of a key", "key"),
     CommandSpec("keys", "keys [/FILTER] [@CLUSTER]", "list the keys, optionally filtered", "words"),
-    CommandSpec("logs", "logs [/FILTER] [@CLUSTER]", "show the log; filter: word, node, !word", "words"),
+    CommandSpec("logs", "logs [/FILTER] [@CLUSTER]", "show the log, optionally filtered", "words"),
     CommandSpec("up", "up [N]", "run N nodes on this machine", "words"),
     CommandSpec("node", "node ACTION [NODE ...]", "add, start, stop, kill, drain, rm, ...", "action", 1),
-    CommandSpec("at", "at TIME", "show the keys as of 2d ago, or a date", "words", 1),
+    CommandSpec("at", "at TIME", "show past keys (TIME: '2d ago', a date)", "words", 1),
     CommandSpec("trash", "trash", "show keys deleted in the last 30 days"),
     CommandSpec("sort", "sort COLUMN", "sort the keys", "sort", 1),
     CommandSpec("theme", "theme NAME", "change the colour theme", "theme", 1),
     CommandSpec("cluster", "cluster [LABEL]", "show the overview, or switch clusters", "cluster"),
-    CommandSpec("chaos", "chaos [30s] [SEED]", "kill nodes as a test; 'stop' ends it", "words"),
-    CommandSpec("attach", "attach PLACE", "open HOST:PORT, a path or the demo", "place", 1),
+    CommandSpec("chaos", "chaos [30s] [SEED]", "test the cluster by killing random nodes", "words"),
+    CommandSpec("attach", "attach PLACE", "open a cluster: HOST:PORT, path or demo", "place", 1),
     CommandSpec("nodes", "nodes [/FILTER]", "list the nodes, optionally filtered"),
     CommandSpec("peers", "peers [ACTION FROM TO]", "connections: ban, allow, disconnect", "link"),
     CommandSpec("transfers", "transfers [TAB] [/FILTER]", "transfers: active, queued, done, failed", "tab"),
@@ -151,7 +151,8 @@ class Command(msgspec.Struct, frozen=True):
     def split_at(self, by: str) -> tuple[tuple[str, ...], str]:
         """Split the arguments at the keyword `by`, such as "as" in `a.txt b.txt as photos/`.
 
-        Returns the words before it and the word after it, or all words and "" if `by` is not the second to last word.
+        Returns the words before the keyword and the one word after it. If `by` is not the second-to-last word, returns
+        all words and "".
         """
         if len(self.words) > 1 and self.words[-2] == by:
             return self.words[:-2], self.words[-1]
@@ -204,7 +205,7 @@ def parse_command(text: str) -> Command:
             raise InvalidCommand(f"{IF_EXISTS} must be one of number, skip, replace.")
     elif spec.name == "node":
         if words[0] not in NODE_ACTIONS:
-            raise InvalidCommand(f"The actions on a node are {', '.join(NODE_ACTIONS)}; not '{words[0]}'.")
+            raise InvalidCommand(f"Unknown node action '{words[0]}': use one of {', '.join(NODE_ACTIONS)}.")
         if words[0] == "add" and isinstance(parsed := parse_add_arguments(words[1:]), str):
             raise InvalidCommand(parsed)
     elif spec.name in ("mv", "cp"):
@@ -213,15 +214,13 @@ def parse_command(text: str) -> Command:
         new = len(words) - words[::-1].index("to")
         words = (*words[:new], " ".join(words[new:]))
     elif spec.name == "copies" and words[-1] != INHERIT_COPIES and not re.fullmatch("[1-9][0-9]?", words[-1]):
-        raise InvalidCommand(
-            f"How many copies? {spec.usage}, or {INHERIT_COPIES} to inherit the parent folder's number."
-        )
+        raise InvalidCommand(f"In '{spec.usage}', N is 1 to 99, or {INHERIT_COPIES} to follow the parent folder.")
     elif spec.name == "workers" and words:
         request = parse_worker_request(words)
         if isinstance(request, str):
             raise InvalidCommand(request)
     elif spec.name == "peers" and words and (words[0] not in LINK_ACTIONS or len(words) != 3):
-        raise InvalidCommand(f"Connection actions are {', '.join(LINK_ACTIONS)}, with two nodes: 'peers ban n1 n3'.")
+        raise InvalidCommand(f"Give an action ({', '.join(LINK_ACTIONS)}) and two nodes: 'peers ban n1 n3'.")
     elif spec.takes == "" and words:
         raise InvalidCommand(f"{spec.name} takes no arguments.")
     return Command(spec, words, rest, cluster, filtered)
@@ -290,7 +289,9 @@ def completions(text: str, sources: CompletionSources) -> list[CommandCompletion
 
 
 def _copies_completions(rest: str) -> list[CommandCompletion]:
-    """Return completions for the number in `copies KEY N`, each with a description of what that number survives."""
+    """Return completions for the number in `copies KEY N`, each with a note on the failures that files would
+    survive.
+    """
     before, _, typed = rest.rpartition(" ")
     descriptions = {str(number): survival(number) for number in range(1, COPIES_OFFERED + 1)}
     descriptions[INHERIT_COPIES] = "as many as the parent folder"

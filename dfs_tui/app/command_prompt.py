@@ -33,11 +33,11 @@ Paths = Callable[[str], Awaitable[Sequence[CommandCompletion]]]
 
 
 class PromptDialog(Dialog[str]):
-    """The dialog for the command line and the palette. Its result is a valid command line, or `!id` for an action.
+    """The dialog for the command line and the palette (a searchable list of all actions).
 
-    `line` is the initial text. `past` is the command history, newest last, which the up key goes through. `paths`
-    returns completions from the disk; that may be slow, so they are shown only if the line is still the same when they
-    arrive.
+    Its result is a valid command line, or "!" followed by the id of an action. `line` is the initial text. `past` is
+    the command history, newest last, which the up key goes through. `paths` returns completions for local paths.
+    Reading the disk may be slow, so these are dropped if the user has edited the line in the meantime.
     """
 
     takes_text = True

@@ -57,7 +57,10 @@ class Commands(Controller):
         self.show_dialog(dialog, lambda line: self._after_prompt(line, bridge) if line is not None else None)
 
     def _completer(self, *, palette: bool) -> Callable[[str], list[CommandCompletion]]:
-        """Return a function that completes a command line from current data, since keys change while the user types."""
+        """Return a function that completes a command line.
+
+        The function reads the current data on every call, because the cluster's keys may change while the user types.
+        """
         return lambda text: [
             *(self._actions(text) if palette else ()),
             *command_parser.completions(text, self._completion_sources()),
@@ -106,9 +109,10 @@ class Commands(Controller):
         return [*here, *elsewhere]
 
     def _after_prompt(self, line: str, bridge: Bridge) -> None:
-        """Run the command or action that the prompt returned, unless the dashboard has left the cluster of `bridge`.
+        """Run the command or action that the user chose in the prompt, and add a command to the history.
 
-        A command is added to the history either way.
+        `bridge` identifies the cluster that was on screen when the prompt opened. If the dashboard has switched
+        clusters since, nothing is run.
         """
         command = command_parser.parse_command(line) if not line.startswith("!") else None
         if command is not None:
@@ -226,7 +230,7 @@ class Commands(Controller):
 
     def _show_transfers_tab(self, tab: str) -> None:
         if tab not in TAB_NAMES:
-            self.show_message(f"The tabs of Transfers are {', '.join(TAB_NAMES)}; not '{tab}'.", Level.WARNING)
+            self.show_message(f"Transfers has no tab '{tab}': use one of {', '.join(TAB_NAMES)}.", Level.WARNING)
             return
         self.app.transfers.show_tab(tab)
 
@@ -297,7 +301,7 @@ class Commands(Controller):
             self.show_message("No action is selected.", Level.WARNING)
             return
         if self.app.read_only:
-            self.show_message("This dashboard was opened with --read-only.", Level.WARNING)
+            self.show_message("Not allowed: this dashboard was opened with --read-only.", Level.WARNING)
             return
         try:
             command = command_parser.parse_command(repeating_command(entry))

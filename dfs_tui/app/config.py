@@ -94,7 +94,7 @@ class UserCommand:
         for at, word in enumerate(self.run):
             for name in () if at in shell or self._is_plain(word) else _PLACEHOLDER.findall(word):
                 if name != "answer" and values[name] and not _HARMLESS.fullmatch(values[name]):
-                    why = "could be read as a command there: make it an argument of its own, or use sh -c"
+                    why = "could be run as shell code: make its placeholder a separate argument, or use sh -c"
                     raise ValueError(f"{values[name]!r} {why}")
             words.append(fill_placeholders(word, values, shell_word if at in shell else str))
         return words
@@ -193,7 +193,7 @@ class _Reader:
         If `names` is None, every name is accepted. `what` is the noun for an entry in error messages.
         """
         if not isinstance(given, dict):
-            self.add_error(path, f"{path[-1]} must be a table")
+            self.add_error(path, f"{path[-1]} must be a TOML table")
             return
         for name, value in given.items():
             if names is None or name in names:
@@ -236,7 +236,7 @@ def parse_settings(text: str) -> Settings:
         if reader.check_type(value, (name,), "") and value in choices:
             simple[name] = value
         elif isinstance(value, str):
-            reader.add_error((name,), f"there is no {what} {value!r}; there are {', '.join(filter(None, choices))}")
+            reader.add_error((name,), f"there is no {what} {value!r}; choose from {', '.join(filter(None, choices))}")
     places: dict[str, str] = {}
     for name, place in reader.known_entries(tables.get("clusters", {}), ("clusters",), None, ""):
         if reader.check_type(place, ("clusters", name), "") and place.strip():
@@ -268,7 +268,7 @@ def _columns(reader: _Reader, given: object) -> Iterator[tuple[tuple[str, ...], 
 
 def _commands(reader: _Reader, given: object) -> Iterator[tuple[str, UserCommand]]:
     if not isinstance(given, list) or not all(isinstance(each, dict) for each in given):
-        reader.add_error(("commands",), "each command begins with [[commands]]")
+        reader.add_error(("commands",), "each command must begin with a [[commands]] line")
         return
     like = {"name": "", "run": "", "key": "", "views": [], "prompt": "", "question": "", "terminal": True}
     for number, each in enumerate(given):
@@ -290,17 +290,18 @@ def _commands(reader: _Reader, given: object) -> Iterator[tuple[str, UserCommand
             reader.add_error((*path, "run"), why)
             continue
         for unknown in [view for view in values.get("views", ()) if view not in VIEW_NAMES]:
-            reader.add_error((*path, "views"), f"there is no view {unknown!r}; there are {', '.join(VIEW_NAMES)}")
+            reader.add_error((*path, "views"), f"there is no view {unknown!r}; choose from {', '.join(VIEW_NAMES)}")
         yield f"{USER_ACTION_PREFIX}{number + 1}", UserCommand(**values)
 
 
 def _unsafe(words: Sequence[str]) -> str:
-    """Return an error message if a shell script in `words` has quoting that would make a placeholder unsafe, else
-    "".
+    """Check the shell scripts among the arguments `words` for quoting that would make a placeholder unsafe.
+
+    Returns an error message, or "" if there is no such quoting.
     """
     for at in _shell_arguments(words):
         if (found := _PLACEHOLDER.search(words[at])) and _QUOTING.search(words[at]):
-            return f"a shell reads {words[at]!r}: use no quotes, \\, # or ${{ there; {found[0]} is quoted for you"
+            return f"shell script {words[at]!r} must not contain quotes, \\, # or ${{; {found[0]} is quoted for you"
     return ""
 
 
@@ -353,7 +354,7 @@ def _key_table(reader: _Reader, given: object, commands: Mapping[str, UserComman
 def default_settings_text() -> str:
     """Return the text of a settings file with all defaults, for --print-settings."""
     lines = [
-        "# Settings of dfs-tui. A line that is left out has its default.",
+        "# Settings of dfs-tui. A setting that is left out keeps its default.",
         "",
         f'view = ""  # view at startup; empty for the last one used. {", ".join(VIEW_NAMES)}',
         "mouse = true  # false leaves the mouse to the terminal, for selecting text",

@@ -93,7 +93,10 @@ WIDTH_MIN, HEIGHT_MIN = 60, 16
 
 
 class DfsApp(App[None]):
-    """The dashboard app. It shows one cluster at a time, through `bridge`, and owns all controllers."""
+    """The dashboard app. It shows one cluster at a time and owns the controllers, which carry out the user's actions.
+
+    `bridge` holds the state of that cluster and the connection to it.
+    """
 
     CSS_PATH = "../styles/dashboard.tcss"
     TITLE = "dfs"
@@ -234,7 +237,10 @@ class DfsApp(App[None]):
 
     @property
     def key_context(self) -> str:
-        """The context that selects the active key bindings: the view, or a mode such as BOARD, PAST or RECONNECTING."""
+        """The name of the key bindings that are active: those of the view on screen, or of a special mode.
+
+        Examples of modes are BOARD (a node outage), PAST (past or deleted keys) and RECONNECTING.
+        """
         view = self.list_name
         if view == BASE_VIEW[PAST] and self.bridge.past is not None:
             view = PAST
@@ -359,7 +365,9 @@ class DfsApp(App[None]):
         if refusal := self._refusal(action):
             self.status.show_message(refusal, Level.WARNING)
         elif self.key_context == MACHINE and "keys" in known.views and MACHINE not in known.views:
-            self.status.show_message(f"{known.label} works on files in the cluster: tab switches there.", Level.WARNING)
+            self.status.show_message(
+                f"{known.label} works only on files in the cluster: press tab to go there.", Level.WARNING
+            )
         elif not in_view(known, self.key_context):
             self.status.show_message(f"{known.label} works {describe_scope(known, ' and ')}.", Level.WARNING)
         else:
@@ -383,15 +391,17 @@ class DfsApp(App[None]):
         if action == "open" and (why := self.transfers.why_not_open()):
             return why
         known = self.settings.table.by_id[action]
-        off = f"{known.label} is off with --read-only and --replay: quit (q) and start dfs-tui without them."
+        off = f"{known.label} is disabled by --read-only or --replay: restart dfs-tui without them."
         return off if self.read_only and not known.reads else ""
 
     # -- events from Textual and the widgets
 
     async def on_event(self, event: events.Event) -> None:
-        """Pass each key press to the drop handler first, because some terminals type the path of a dropped file.
+        """Pass each key press to the drop handler first, because some terminals send a dropped file's path as key
+        presses.
 
-        Keys are ignored while the app exits and just after a background task has opened a dialog.
+        Key presses are ignored while the app exits. They are also ignored just after a background task has opened a
+        dialog, so that they do not answer it by accident.
         """
         if not isinstance(event, events.Key) or event.is_forwarded:
             await super().on_event(event)

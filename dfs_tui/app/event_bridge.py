@@ -1,8 +1,9 @@
-"""The bridge between a source and the screen: it turns events into a view model and runs the user's actions.
+"""The bridge between a cluster and the screen: it turns events into the data to draw, and runs the user's actions.
 
-Incoming events are only appended to a list. `pump` applies them in batches with `reduce`, at most four times a second,
-so five thousand events a second cost only a few redraws. Operations on the cluster are coroutines of the bridge's
-components, which the app runs as workers. Each one reports its result as an event and never touches a widget.
+Events come from a *source*, which is a live cluster or a recording, and are only appended to a list when they arrive.
+`pump` applies them in batches with `reduce`, at most four times a second, so five thousand events a second cost only a
+few redraws. Operations on the cluster are coroutines of the bridge's components, which the app runs as workers. Each
+one reports its result as an event and never touches a widget.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ class RunningAction:
         self._report_progress = report_progress
 
     def advance(self, done: int, total: int, participle: str) -> None:
-        """Report progress as "`done` of `total` keys `participle`", for example "3 of 10 keys removed"."""
+        """Report the action's progress, as in "3 of 10 keys removed". `participle` is the last word of that text."""
         if done < total:
             self._report_progress(f"{fmt.count(done)} of {fmt.plural(total, 'key')} {participle}")
 
@@ -116,10 +117,10 @@ class Bridge(ClusterData):
 
     @contextmanager
     def track_action(self, line: str, error_prefix: str, again: str = "") -> Iterator[RunningAction]:
-        """Track the user action in the `with` block as an Activity entry, and report its result.
+        """Track the user action in the `with` block as an entry of the Activity view, and report its result.
 
-        A SourceError from the block is caught and logged after `error_prefix`, which states what was not done. See
-        `events.ActivityBegun` for `line` and `again`.
+        If the block raises SourceError, the error is caught and logged with `error_prefix` in front, which states what
+        was not done. `line` is the equivalent command, and `again` the dashboard command that repeats the action.
         """
         name = self.begin(line, again)
         action = RunningAction(lambda text: self.receive(events.ActivityAdvanced(name, text)))
@@ -183,13 +184,14 @@ class Bridge(ClusterData):
         return self.frozen
 
     def _wait_frozen(self) -> bool:
-        """Pass the dashboard's own messages to the message line while the screen is frozen; other events stay queued.
+        """While the screen is frozen, pass the dashboard's own messages to the message line and keep other events
+        queued.
 
-        Unfreezes the screen and returns False if too many events are queued.
+        If too many events are queued, unfreeze the screen and return False.
         """
         if len(self._pending) > FROZEN_MAX:
             self.freeze()
-            self.note(Level.WARNING, "No longer frozen: too many events were waiting")
+            self.note(Level.WARNING, "The screen is no longer frozen: too many events were waiting")
             return False
         fresh, self._scanned = self._pending[self._scanned :], len(self._pending)
         self._notices.extend(event for _, event in fresh if isinstance(event, events.Noted) and not event.node)

@@ -1,4 +1,4 @@
-"""Render the cluster's status as text: the headline, the message line, the Health panel and the first-minute guide."""
+"""Render the cluster's status as text: the top line, the message line, the Health panel and the built-in tutorial."""
 
 from __future__ import annotations
 
@@ -55,7 +55,10 @@ def headline(view_model: ViewModel, width: int, *, frozen: bool = False) -> Cell
 
 
 def _is_starting(view_model: ViewModel) -> bool:
-    """Return whether nodes are starting normally, not after an outage. Their silence is then not shown as a problem."""
+    """Return whether nodes are starting normally, rather than after an outage.
+
+    During a normal start, a node that does not respond yet is not shown as a problem.
+    """
     starting = any(row.state is NodeState.STARTING for row in node_rows(view_model.view))
     return is_creating_nodes(view_model.view) or (starting and view_model.incident is None)
 
@@ -167,8 +170,8 @@ class Notices:
 
 GUIDE_STEPS = (
     "Press s and enter twice to store pictures, or drop your own.",
-    "Press K, then k: this node is killed during the upload.",
-    "Press a, then enter: a new node takes its place.",
+    "Press K, then k, to kill the selected node during the upload.",
+    "Press a, then enter, to add a replacement for the dead node.",
     "Watch the repair",
     "Press S: the dead node comes back with its copies.",
     "Nothing was lost. Next: 4 lists your files, ? all shortcuts.",
@@ -181,8 +184,8 @@ class Guide(msgspec.Struct, frozen=True):
     """The user's progress in the first-minute guide, a tutorial on a local cluster.
 
     `step` counts from 1 and is 0 when the guide is finished. A step is complete once the cluster is in the expected
-    state, whether through a shortcut, a command or another dashboard. It may also be unnecessary: with a fourth node,
-    none has to be added.
+    state, no matter how it got there. So a step may be skipped: in a cluster of four nodes, the user need not add one
+    to replace the killed node.
     """
 
     step: int = 1
@@ -287,7 +290,7 @@ def _vault_summary(report: NodeStatus) -> str:
     if not vaults.text or (vaults.vaults and vaults.missing_chunks < 0):
         return ""
     if not vaults.vaults:
-        return f"No vault: a fire could take all copies. {ADD_VAULT()}"
+        return f"No vault: a fire could destroy all copies. {ADD_VAULT()}"
     answer = vaults.text.partition("; ")[0]
     if vaults.restorable:
         return f"Vaults alone can restore {answer.removeprefix('yes, ')}"
@@ -297,8 +300,8 @@ def _vault_summary(report: NodeStatus) -> str:
 def _copies_summary(view_model: ViewModel, report: NodeStatus, quiet: Tone) -> Cell:
     """Render a sentence on how many keys are under-replicated.
 
-    It counts chunks instead, which the leader always tracks, if there are too many keys to count or some folders have
-    their own number of copies.
+    If there are too many keys to count, or some folders have their own number of copies, the sentence counts chunks
+    instead. The leader always tracks that number.
     """
     counts, wanted = view_model.keys.by_copies, report.copies
     if view_model.wanted.chosen and report.copies_found:
@@ -393,7 +396,10 @@ def banner(view_model: ViewModel) -> Cell:
 
 
 def idle_text(connection: Connection, *, storing: bool, read_only: bool) -> str:
-    """Return the hint for the message line when it has no message. `storing` is true if s uploads in this view."""
+    """Return the hint to show in the message line while there is no message.
+
+    `storing` is true if pressing `s` starts an upload in the current view.
+    """
     if read_only:
         return "Nothing can be changed: opened with --read-only or --replay."
     if connection is not Connection.LIVE:

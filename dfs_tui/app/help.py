@@ -28,7 +28,7 @@ def symbol_legend(glyphs: Glyphs) -> tuple[tuple[str, str], ...]:
         (f"{glyphs.copy}{glyphs.copy}{glyphs.no_copy}", "copies of a file: two exist, one is missing"),
         (
             f"{glyphs.full} {glyphs.durable} {glyphs.sent}",
-            "parts of an upload: all copies made, durable, only sent",
+            "upload progress: all copies made, durable, only sent",
         ),
     )
 
@@ -80,8 +80,9 @@ class HelpDialog(ListDialog[str]):
         return "" if row.startswith("group ") else " ".join(map(text_of, self._cells(row).values())).casefold()
 
     def _ids(self) -> list[str]:
-        """Return the row ids: the current view's actions in footer order, all others by group, navigation, then
-        symbols.
+        """Return the ids of the help's rows in display order.
+
+        The current view's actions come first, then all other actions by group, the navigation keys and the symbols.
         """
         here = [action for action in self._keys.actions if action.views and in_view(action, self._view)]
         shown = [action for action in self._keys.hints(self._view) if action in here]

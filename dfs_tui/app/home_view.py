@@ -123,9 +123,7 @@ class ClusterPane(Pane):
         self.load.set_lines(load_lines(rows, view_model.traffic.load, view_model.now, width, height, view_model.glyphs))
 
     def _show_repair(self, view_model: ViewModel) -> None:
-        """Show repair progress and its outlook in a few lines if the Health panel is hidden, and list the keys at
-        risk.
-        """
+        """List the under-replicated keys and, if the Health panel is hidden, summarise the repair progress."""
         newest = view_model.view.freshest
         lines: list[Cell] = []
         if newest is not None and not self.status.size.width:

@@ -225,8 +225,9 @@ class ListActions(Controller):
         self.app.draw()
 
     def back_out(self) -> bool:
-        """Clear the marks, or else shrink an enlarged detail box, or else clear a filter. Returns False if none
-        applied.
+        """Go back one step: clear the marks, or else shrink an enlarged detail box, or else clear a filter.
+
+        Returns False if there was nothing to clear or shrink.
         """
         if self.clear_marks():
             self.app.draw()
@@ -251,7 +252,7 @@ class ListActions(Controller):
             self.bridge.log.show_since(0.0, self.bridge.wall())
             self.app.draw()
         elif self.app.view_name == "keys":  # stay, because the same shortcuts do other things in the Cluster view
-            self.show_message("This is the top folder; 1 shows the cluster.")
+            self.show_message("This is the top folder; press 1 for the Cluster view.")
         elif self.app.view_name != "cluster":
             self.app.enter("cluster")
 
@@ -300,4 +301,4 @@ class ListActions(Controller):
         if text:
             self.app.copy_to_clipboard(text.encode("utf-8", "replace").decode())  # file names may not be valid UTF-8
             shown = fmt.clip(fmt.printable(text.replace("\n", " ")), 60, self.glyphs.ellipsis)
-            self.show_message(f"Copied {shown} (if this terminal lets programs copy)")
+            self.show_message(f"Copied {shown} (if the terminal allows clipboard access)")

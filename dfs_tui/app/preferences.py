@@ -1,6 +1,6 @@
-"""Load the user's settings, keep state between runs (view, sort order, theme), and run the first-minute guide.
+"""Load the user's settings, keep state between runs (view, sort order, theme), and run the built-in tutorial.
 
-The two built-in colour themes are defined here as well.
+The tutorial is called the first-minute guide. The two built-in colour themes are defined here as well.
 """
 
 from __future__ import annotations
@@ -95,7 +95,7 @@ class Preferences(Controller):
             path = path or state_file.settings_path()
             text = state_file.read(path) if path is not None else None
         except (OSError, ValueError, SourceError) as error:
-            self._settings_errors = [f"Settings were not read: {error}"]
+            self._settings_errors = [f"Could not read the settings file: {error}"]
             return
         if text is not None:
             settings = read_settings(text)
@@ -133,7 +133,7 @@ class Preferences(Controller):
         for mistake in self._settings_errors:
             self.bridge.note(Level.WARNING, mistake)
         if self._error:
-            self.bridge.note(Level.WARNING, f"Saved settings were not loaded: {self._error}")
+            self.bridge.note(Level.WARNING, f"Could not restore the last session's state: {self._error}")
         if self.saved_state.room:
             self.app.views.set_detail_size(self.saved_state.room)
         asked = self.app.views.wanted != HOME_VIEW  # the user chose a view before the first frame
@@ -188,7 +188,7 @@ class Preferences(Controller):
         except OSError as error:
             if not self._error:
                 self._error = f"{path}: {error.strerror or error}"
-                self.bridge.note(Level.WARNING, f"Settings are not saved: {self._error}")
+                self.bridge.note(Level.WARNING, f"Could not save the dashboard's state: {self._error}")
 
     def do_theme(self) -> None:
         names = THEME_ROUND
@@ -200,14 +200,14 @@ class Preferences(Controller):
 
     @property
     def guided(self) -> bool:
-        """True if the first-minute guide is shown. It kills a node, so it needs a writable local cluster."""
+        """True if the tutorial is shown. The tutorial kills a node, so it needs a local cluster and no --read-only."""
         return bool(self.guide.step) and self.bridge.view.can_run_nodes and not self.app.read_only
 
     def begin_guide(self) -> None:
         """Start the first-minute guide from its first step, or show a warning if the cluster is not local."""
         self.guide, self._moved_on = Guide(), False
         if not self.guided:
-            self.show_message("The guide needs nodes on this machine: dfs-tui --local", Level.WARNING)
+            self.show_message("The guide needs nodes on this machine: run 'dfs-tui --local'", Level.WARNING)
         self.app.draw()
 
     def advance_guide(self) -> None:
@@ -223,5 +223,5 @@ class Preferences(Controller):
             self.app.draw()
 
     def note_action(self, action: str) -> None:
-        """Record whether `action` moves on to another feature, which completes the last step of the guide."""
+        """Record whether the user's `action` belongs to a feature outside the tutorial, which ends its last step."""
         self._moved_on = self._moved_on or action in ("help", "command", "recovery", "view_keys")

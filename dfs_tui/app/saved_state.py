@@ -53,7 +53,10 @@ def state_to_json(state: SavedState) -> str:
 
 
 def merge_states(on_disk: SavedState, before: SavedState, now: SavedState) -> SavedState:
-    """Return the state `on_disk`, which another dashboard may have saved, with the changes from `before` to `now`."""
+    """Apply this dashboard's changes (from `before` to `now`) to the state `on_disk`, and return the result.
+
+    Merging preserves what another dashboard may have saved in the meantime.
+    """
     changed = {name: value for name, value in asdict(now).items() if value != getattr(before, name)}
     if "commands" in changed:  # keep the history of both; a command that is used again moves to the end
         known = iter(before.commands)

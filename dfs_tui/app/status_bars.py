@@ -1,7 +1,7 @@
 """The lines around the current view: the headline, the key hints, the message line and the transfer dock.
 
-On tall screens, the dock shows running transfers below every view that does not list them itself. On shorter screens,
-the message line shows them when it has no other message.
+The dock is a short list of the running transfers. On tall screens, it appears below every view that does not list
+transfers itself. On shorter screens, the message line shows their progress when it has no other message.
 """
 
 from __future__ import annotations

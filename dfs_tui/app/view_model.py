@@ -89,7 +89,7 @@ class ViewModel(ClusterData):
 
     @property
     def note(self) -> str:
-        """The warning about stale or incomplete data for the titles of boxes. Empty while all nodes respond."""
+        """A warning that the data is stale or incomplete, to show in box titles. Empty while all nodes respond."""
         return self.age_note or self._missing()
 
     @property
@@ -100,8 +100,9 @@ class ViewModel(ClusterData):
         return f"stale {fmt.age(self.view.age_s(self.now))}"
 
     def _missing(self) -> str:
-        """Return a label that counts the nodes that are unreachable or still starting, whose data is missing from
-        lists.
+        """Return a label that says how many nodes are unreachable or still starting, or "" if there are none.
+
+        The label warns that the data of those nodes is missing from the lists.
         """
         if self.view.connection is not Connection.LIVE:
             return ""

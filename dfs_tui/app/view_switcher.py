@@ -94,7 +94,7 @@ class ViewSwitcher(Controller):
 
     def do_freeze(self) -> None:
         if self.bridge.freeze():
-            self.show_message("Frozen: f resumes and shows what has happened since.")
+            self.show_message("The screen is frozen; press f to resume updates.")
         else:
             self.app.pump()
             self.show_message("Resumed.")

@@ -1,8 +1,13 @@
 """Create the source (the dashboard's connection to a cluster) for a location that the user gave.
 
-A location is the HOST:PORT of a node (reached with the operator certificate from `dfs-core join`), the data directory
-or control socket of a node on this machine, a recording, or `demo`. Sources are created lazily, when they are first
-watched, because the first frame must not wait for the client to be imported or for a disk that hangs.
+A location is one of:
+
+- the HOST:PORT of a node, reached with the operator certificate from `dfs-core join`;
+- the data directory or control socket of a node on this machine;
+- the path of a recording, or `demo`.
+
+A source is created only when the dashboard starts to watch it. This way, the first frame does not wait for the client
+to be imported or for a disk that hangs.
 """
 
 from __future__ import annotations
@@ -185,7 +190,7 @@ async def dial(location: str, operator_folder: str = "") -> Client:
             return await Client.connect_tls(directory, location, timeout_s=DIAL_S)
         path, is_dir, exists = await asyncio.to_thread(_inspect_path, location)
         if not exists:
-            raise SourceError(f"there is nothing at {path}")
+            raise SourceError(f"no such file or directory: {path}")
         if await asyncio.to_thread(is_recording, path):
             raise SourceError("it is a recording")
         socket = await asyncio.to_thread(find_control_socket, path) if is_dir else path
@@ -195,8 +200,8 @@ async def dial(location: str, operator_folder: str = "") -> Client:
     except NodeNotRunning as error:
         if not is_path(location):
             raise SourceError(str(error)) from error
-        what = f"no node runs with its data in {path}" if is_dir else f"no node listens at {path}"
-        raise SourceError(f"{what}; 'dfs-core node --data-dir D' starts one") from error
+        what = f"no running node uses the data directory {path}" if is_dir else f"no node listens at {path}"
+        raise SourceError(f"{what}; start one with 'dfs-core node --data-dir DIRECTORY'") from error
     except DfsError as error:
         raise SourceError(str(error)) from error
 

@@ -101,9 +101,9 @@ class Controller:
     ) -> None:
         """Open a dialog. `closed` is called with its result, or with None if it was cancelled.
 
-        A background task may call this long after the user started it, and keys typed for something else must not
-        answer the dialog. So if the user has typed in the meantime, the dialog is skipped and the warning `missed` is
-        shown instead.
+        A background task may call this long after the user started it. By then the user may be typing something else,
+        which could answer the dialog by accident. So if a key was pressed in the meantime, the dialog is not opened and
+        the warning `missed` is shown instead.
         """
         origin = TASK_ORIGIN.get()
         if origin is not None and origin.bridge is not self.bridge:
@@ -126,7 +126,9 @@ class Controller:
         self.show_message("Nothing was done, because the dashboard has switched to another cluster.", Level.WARNING)
 
     def is_typing(self, origin: TaskOrigin) -> bool:
-        """Return whether a key was pressed since the task started, or a dialog or another text field is taking
+        """Return whether the user may be typing, so that a background task must not open a dialog.
+
+        That is the case if a key was pressed since the task started (`origin`), or a dialog or text field is taking
         input.
         """
         focused = self.app.focused

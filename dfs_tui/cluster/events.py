@@ -1,8 +1,8 @@
 """All events that can change what the dashboard shows.
 
-The bridge applies each event to the state that it concerns: cluster, transfers, keys, activity or log. Recordings
-contain the names of these classes and their fields, so the names must not change. A `link` field holds the name of the
-dashboard's connection to a node.
+Most come from the *source*, the dashboard's connection to a cluster. `Bridge` applies each event to the state that it
+concerns: cluster, transfers, keys, activity or log. Recordings contain the names of these classes and their fields, so
+the names must not change. A `link` field holds the name of the dashboard's connection to one node.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from dfs_tui.cluster.types import Direction, DrainReport, Level, LocalNode, Tran
 
 
 class SourceOpened(msgspec.Struct, frozen=True):
-    """The source has identified its cluster and is starting to watch it."""
+    """The dashboard has identified the cluster to show and is starting to watch it."""
 
     label: str
     can_run_nodes: bool  # the dashboard can start, stop, kill and add nodes
@@ -23,7 +23,9 @@ class SourceOpened(msgspec.Struct, frozen=True):
 
 
 class SourceFailed(msgspec.Struct, frozen=True):
-    """The source has failed and cannot continue. `text` is the error message, with advice for the user."""
+    """The dashboard cannot watch the cluster and has given up. `text` is the error message, with advice for the
+    user.
+    """
 
     text: str
 
@@ -80,7 +82,10 @@ class DrainsReported(msgspec.Struct, frozen=True):
 
 
 class RepairLimitAsked(msgspec.Struct, frozen=True):
-    """The user requested a repair rate limit in bytes per second. -1 withdraws the request, as after a failure."""
+    """The user requested a repair rate limit in bytes per second.
+
+    A limit of -1 withdraws the request, for example because setting it failed.
+    """
 
     bytes_s: int
 
@@ -132,7 +137,9 @@ class TransferAdvanced(msgspec.Struct, frozen=True):
 
 
 class TransferEnded(msgspec.Struct, frozen=True):
-    """A transfer has ended. `text` is the error, if any, and `place` is the written path in its display form."""
+    """A transfer has ended. `text` is the error, if any. `place` is the path of a downloaded file, formatted for
+    display.
+    """
 
     id: str
     state: TransferState
@@ -221,8 +228,8 @@ class Noted(msgspec.Struct, frozen=True):
 class ActivityBegun(msgspec.Struct, frozen=True):
     """A user action has started. `line` is the equivalent command, which the Activity view shows.
 
-    `again` is the dashboard command (starting with a colon) that repeats the action, or a text that explains what to do
-    instead.
+    `again` is the dashboard command (starting with a colon) that repeats the action. If there is no such command, it
+    tells the user how to repeat the action by hand.
     """
 
     id: str

@@ -1,9 +1,11 @@
-"""The source for a running cluster, with a connection (`NodeLink`) to each node that the dashboard watches.
+"""The dashboard's access to a running cluster, with a connection (`NodeLink`) to each node that it watches.
 
 For the local cluster, the dashboard can start and stop processes and connects to every running node. For any other
-cluster, it connects to a single node. Keys are listed through any connection, because all nodes have the same catalog,
-and are listed again after events were missed. Nodes count the copies of keys only on request, so the source requests
-counts after changes, and in small clusters also periodically.
+cluster, it connects to a single node.
+
+Any connection can list the keys, because all nodes have the same catalog. If events were missed, the keys are listed
+again. Nodes count the copies of keys only on request, so the dashboard requests the counts after changes, and in small
+clusters also periodically.
 """
 
 from __future__ import annotations
@@ -107,7 +109,7 @@ ATTACHED = "node"  # name of the only connection to a cluster whose nodes this d
 
 
 class LiveSource(Source):
-    """The source for a running cluster. The functions in `connect` create it."""
+    """The dashboard's access to a running cluster. The functions in the `connect` module create it."""
 
     def __init__(
         self,
@@ -120,7 +122,10 @@ class LiveSource(Source):
         dial: Callable[[], Awaitable[Client]] | None = None,
         start: bool = True,
     ) -> None:
-        """Watch either the local `cluster` (see `connect.local`) or the cluster of the node that `dial` connects to."""
+        """Prepare to watch either the local `cluster` or the cluster that `dial` connects to.
+
+        See `connect.local` for `nodes`, `base_port` and `start`.
+        """
         self._clock = clock
         self._label = label
         self._nodes_wanted = nodes
@@ -195,9 +200,10 @@ class LiveSource(Source):
                 continue
 
     def _is_quiet(self, nodes: Sequence[LocalNode]) -> bool:
-        """Return whether the connections will report the next process change, so that polling can slow down.
+        """Return whether all local nodes are running and at least one is connected, so that polling can slow down.
 
-        A connection notices when its node exits, and peers notice when a node starts.
+        The connections then report process changes anyway: a connection notices when its node exits, and peers notice
+        when a node starts.
         """
         return bool(self._clients()) and all(node.state is ProcessState.RUNNING for node in nodes)
 
@@ -282,8 +288,10 @@ class LiveSource(Source):
             raise PeerUnreachable(THE_NODE, str(error)) from error
 
     async def _keep_listing(self) -> None:
-        """List all keys whenever a connection opens or closes, unless an open one has reported every change since the
-        last listing.
+        """Keep the list of keys complete, by listing all keys again when changes may have been missed.
+
+        This is checked whenever a connection opens or closes. No listing is needed while the connection that delivered
+        the last one stays open, because it reports every change.
         """
         while True:
             await self._list_keys.wait()

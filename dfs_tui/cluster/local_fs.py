@@ -30,7 +30,8 @@ async def with_deadline(timeout_s: float, work: Callable[[], R]) -> R:
     """Run the blocking function `work` in a new thread and return its result.
 
     A thread that hangs in the kernel cannot be stopped, so it is a daemon thread and does not keep the process alive.
-    Each character typed into a path on a dead disk starts another thread, so their number is limited.
+    The number of threads is limited. Otherwise, typing a path on a dead disk would leave one hanging thread per
+    character.
 
     Raises SourceError if `work` times out or too many threads already hang.
     """
@@ -111,11 +112,10 @@ async def prepare_target(typed: str, name: str, if_exists: IfExists, *, folder: 
 
 
 def local_names(directory: str, base: str, leaf: str) -> tuple[str, str]:
-    """Return the local directory and file name for a download, with the parts that come from a key mapped to file
-    names.
+    """Return the local directory and file name for a download.
 
-    `leaf` and the part of `directory` after `base` come from the key. The rest of `directory` was typed by the user and
-    stays unchanged.
+    `leaf` and the part of `directory` after `base` come from a key, so they are converted to local file names. The rest
+    of `directory` was typed by the user and stays unchanged.
     """
     typed, below = (base, directory[len(base) :]) if base and directory.startswith(base) else (directory, "")
     return typed + "/".join(file_name(part) for part in below.split("/")), file_name(leaf)
@@ -148,7 +148,9 @@ def _target_for(typed: str, name: str, if_exists: IfExists, *, folder: bool) -> 
                 path.mkdir()
         elif path.exists() and not (path.is_dir() if folder else path.is_file()):
             what = "a directory" if path.is_dir() else "a file" if path.is_file() else "a special file"
-            raise SourceError(f"{path}: {what} is in the way and is not replaced; choose another destination")
+            raise SourceError(
+                f"{path}: {what} already exists there and will not be replaced; choose another destination"
+            )
     except OSError as error:
         raise SourceError(f"{path}: {error.strerror or error}") from error
     return str(path)

@@ -166,7 +166,10 @@ class NodeLink:
         )
 
     async def _fetch_alerts(self, client: Client) -> None:
-        """Add the alerts that the node has already sent to the log. Vaults and older nodes cannot list them."""
+        """Fetch the alerts that the node has sent so far, and add them to the dashboard's log.
+
+        Does nothing for vaults and older nodes, which cannot list their alerts.
+        """
         with suppress(DfsError):
             async with asyncio.timeout(SILENCE_S):
                 for message in (await client.alerts()).sent:
@@ -223,9 +226,10 @@ NameResolver = Callable[[str], str]  # replaces the node ids in a text with name
 
 
 def with_names(status: NodeStatus, resolve_names: NameResolver) -> NodeStatus:
-    """Return `status` prepared for display: node names in its texts, no transfers, and the target number of copies.
+    """Return a copy of `status` for display, with node names instead of ids and without the transfers.
 
-    Older nodes report neither names nor that number, so short ids and `status.copies` are used instead.
+    Its `copies` field is set to the target number of copies. Older nodes report neither names nor that target, so short
+    ids and the original `copies` are used for them.
     """
     peers = [
         replace(peer, name=peer.name or short_id(peer.node), error=resolve_names(peer.error)) for peer in status.peers

@@ -1,7 +1,7 @@
 """Start and stop the nodes of the local cluster, and track which of them this dashboard started.
 
-This wraps `dfs_core.local` and adds state that only the caller has: that a node is being started or stopped, its
-current startup step, that it was killed on purpose, and why a new node could not be created.
+This wraps `dfs_core.local` and adds what only the dashboard knows about a node: whether it is being started or stopped,
+its current startup step, whether it was killed on purpose, and why it could not be created.
 """
 
 from __future__ import annotations
@@ -90,7 +90,7 @@ class Supervisor:
             if node.name in self._killed:
                 state = ProcessState.KILLED
             else:
-                _, error = self._failed.get(node.name, (None, "ended unexpectedly; see Logs (6) and its log"))
+                _, error = self._failed.get(node.name, (None, "exited unexpectedly; see Logs (6) and its log file"))
             if node.name in self._steps:
                 state, error = ProcessState.STARTING, self._steps[node.name]
         elif state is ProcessState.STOPPED and node.name in self._steps:
@@ -175,9 +175,7 @@ class Supervisor:
         await self._end(name, self._stopping, self._cluster.remove(name))
 
     async def _end(self, name: str, ending: set[str], action: Awaitable[object]) -> None:
-        """Await `action`, which stops the node `name` on purpose, and keep the name in the set `ending` until it is
-        done.
-        """
+        """Await `action`, which stops the node `name` on purpose. While it runs, `name` is kept in the set `ending`."""
         self._before_stop(name)
         ending.add(name)
         self._changed()

@@ -1,4 +1,4 @@
-"""The source for --read-only, which refuses every call that would change the cluster or a node process."""
+"""Implement --read-only by refusing every call that would change the cluster or a node process."""
 
 from __future__ import annotations
 

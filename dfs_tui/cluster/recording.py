@@ -106,7 +106,7 @@ def read(path: Path) -> Iterator[tuple[float, float, SourceEvent]]:
         with path.open(encoding="utf-8", newline="\n") as lines:
             first = next(lines, "")
             if not is_recording(path):
-                raise SourceError(f"{path} is not a recording of a dashboard; 'dfs-tui --record FILE' makes one")
+                raise SourceError(f"{path} is not a dashboard recording; make one with 'dfs-tui --record FILE'")
             old = first.startswith('{"dfs_recording": 1,')
             for number, line in enumerate(lines, 2):
                 if line.endswith("\n"):  # the last one may be incomplete
@@ -144,7 +144,10 @@ _TIMESTAMPS = frozenset(("since_s", "changed_s", "stored_s", "created_s"))  # no
 
 
 def _upgrade_field(field: str, value: Any) -> Any:
-    """Convert one field of a format 1 event to the current format. Values that format 1 lacks become 0 or empty."""
+    """Convert one field of an event from recording format 1 (dfs 0.3 and older) to the current format.
+
+    Values that format 1 lacks become 0 or empty.
+    """
     if isinstance(value, list):
         return [_upgrade_field(field, each) for each in value]
     if field not in _FIELDS or not isinstance(value, dict):

@@ -82,7 +82,10 @@ def lost(view: ClusterView, now: float) -> list[Cell]:
 
 
 def _key_hint(*words: str) -> Cell:
-    """Format alternating shortcuts and descriptions as a hint. Words that start with a space or comma are dimmed."""
+    """Format alternating shortcuts and descriptions as a hint line.
+
+    An argument that starts with a space or comma is a description and is dimmed. The shortcuts are highlighted.
+    """
     return tuple((word, "dim" if word[0] in " ," else "accent") for word in words)
 
 

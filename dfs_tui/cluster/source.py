@@ -27,7 +27,7 @@ Emit = Callable[[SourceEvent], None]
 
 
 class SourceError(Exception):
-    """A call to a source failed. The message is meant for the user and explains why and what to do."""
+    """A request to the cluster or a local operation failed. The message tells the user why, and what to do."""
 
 
 class NoResponse(SourceError):
@@ -69,9 +69,9 @@ class Source:
         raise SourceError(self.refusal)
 
     def refresh(self, *, dial: bool = True) -> None:
-        """Reload all data and reconnect to lost nodes immediately.
+        """Reload all data, and reconnect immediately to the nodes whose connection was lost.
 
-        If `dial` is false, only stop reconnecting until the next refresh.
+        If `dial` is false, do neither, and stop the automatic reconnection attempts until the next refresh.
         """
 
     async def call(self, use: Callable[[Client], Awaitable[R]], link: str = "", *, wait_s: float | None = CALL_S) -> R:

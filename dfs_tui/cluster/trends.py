@@ -23,7 +23,7 @@ def copy_counts(view: ClusterView) -> dict[CounterId, int]:
 
 
 def key_counts(by_copies: Mapping[int, int]) -> dict[CounterId, int]:
-    """Return the count of keys for each number of copies, from 0 to the highest, in the form that `observe` takes."""
+    """Return how many keys have each number of copies, from 0 to the highest, as input for `CounterTrends.observe`."""
     return {("keys", number): by_copies.get(number, 0) for number in range(max(by_copies, default=-1) + 1)}
 
 
@@ -38,7 +38,10 @@ class CounterTrends:
         self._last_change: dict[CounterId, tuple[int, float]] = {}
 
     def observe(self, counts: Mapping[CounterId, int], now: float, *, quiet: bool = False) -> None:
-        """Record the current values. If `quiet` is true, they are still loading, and differences are not changes."""
+        """Record the current values of the counters.
+
+        If `quiet` is true, the data is still loading, so a different value does not count as a change.
+        """
         for name, count in counts.items():
             before = self._last.get(name, count)
             self._last[name] = count

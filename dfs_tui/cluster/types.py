@@ -140,9 +140,9 @@ class DrainReport(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Sheet:
-    """The recovery sheet, which is secret.
+    """The recovery sheet: the cluster's secrets in printable form, for restoring a lost cluster.
 
-    `code` is its QR code as rows of modules (True is dark). It is empty if the text is too long for a QR code.
+    `code` is its QR code as rows of squares (True is dark). It is empty if the text is too long for a QR code.
     """
 
     text: str = field(repr=False)

@@ -101,8 +101,8 @@ class KeyActions(Controller):
     def ask_remove(self, keys: Sequence[str], folders: Sequence[str] = (), again: Step | None = None) -> None:
         """Ask the user to confirm the deletion of `keys`, then delete them.
 
-        The dialog lists each of `folders` as one line instead of naming its keys. If `again` is given, confirming
-        redoes that undone step instead of starting a new deletion.
+        The dialog lists each of `folders` as one line instead of naming its keys. `again` is an undone step that the
+        user wants to redo. If it is given, confirming redoes that step instead of starting a new deletion.
         """
         named = [*folders, *(key for key in keys if not key.startswith(tuple(folders)))]
         entries = [self.bridge.keys.entries[key] for key in keys if key in self.bridge.keys.entries]
@@ -129,7 +129,7 @@ class KeyActions(Controller):
     # -- the key under the cursor
 
     def inspect_soon(self) -> None:
-        """Schedule an inspection of the key under the cursor for when the cursor has stopped moving."""
+        """Schedule fetching the details of the key under the cursor. They are fetched once the cursor stops moving."""
         if self._debounce_timer is not None:
             self._debounce_timer.stop()
         self._debounce_timer = self.app.set_timer(DEBOUNCE_S, self._cursor_stopped)
@@ -187,7 +187,10 @@ class KeyActions(Controller):
             self.run(self._load_preview(found.entry), "look", "look", exclusive=True)
 
     async def _load_preview(self, entry: KeyEntry) -> None:
-        """Load the file's preview for the detail box. This is a separate task because it may outlast an inspection."""
+        """Load the file's preview for the detail box.
+
+        This runs as a separate task, because it may take longer than fetching the key's details.
+        """
         bridge, (width, height) = self.bridge, self._detail_size
         preview = await bridge.files.preview(entry, width, height // 2, DETAIL_TEXT_BYTES, DETAIL_BYTES_MAX)
         if bridge is self.bridge and entry.key == self._inspected_key:
@@ -366,7 +369,7 @@ class KeyActions(Controller):
         if self.bridge.past is not None:
             self.show_message("Past and deleted keys are read-only: esc shows the current keys.", Level.WARNING)
         elif row in ("", PARENT):
-            self.show_message("There is no folder or file here.", Level.WARNING)
+            self.show_message("No folder or file is selected.", Level.WARNING)
         else:
             self.app.commands.begin(f"copies {shell_word(row)} ")
 
@@ -388,9 +391,7 @@ class KeyActions(Controller):
     # -- restoring
 
     def do_restore(self) -> None:
-        """Restore the files and folders that are selected in the list of deleted keys or of an earlier point in
-        time.
-        """
+        """Restore the selected files and folders while the Keys view lists deleted keys or an earlier point in time."""
         past, keys = self.bridge.past, self.selected()
         if past is None or not keys:
             self.show_message("There is no file to restore.", Level.WARNING)

@@ -46,9 +46,9 @@ class TargetCopies(msgspec.Struct, frozen=True):
         return sorted(found)
 
     def parts(self, entries: KeyTable, keys: range, borders: list[int]) -> Iterator[tuple[range, int]]:
-        """Split the positions `keys` into runs with the same target number of copies, and yield each run and number.
+        """Split the range of positions `keys` into runs whose keys have the same target number of copies.
 
-        `borders` is the result of the `borders` method for the same `entries`.
+        Yields each run with its target. `borders` is the result of the `borders` method for the same `entries`.
         """
         inside = borders[bisect_right(borders, keys.start) : bisect_left(borders, keys.stop)]
         for start, end in pairwise((keys.start, *inside, keys.stop)):

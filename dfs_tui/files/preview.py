@@ -125,8 +125,9 @@ class PartialFile(io.RawIOBase):
 class FilePreview(msgspec.Struct, frozen=True):
     """The rendered preview of a file.
 
-    `what` is a short description, such as "12 lines". `more` is true if the file has more content than `lines` shows,
-    `cut` if its other end can be shown instead, and `is_image` if `lines` form an image.
+    `what` is a short description, such as "12 lines". `more` is true if the file has more content than `lines` shows.
+    `cut` is true if only the start or the end of a text is shown, and the user can switch between them. `is_image` is
+    true if `lines` form an image.
     """
 
     what: str

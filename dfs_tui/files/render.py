@@ -157,7 +157,7 @@ def _history(history: Sequence[KeyEntry], view_model: ViewModel) -> list[Cell]:
     return lines
 
 
-_COMPARISONS = "Comparisons are written size>1g, copies<3, age<1d or node:n3."
+_COMPARISONS = "Filter conditions look like size>1g, copies<3, age<1d or node:n3."
 
 
 def keys_empty(view_model: ViewModel) -> list[Cell]:

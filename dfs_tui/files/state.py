@@ -39,9 +39,9 @@ class Order(Ordering, frozen=True):
 
     @property
     def shown(self) -> Ordering:
-        """The order as the column header shows it: whether the displayed values rise or fall from top to bottom.
+        """The sort order as the column header indicates it: whether the displayed values rise or fall down the list.
 
-        Age counts as rising when the newest key is first.
+        For example, the age rises if the newest key comes first.
         """
         return Ordering(self.column, self.reverse != (self.column in ("size", "keys")))
 
@@ -95,8 +95,9 @@ class KeyLocations:
     def split_by_location(
         self, names: Sequence[str], entries: Mapping[str, KeyEntry], wanted: Sequence[str]
     ) -> tuple[list[str], list[str]]:
-        """Return two lists of keys from `names`: those held by every node in `wanted`, and those of unknown
-        location.
+        """Find out which of the keys `names` have a copy on every node in `wanted`.
+
+        Returns two lists: the keys that do, and the keys whose location is not known.
         """
         held: list[str] = []
         unknown: list[str] = []
@@ -282,7 +283,7 @@ class KeyIndex:
 
 
 class PastListing(msgspec.Struct, frozen=True):
-    """A listing of the keys as they were at the Unix time `at_s` or, if `deleted` is set, of the deleted keys.
+    """A listing of past keys: those that existed at the Unix time `at_s`, or the deleted keys if `deleted` is set.
 
     `return_folder` is the folder to reopen when the view returns to the current keys.
     """

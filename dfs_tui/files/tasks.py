@@ -41,7 +41,8 @@ HISTORY_DEPTH = 8  # versions to fetch before a tombstone; the first is enough u
 async def _read_piece(client: Client, entry: KeyEntry, piece: PieceMissing) -> bytes:
     """Download one piece of a file for a preview.
 
-    No single request covers the whole file, because older nodes would report that as a transfer.
+    Even a small file is fetched with at least two requests. Older nodes would list a request for the whole file as a
+    transfer.
     """
     most = min(PART_BYTES, max(entry.size - 1, 1))
     starts = range(piece.start, piece.end, most)
@@ -198,7 +199,7 @@ class FileOperations:
     async def remove(
         self, keys: Sequence[str], folders: Sequence[str] = (), seen: Mapping[str, int] | None = None
     ) -> None:
-        """Delete `keys` as one undoable step. For each of `folders`, also delete the entries of its folder metadata.
+        """Delete `keys` as one undoable step, together with the keys that record the metadata of `folders`.
 
         `seen` maps keys to the current versions that the caller already knows; the others are looked up. Undo restores
         these versions.
@@ -309,7 +310,7 @@ class FileOperations:
     async def restore(self, key: str, version: int) -> bool:
         """Make an older version of `key` current again, or undelete it if `version` is 0. Return True on success."""
         line = f"dfs-core restore {shell_word(key)}" + (f" --version {version}" if version else "")
-        again = "z undoes and Z redoes; h on a key in Keys (4) restores any version."
+        again = "Press z to undo or Z to redo. For any version, press h on a key in Keys (4)."
         with (
             self.bridge.steps.record_changes(f"restore of {key}") as changes,
             self.bridge.track_action(line, f"{key} was not restored", again) as action,
@@ -318,7 +319,7 @@ class FileOperations:
             try:
                 stored = await self.bridge.source.call(lambda client: client.restore(key, version))
             except NoResponse:
-                action.error_prefix = f"It is not known whether {key} was restored; z does not undo that"
+                action.error_prefix = f"It is not known whether {key} was restored; if it was, z cannot undo it"
                 raise
             changes.append({key: made(stored.version, replaced)})
             action.outcome = f"version #{stored.version}"
@@ -328,12 +329,12 @@ class FileOperations:
     async def restore_from(self, keys: Sequence[str], folders: Sequence[str], past: PastListing) -> None:
         """Restore `keys` to their versions in the listing `past`, as one undoable step.
 
-        For each of `folders`, also restore the entries of its folder metadata.
+        The keys that record the metadata of `folders` are restored too.
         """
         names = fmt.names_or_count(keys)
         wanted = {key: past.keys.entries[key].version for key in keys}  # version 0 means undelete
         line = f"dfs-core restore {_quoted(keys)}"
-        again = "z undoes and Z redoes; in Keys (4), press a for past keys or d for deleted ones."
+        again = "Press z to undo or Z to redo. In Keys (4), a lists past keys and d deleted ones."
         with (
             self.bridge.steps.record_changes(f"restore of {names}") as changes,
             self.bridge.track_action(line, f"Not all of {names} was restored", again) as action,

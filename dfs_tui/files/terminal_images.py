@@ -182,9 +182,10 @@ class Graphics:
 
     @staticmethod
     def _merge_rows(parts: list[_ImagePart]) -> dict[int, _ImagePart]:
-        """Merge vertically adjacent one-row parts into rectangles, and return them by the `id()` of their last row.
+        """Merge vertically adjacent one-row parts of images into rectangles.
 
-        A rectangle is drawn with its last row, because the blanks for all its rows have been written by then.
+        The result maps the `id()` of each rectangle's last row to the rectangle. A rectangle is drawn together with its
+        last row, because blanks written for any later row would erase part of it.
         """
         joined: dict[int, _ImagePart] = {}
         above: dict[

@@ -65,12 +65,14 @@ class Step(NamedTuple):
 
     @property
     def only_made(self) -> bool:
-        """Whether reverting this step would delete a file: it created a new key, and not by moving another key."""
+        """Whether reverting this step would delete a file, because the step created a new key other than by a move."""
         return any(all(change.now and not change.over for change in group.values()) for group in self.changes)
 
 
 class Reversal:
-    """Reverts the changes of one `Step`, and collects in `changes` the step that would apply them again."""
+    """Reverts the changes of one `Step`. It records its own changes in `changes`, so that they can be reverted in
+    turn.
+    """
 
     def __init__(self) -> None:
         self.changes: list[Group] = []
@@ -78,11 +80,10 @@ class Reversal:
         self.copied: dict[tuple[str, int], int] = {}  # (key, version) -> the new version that restored its content
 
     async def revert(self, client: Client, group: Group) -> None:
-        """Restore the keys of `group` to their state before the step.
+        """Restore the keys of `group` to their state before the step that is being reverted.
 
-        Keys are removed from `group` as they are finished, so it ends up holding only those that need a retry. If any
-        key has changed since the step, the whole group is skipped. Raises NotFound if a version that must be restored
-        is no longer kept.
+        Each finished key is removed from `group`, so only those that need a retry remain. If any key has changed since
+        the step, the whole group is skipped. Raises NotFound if a version that must be restored is no longer kept.
         """
         try:
             plan = await self._plan(client, group)
@@ -139,7 +140,10 @@ class Reversal:
         return plan
 
     def renumber(self, steps: Sequence[Step]) -> None:
-        """Update the earlier `steps` to expect the new version numbers under which this reversal restored content."""
+        """Update the version numbers that the earlier `steps` expect, so that they can still be undone.
+
+        This is needed because a reversal restores old content under a new version number.
+        """
         for step in steps:
             for group in step.changes:
                 for key, change in group.items():
@@ -147,9 +151,9 @@ class Reversal:
 
 
 async def _history(client: Client, key: str, down_to: int) -> list[KeyEntry]:
-    """Return the versions of `key`, newest first, at least as far back as the first one older than `down_to`.
+    """Return the versions of `key`, newest first, going back until one is older than the version `down_to`.
 
-    Raises NotFound if the key has no history.
+    The result may include still older versions. Raises NotFound if the key has no history.
     """
     page = await client.page_history(key)
     entries = [*page.entries]
@@ -167,7 +171,7 @@ def _before(key: str, entries: Sequence[KeyEntry], change: Change) -> KeyEntry |
     if change.now:
         found = next((entry for entry in entries if entry.version < change.by), None)
         if change.over and (found is None or found.version < change.over):
-            raise NotFound(f"the version of {key} that was replaced is no longer kept")
+            raise NotFound(f"the replaced version of {key} is no longer kept")
         return None if found is None or found.removed else found
     # The step's tombstone is the first one after `change.by`. Other clients may have stored and removed the key again
     # since then.
@@ -306,7 +310,8 @@ class UndoStack:
     async def _revert(self, steps: list[Step], others: list[Step], line: str, message: str, hint: str) -> None:
         """Pop the last step from the stack `steps`, revert it, and push the opposite step onto the stack `others`.
 
-        Only one reversal runs at a time, because the next one would expect versions that this one replaces.
+        Only one reversal runs at a time. Each creates new versions, so a concurrent one would expect outdated version
+        numbers.
         """
         if self.busy_message or not steps:  # the user pressed the shortcut again before the first task had started
             self.bridge.note(Level.WARNING, self.busy_message or "Nothing is left to undo or redo")
@@ -322,7 +327,7 @@ class UndoStack:
             except SourceError as error:
                 if isinstance(error, NoResponse):
                     action.error_prefix = (
-                        f"It is not known whether the {step.description} was {did}; press the key again to find out"
+                        f"It is not known whether the {step.description} was {did}; try again to find out"
                     )
                 if reversal.skipped:
                     self.bridge.note(Level.WARNING, _skipped_message(reversal.skipped))
@@ -382,6 +387,6 @@ async def run_for_each(
 def _skipped_message(keys: Sequence[str]) -> str:
     """Return the message that an undo or redo has skipped `keys` because they have changed since the step."""
     if len(keys) == 1:
-        return f"{keys[0]} has changed since then and was skipped"
+        return f"{keys[0]} has changed in the meantime and was skipped"
     more = [f"{len(keys) - SKIPPED_NAMED:,} more"] if len(keys) > SKIPPED_NAMED else []
-    return f"{fmt.join_names([*keys[:SKIPPED_NAMED], *more])} have changed since then and were skipped"
+    return f"{fmt.join_names([*keys[:SKIPPED_NAMED], *more])} have changed in the meantime and were skipped"

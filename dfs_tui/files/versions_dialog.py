@@ -84,7 +84,7 @@ class VersionsDialog(ListDialog[VersionRequest]):
         if what == "compare":
             marked = next(iter(self._marked), "") or next(iter(rows[rows.index(row) + 1 :]), "")
             if not marked or marked == row:
-                self._show_footer("There is no other version to compare it with; space marks one.")
+                self._show_footer("No version to compare with; press space on another one to mark it.")
                 return
             self.dismiss(VersionRequest(what, version, self._versions[marked]))
         elif version.removed:

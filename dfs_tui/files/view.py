@@ -132,7 +132,9 @@ class KeysPane(Pane):
         )
 
     def keys_of(self, rows: Sequence[str], index: KeyIndex) -> list[str]:
-        """Return the keys that `rows` stand for, without duplicates. A folder row stands for all keys below it."""
+        """Return the keys that the table `rows` represent, without duplicates. A folder row represents all keys below
+        it.
+        """
         found: list[str] = []
         for row in rows:
             found += index.below(row) if row.endswith("/") else [row] if row in index.entries else []

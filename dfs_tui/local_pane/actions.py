@@ -211,9 +211,10 @@ class LocalPaneActions(Controller):
             self._go(str(folder.parent), f"{key_part(folder.name)}/")
 
     def _follow_local(self, left: str) -> None:
-        """During a comparison, make the cluster pane follow the local pane, which has just left the directory `left`.
+        """During a comparison, keep the cluster pane in step with the local pane, which has just changed directory.
 
-        The cluster pane follows only if it showed the counterpart of `left` and the new folder exists in the cluster.
+        `left` is the previous local directory. The cluster pane follows only if it showed the counterpart of `left` and
+        the new folder exists in the cluster.
         """
         found, folders = self.comparison, self.bridge.folders
         if found is not None and found.key_for(left) == folders.path:
@@ -247,7 +248,10 @@ class LocalPaneActions(Controller):
         return [self.folder.path_of(each) for each in marked or ([row] if row not in ("", PARENT) else [])]
 
     def why_no_folder(self) -> str:
-        """Return a message that explains why the cluster pane is not showing a current folder, or "" if it is."""
+        """Return why the cluster pane cannot be used for copying, comparing or syncing, or "" if it can.
+
+        The pane must show one folder of current keys, without a filter.
+        """
         if self.bridge.past is not None:
             return "The cluster pane shows past or deleted keys: press esc there first."
         if self.bridge.listed.filter:
@@ -277,7 +281,9 @@ class LocalPaneActions(Controller):
             if not on_both and self.bridge.keys.entries.below(own) and (self.app.list_name == MACHINE or row == own):
                 return tasks.FolderPair(path, own)
             if not row.endswith("/"):
-                self.show_message("Open a folder in the cluster, or select one that both sides have.", Level.WARNING)
+                self.show_message(
+                    "First open a folder in the cluster, or select one that is in both panes.", Level.WARNING
+                )
                 return None
             key, path = row, self.folder.path_of(row)
         return tasks.FolderPair(path, key)
@@ -348,7 +354,7 @@ class LocalPaneActions(Controller):
         if question is None:
             return
         text = [tasks.without_advice(str(question)), "", f"{question.wish[:1].upper()}{question.wish[1:]}?"]
-        text += ["", "To bring them back instead, press esc, then ctrl+s, and reverse the direction."]
+        text += ["", "To restore the files instead, press esc, then ctrl+s, and reverse the direction."]
         proceed = ("y", "Yes, continue", lambda: self._synchronise(pair, request, {}, question.count))
         missed = f"{pair.shown}: some changes need your confirmation; press ctrl+s to sync again."
         self.confirm("Continue the sync?", text, proceed, danger=True, missed=missed)

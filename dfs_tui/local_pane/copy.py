@@ -34,9 +34,7 @@ OVERWRITE_CHOICES = (("r", "replace", "Replace"), ("k", "keep", "Keep existing")
 
 
 class PaneCopy(Controller):
-    """The controller that copies the marked rows of the focused pane, or the row under its cursor, to the other
-    pane.
-    """
+    """The controller that copies the selected files from the focused pane to the other one (local or cluster)."""
 
     def do_store_these(self) -> None:
         if paths := self.app.local_pane.selected_paths():

@@ -45,7 +45,10 @@ class LocalListing:
 
 
 class CompareResult(Flag):
-    """The result of comparing a local file with the cluster's version. A folder has the union of its files' flags."""
+    """Flags for the result of comparing a local file with the cluster's version.
+
+    The result for a folder combines the flags of all its files.
+    """
 
     SAME = auto()
     NEWER = auto()  # the local file has the later mtime

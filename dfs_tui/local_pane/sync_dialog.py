@@ -109,7 +109,7 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
             nothing = cell(found, "bad")
         elif found.kept:
             side = "here" if self._request.direction == "down" else "in the cluster"
-            nothing = cell(f"Nothing to do; only {side}: {fmt.plural(found.kept, 'file')}.")
+            nothing = cell(f"Nothing to do. {fmt.plural(found.kept, 'file exists', 'files exist')} only {side}.")
         else:
             nothing = cell("Nothing to do." if found.notes else "Both sides are in sync.", "good")
         self.table.set_rows(list(self._steps), self._cells, empty=[nothing])

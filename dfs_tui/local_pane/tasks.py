@@ -150,7 +150,10 @@ async def compare(bridge: Bridge, found: Comparison, summarise: Callable[[Compar
     log.
     """
     shown = fmt.tilde(found.path)
-    line, again = f"dfs-core check {fmt.quote_path(shown)} {shell_word(found.key)}", "In Keys (4), = compares again."
+    line, again = (
+        f"dfs-core check {fmt.quote_path(shown)} {shell_word(found.key)}",
+        "To compare again, press = in Keys (4).",
+    )
     with bridge.track_action(line, f"{shown} was not compared", again) as action:
         await nearest_directory(found.path)  # fails quickly if the disk does not respond
         await bridge.source.call(lambda client: _compare(client, bridge, found), wait_s=SYNC_TIMEOUT_S)
@@ -314,7 +317,7 @@ async def synchronise(
             questions.append(question)
 
     with bridge.track_action(
-        request.line(pair), f"{pair.shown} are not in sync yet", "ctrl+s in Keys (4) resumes the sync."
+        request.line(pair), f"{pair.shown} are not in sync yet", "To resume the sync, press ctrl+s in Keys (4)."
     ) as action:
         try:
             with bridge.own_transfers.track_running(name) as gate:
@@ -343,7 +346,7 @@ async def synchronise(
 
 
 def without_advice(warning: str) -> str:
-    """Return a warning of the sync's delete guard without its closing advice about command-line options."""
+    """Return the sync's warning about a mass deletion, without its closing advice about command-line options."""
     return warning.partition(". With --")[0]
 
 

@@ -28,7 +28,8 @@ SETTLED_S = 3.0  # a count is reported once it has been stable for this long
 
 @dataclass(slots=True)
 class _CountsWhileOffline:
-    """The last counts taken while a node was unreachable, as a baseline for what its return brings back.
+    """The last chunk counts taken while a node was unreachable. They are used to estimate how many copies return with
+    it.
 
     `under` is the number of under-replicated chunks, `chunks` the total, and `held` the number on each other node.
     """
@@ -46,12 +47,11 @@ class _CountsWhileOffline:
 
 @dataclass(slots=True)
 class IncidentTotals:
-    """The statistics of one incident, for its summary.
+    """The statistics of one incident (an outage and its repair), for its summary.
 
-    `recovered` counts the chunks that needed no repair because a returning node still had its copy, summed over all
-    nodes that came back. It is estimated from reports: the drop in under-replicated chunks since the node returned,
-    minus the copies that other nodes received and the chunks that were deleted. Copies of newly uploaded files are
-    subtracted too, so the estimate may be too low.
+    `recovered` counts the chunks that needed no repair because a node came back with its copy. It is an estimate: the
+    drop in under-replicated chunks since a node returned, minus the copies that other nodes received and the chunks
+    that were deleted. Copies of newly uploaded files are subtracted too, so the estimate may be too low.
     """
 
     worst_under: int = 0
@@ -108,10 +108,9 @@ class IncidentTotals:
             self.slowest = longest[1]
 
     def take_recovered_message(self, now: float, *, over: bool = False) -> str:
-        """Return a message about the chunks that needed no repair because a node came back.
+        """Return a message about the chunks that needed no repair because a node came back, or "" if none is due.
 
-        Each count is reported once, when it has been stable for `SETTLED_S` or the incident is `over`. At other times,
-        the result is an empty string.
+        Each count is reported only once: when it has not changed for `SETTLED_S`, or when the incident is `over`.
         """
         if (
             self._recovered_reported
@@ -202,8 +201,9 @@ class Timeline:
         self._now = self._wall_s = 0.0  # the time of the view being processed
 
     def load_history(self, notes: Iterable[Noted], opened_s: float) -> None:
-        """Reconstruct past incidents from events that a node recorded before `opened_s`, when the dashboard was
-        opened.
+        """Reconstruct the incidents from before the dashboard was opened, using the events that a node has recorded.
+
+        `opened_s` is the time at which the dashboard was opened.
         """
         for note in notes:
             matched = _RECORDED_EVENT.match(note.text) if 0 < note.wall_s < opened_s and note.node else None
@@ -272,7 +272,11 @@ class Timeline:
                 self._watch_peer_reports(view, rows, row)
 
     def _watch_peer_reports(self, view: ClusterView, rows: Sequence[NodeRow], row: NodeRow) -> None:
-        """Add steps for what the other nodes report about the node `row`: that it is suspected, down or marked out."""
+        """Add timeline steps for what other nodes report about the node `row`.
+
+        They may suspect that it has failed, see it as down, or have marked it out so that its copies are rebuilt
+        elsewhere.
+        """
         names, others = node_names(view), [live.report for live in view.live if live.report.node != row.node]
         seen = [(each.node, p.liveness, p.member_state) for each in others for p in each.peers if p.node == row.node]
         suspecting = sorted(names.get(node, fmt.short_id(node)) for node, liveness, _ in seen if liveness == "suspect")
@@ -286,7 +290,9 @@ class Timeline:
         if any(state == "out" for _, _, state in seen):
             newest = view.freshest
             free = newest is None or count_writable(rows) >= newest.report.copies
-            goes_on = "its copies are rebuilt elsewhere" if free else "no node can take its copies; start it or add one"
+            goes_on = (
+                "its copies are rebuilt elsewhere" if free else "no node can take its copies; start it or add a node"
+            )
             self._add_step("attention", "warn", f"{row.name} is out: {goes_on}", once=f"out {row.node}")
 
     def _reset_node(self, node: str) -> None:

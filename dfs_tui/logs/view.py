@@ -46,10 +46,10 @@ class LogsPane(Pane):
         self.node = ""  # the selected node, whose name is highlighted
 
     def nodes_of(self, row: str) -> Sequence[str]:
-        """Return the node that `row` is about, as a sequence of at most one node row id.
+        """Return the row id of the node that the log row `row` is about, in a tuple that is empty if there is none.
 
-        This is the node that the log is filtered by, or else the line's node. A cursor that is only following the end
-        of the log selects no node.
+        If the log is filtered by node, this is that node. Otherwise it is the node that reported the line, unless the
+        cursor is only following the end of the log.
         """
         line = self._log.lines.get(line_of(row))
         name = self._log.node or (line.node if line is not None and not self.follows else "")

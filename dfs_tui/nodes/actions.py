@@ -70,10 +70,10 @@ class NodeActions(Controller):
     def _selected_local(
         self, verb: str, *, gone: bool | None = None, among: Sequence[NodeRow] | None = None
     ) -> list[NodeRow]:
-        """Return the selected nodes that run under this dashboard's control, or show a warning if there are none.
+        """Return the selected nodes whose processes this dashboard controls, or show a warning if there are none.
 
         `verb` names the action in the warning. `gone` restricts the result to stopped nodes (True) or running nodes
-        (False). `among` replaces the selection.
+        (False). If `among` is given, those nodes are used instead of the selection.
         """
         found = self.selected() if among is None else among
         local = [row for row in found if row.local and row.wish is None and self.bridge.view.can_run_nodes]
@@ -293,9 +293,10 @@ class NodeActions(Controller):
         return found
 
     def _preview(self, rows: Sequence[NodeRow], state: str, ask: Callable[[list[NodeRow], Text], None]) -> None:
-        """Preview changing `rows` to the member state `state`, then call `ask` with the result to get confirmation.
+        """Preview the effects of changing the nodes `rows` to the membership `state`, such as draining.
 
-        A new preview cancels one that is still running.
+        `ask` is then called with the preview, to get the user's confirmation. A new preview cancels one that is still
+        running.
         """
         self.run(self._fetch_previews(rows, state, ask), "preview", "preview", exclusive=True)
 
@@ -378,7 +379,7 @@ class NodeActions(Controller):
 
     def _ask_undrain(self, rows: list[NodeRow], preview: Text) -> None:
         names, one = _names(rows), len(rows) == 1
-        again = "gets chunks again and keeps those it" if one else "get chunks again and keep those they"
+        again = "accepts new chunks again and keeps those it" if one else "accept new chunks again and keep those they"
         text: Text = [f"{names} {again} still {'holds' if one else 'hold'}.", "", *preview]
         self.confirm(f"Stop draining {names}?", text, ("d", "Stop draining", partial(self._drain, rows, undo=True)))
 
@@ -411,7 +412,7 @@ class NodeActions(Controller):
             text.append(f"{', '.join(filter(None, (f'{row.name} is draining', row.note)))}: wait until it is empty.")
         else:
             text.append("It is safer to drain it first (D) and wait until it is empty.")
-        text.append("This cannot be undone. It is refused if a last copy would be lost.")
+        text.append("This cannot be undone. It is refused if any chunk would be lost.")
         if rest:
             text.append(f"Next, you will be asked about {_names(rest)}.")
         self.ask(ask_name(row.name, text, self.glyphs), lambda _: self._remove(row, rest))
@@ -438,8 +439,8 @@ def _it(rows: Sequence[NodeRow]) -> str:
 async def run_node(bridge: Bridge, what: str, name: str) -> None:
     """Apply the operation `what` to the local node `name`, and report the result.
 
-    `what` is "start", "stop", "restart", "kill", "remove", or "forget" to discard a node whose creation failed. A
-    remote node can only be removed; `name` is then its node id.
+    `what` is "start", "stop", "restart", "kill", "remove" or "forget". The last one discards a node whose creation
+    failed. A remote node can only be removed; `name` is then its node id.
     """
     operations: dict[str, tuple[Callable[[Supervisor], Awaitable[None]], str, str]] = {
         "start": (lambda nodes: nodes.start(name), f"Started {name}", f"{name} did not start"),
@@ -507,7 +508,7 @@ async def bring_up(bridge: Bridge, stopped: Sequence[str], new: int) -> None:
         try:
             await bridge.source.manage(start)
         except SourceError as error:
-            raise SourceError(f"{', '.join(done)} up, then: {error}" if done else str(error)) from error
+            raise SourceError(f"started {', '.join(done)}, then failed: {error}" if done else str(error)) from error
         action.message = f"{', '.join(done)} {'is' if len(done) == 1 else 'are'} now running"
 
 

@@ -69,8 +69,9 @@ class AddNodeDialog(Dialog[AddRequested]):
     def __init__(
         self, new: NewNode, *, propose: Propose, list_directory: ListDirectory, glyphs: Glyphs, error: str = ""
     ) -> None:
-        """`new` holds the initial values of the fields. `error` is the reason why an earlier attempt with them
-        failed.
+        """Create the dialog with the values of `new` in its fields.
+
+        `error` is the reason why an earlier attempt with these values failed.
         """
         super().__init__(glyphs)
         self._replaces = new.replaces
@@ -144,9 +145,9 @@ class AddNodeDialog(Dialog[AddRequested]):
         self.run_worker(self._validate, group="check", exclusive=True, exit_on_error=False)  # type: ignore[arg-type]
 
     async def _validate(self) -> None:
-        """Validate the form by requesting a proposal, and close the dialog if it was submitted and has no errors.
+        """Validate the form with a dry run of adding the node. Close the dialog if it was submitted and has no errors.
 
-        Fields that cannot be parsed are sent as empty, and reported as errors.
+        Fields that cannot be parsed are left empty in the dry run, and reported as errors.
         """
         new, parse_errors = self._read()
         found = await self._propose(new)
@@ -191,8 +192,8 @@ class AddNodeDialog(Dialog[AddRequested]):
     def _help_lines(self, errors: dict[str, str]) -> list[Cell]:
         """Return the lines below the form.
 
-        These are the first that apply of: path completions, the focused field's error, another field's error, and help
-        for the focused field.
+        They show the first of these that exists: path completions, the focused field's error, another field's error, or
+        help for the focused field.
         """
         if self._choices:
             return choice_lines(self._choices, self.size.width - MARGIN, self.glyphs)

@@ -167,9 +167,10 @@ def overload_summary(rows: Sequence[NodeRow]) -> str:
 
 
 def _at_limit(measure: _Measure, machine: Machine) -> list[tuple[str, Load]]:
-    """Return the (name, load) pairs to report as overloaded on `measure`.
+    """Return what is overloaded on `measure` (such as CPU or disk), as (name, load) pairs.
 
-    This is the machine as a whole, or individual nodes if only some of its nodes use the overloaded disk.
+    Normally this is the whole machine. If only some of its nodes use an overloaded disk, those nodes are listed
+    instead.
     """
     if not _is_full(measure, machine.load):
         return []
@@ -187,7 +188,7 @@ def _by_load(found: Iterable[Machine]) -> list[Machine]:
 
 
 def _lines_each(shown: Sequence[Machine], height: int) -> tuple[int, bool]:
-    """Return how many lines each machine gets within `height`, and whether the last of them is a blank separator."""
+    """Return how many of the `height` lines each machine gets, and whether a machine's last line is left blank."""
     count = max(len(shown), 1)
     max_lines = _LINES_MAX if count > 1 else _LINES_MAX_ALONE
     max_lines = max(max_lines, *(len(machine.nodes) + 1 + (count > 1) for machine in shown), 0)

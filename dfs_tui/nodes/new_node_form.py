@@ -55,8 +55,9 @@ def exact_size(size_bytes: int) -> str:
 
 
 def command_line(new: NewNode, root: str = "") -> str:
-    """Return the shell command that creates `new` in the local cluster at `root`, or the user's default one if
-    empty.
+    """Return the shell command that creates the node `new` in the local cluster whose directory is `root`.
+
+    If `root` is empty, the command applies to the user's default local cluster.
     """
     words = ["dfs-core", "local", "add"]
     options = (
@@ -93,7 +94,7 @@ def parse_add_arguments(words: Sequence[str]) -> NewNode | str:
         word = left.pop(0)
         name = word.removeprefix("--") if word.startswith("--") else "name"
         if name in ("join", "invitation"):
-            return "An invitation is secret and would stay in the history: enter it in the 'node add' dialog."
+            return "Enter the invitation in the 'node add' dialog: it is secret, and commands are saved."
         if name not in FIELDS or name in typed:
             return f"Unexpected '{word}': {USAGE}"
         if word.startswith("--") and not left:

@@ -123,10 +123,10 @@ def _rate(per_s: float) -> Cell:
 
 
 def _address(row: NodeRow, row_tone: Tone, *, changeable: bool) -> Row:
-    """Return the address cell, followed by the node's note if it has one, which then covers the rest of the row.
+    """Return the address cell of a node's row. If the node has a note, it follows the address and hides the numbers.
 
-    If the whole cluster is unreachable, the row keeps its last numbers instead, because the reason is shown above the
-    table.
+    While the whole cluster is unreachable, the note is left out and the last known numbers stay visible. The reason is
+    then shown above the table.
     """
     address = fmt.printable(row.address)
     if not row.note or (row.stale and row.chunks >= 0):
@@ -279,7 +279,7 @@ def log_line(text: str) -> Cell:
 class Consequences(msgspec.Struct, frozen=True):
     """The effects of stopping some nodes, described in `lines` for the confirmation dialog.
 
-    `grave` is true if data could be unreadable, or uploads impossible, until the nodes are back.
+    `grave` is true if some data could be unreadable, or uploads could fail, while those nodes are stopped.
     """
 
     lines: tuple[str, ...]

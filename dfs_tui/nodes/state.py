@@ -128,9 +128,9 @@ def row_id(view: ClusterView, node: str) -> str:
 def _is_being_created(view: ClusterView, report: PeerStatus) -> bool:
     """Return whether the member in `report` appears to be a local node that is still being created.
 
-    Such a node already has a row under its name, and must not get a second one. It is recognised by a loopback address
-    that no node has reached yet, or by its listen address: on a busy machine, other nodes may mark it down before it
-    has started.
+    Such a node already has a row under its name, and must not get a second one. It is recognised by having a loopback
+    address that no node has reached yet. That test fails on a busy machine, where other nodes may mark it down before
+    it has started. So a member also matches if it has the listen address of a local node without an id.
     """
     if not is_creating_nodes(view):
         return False
@@ -233,10 +233,10 @@ def _with_numbers(
     received: ReceivedReport | None,
     peer: PeerStatus | None,
 ) -> NodeRow:
-    """Return `row` with its numbers filled in.
+    """Return the node's `row` with its statistics filled in.
 
-    They come from the node's current report (`live`) if there is one, or else from a peer's report about it, or else
-    from its own last report.
+    They come from the first of these that exists: the node's current report (`live`), a peer's report about the node,
+    or the node's last report.
     """
     drain = view.drains.get(row.node) if row.state is NodeState.DRAINING else None
     if drain is not None:
@@ -266,9 +266,10 @@ NAME_MAX = 20  # maximum width of a name in a table; longer names are clipped
 
 
 def node_counts(view: ClusterView) -> dict[CounterId, int]:
-    """Return the chunk count of each responding node, for the trend arrows.
+    """Return the chunk count of each responding node, for the arrows that show whether it rose or fell.
 
-    Other nodes are left out: their count comes from peers and may differ, which would look like a change.
+    Nodes that do not respond are left out. Their count comes from a peer and may differ from their own, which would
+    look like a change.
     """
     rows = node_rows(view)
     return {

@@ -56,7 +56,7 @@ class Traffic:
     """Tracks round-trip times, transfer rates and load across successive node reports.
 
     A report has only the latest round-trip times and the byte counters since the node started, so `observe` keeps their
-    history. A node that has not reported has no values, rather than zeros.
+    history. For a node that has not reported yet, the values are missing rather than zero.
     """
 
     def __init__(self) -> None:

@@ -26,7 +26,10 @@ class PeerActions(Controller):
     """The controller of the Peers view. An action applies to the marked connections, or to the one under the cursor."""
 
     def _links(self) -> list[PeerLink]:
-        """Return the selected connections whose reporting node is responding. Shows a warning if there are none."""
+        """Return the selected connections, leaving out those reported by a node that no longer responds.
+
+        Shows a warning if none remain.
+        """
         known = {link.id: link for link in peer_links(self.bridge.view)}
         found = [known[row] for row in self.app.lists.selected_rows() if row in known]
         live = [link for link in found if not link.stale]
@@ -92,25 +95,28 @@ class PeerActions(Controller):
 
 
 async def disconnect(bridge: Bridge, link: PeerLink) -> None:
-    """Make the reporting node drop its connection to the peer. Both nodes then reconnect."""
+    """Make the node `link.seen_by` drop its connection to the peer `link.name`. The two nodes then reconnect."""
     with _track_action(bridge, link, "disconnect") as action:
         await bridge.source.call(lambda client: client.disconnect_peer(link.nodes[1]), link.via)
         action.message = f"{link.seen_by} dropped its connection to {link.name}; they will reconnect"
 
 
 async def ban(bridge: Bridge, link: PeerLink, length: tuple[float, str]) -> None:
-    """Make the reporting node refuse connections from the peer for a while.
+    """Make the node `link.seen_by` refuse connections from the peer `link.name` for a while.
 
     `length` is the duration, both in seconds and in the syntax of the command line.
     """
     for_s, duration = length
     with _track_action(bridge, link, "ban", f" --for {duration}") as action:
         await bridge.source.call(lambda client: client.ban_peer(link.nodes[1], for_s), link.via)
-        action.message, action.level = f"{link.seen_by} refuses {link.name} for {duration}; B lifts it", Level.WARNING
+        action.message, action.level = (
+            f"{link.seen_by} has banned {link.name} for {duration}; B lifts the ban",
+            Level.WARNING,
+        )
 
 
 async def allow(bridge: Bridge, link: PeerLink) -> None:
-    """Lift the reporting node's ban on the peer."""
+    """Make the node `link.seen_by` lift its ban on the peer `link.name`."""
     with _track_action(bridge, link, "allow") as action:
         await bridge.source.call(lambda client: client.allow_peer(link.nodes[1]), link.via)
         action.message = f"{link.seen_by} accepts {link.name} again"

@@ -24,9 +24,7 @@ class PeerLink(msgspec.Struct, frozen=True):
 
 
 def peer_links(view: ClusterView) -> list[PeerLink]:
-    """Return one `PeerLink` for each peer of each node that the dashboard has a link to, sorted by node and peer
-    name.
-    """
+    """Return the connections that the watched nodes report, one `PeerLink` per node and peer, sorted by their names."""
     names = node_names(view)
     links: list[PeerLink] = []
     for via, received in view.reports.items():

@@ -1,4 +1,4 @@
-"""The Peers view (tab 3): every connection between two nodes as its first node sees it, and details of one."""
+"""The Peers view (tab 3): the connections between nodes, one row per direction, and details of the selected one."""
 
 from __future__ import annotations
 

@@ -86,8 +86,9 @@ class RepairActions(Controller):
         self.ask(dialog, after)
 
     def _set(self, action: str, chosen: Sequence[WorkerAt], pace: float = 0.0, *, everywhere: bool = False) -> None:
-        """Apply `action` to the workers `chosen`, as one cluster-wide command if `everywhere`, or else as one per
-        worker.
+        """Apply `action` to the workers `chosen`.
+
+        If `everywhere` is true, this is one command for the whole cluster. Otherwise there is one command per worker.
         """
         groups = [(chosen, "")] if everywhere and chosen else [([at], at.node) for at in chosen]
         for group, node in groups:
@@ -143,7 +144,7 @@ class RepairActions(Controller):
     def run_worker_command(self, name: str, words: tuple[str, ...]) -> None:
         """Run the command `:workers ACTION WORKER [NODE]`, `:scrub [NODE]`, `:collect` or `:free`."""
         if not self.app.is_available("pause_worker"):
-            self.show_message("This dashboard was opened with --read-only.", Level.WARNING)
+            self.show_message("Not allowed: this dashboard was opened with --read-only.", Level.WARNING)
         elif name == "collect":
             self.run(collect(self.bridge), "collect")
         elif name == "free":
@@ -199,7 +200,7 @@ class RepairActions(Controller):
         if bytes_s is None:
             self.show_message(f"'{rate}' is not a rate: use 80M for 80 MiB/s, or 0 for no limit.", Level.WARNING)
         elif self.app.read_only:
-            self.show_message("This dashboard was opened with --read-only.", Level.WARNING)
+            self.show_message("Not allowed: this dashboard was opened with --read-only.", Level.WARNING)
         else:
             await limit_repair(self.bridge, bytes_s)
 
@@ -259,7 +260,7 @@ async def limit_repair(bridge: Bridge, bytes_s: int) -> None:
 async def recovery_sheet(bridge: Bridge, location: str) -> Sheet | str:
     """Return the recovery sheet of the cluster at `location`, or an error message if it is not available."""
     if is_remote(location):
-        return "the recovery sheet is built from a full node's files: view it on that node's machine"
+        return "the recovery sheet is not available remotely: view it on the machine of a full node"
     from dfs_core.local.recovery_sheet import BYTES_MAX, qr_matrix, read_recovery_sheet  # imported late: rarely needed
 
     activity_id = bridge.begin("dfs-core recovery show", ":recovery")
@@ -272,7 +273,7 @@ async def recovery_sheet(bridge: Bridge, location: str) -> Sheet | str:
 
 
 async def confirm_recovery(bridge: Bridge) -> None:
-    """Record in the cluster that the user has put the recovery sheet in a safe place."""
+    """Record in the cluster that the user has put the recovery sheet (the secrets on paper) in a safe place."""
     with bridge.track_action(
         "dfs-core recovery confirm", "the recovery sheet was not confirmed", ":recovery"
     ) as action:
@@ -304,7 +305,10 @@ async def scrub(bridge: Bridge, nodes: Sequence[tuple[str, str]], *, everywhere:
     done = [name for _, name in nodes if name not in failed]
     verb = "is scrubbing its chunks" if len(done) == 1 else "are scrubbing their chunks"
     _report_result(
-        bridge, activity_id, f"{fmt.names_or_count(done, 'nodes')} {verb}; 7 shows progress" if done else "", failed
+        bridge,
+        activity_id,
+        f"{fmt.names_or_count(done, 'nodes')} {verb}; press 7 to see the progress" if done else "",
+        failed,
     )
 
 

@@ -1,4 +1,7 @@
-"""The dialog that shows the recovery sheet and its QR code on request, and lets the user confirm that it is saved."""
+"""The dialog for the recovery sheet, a printable copy of the cluster's secrets for restoring a lost cluster.
+
+It shows the sheet and its QR code on request, and lets the user confirm that the sheet is in a safe place.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,9 @@ _BROWSER = "The sheet is never sent to a browser. Run 'dfs-core recovery show' i
 
 
 class QrCode(Widget):
-    """A widget that draws a QR code with half-block characters, two rows of modules per line."""
+    """A widget that draws a QR code with half-block characters, so that each line of text holds two rows of the
+    code.
+    """
 
     def __init__(self) -> None:
         super().__init__(id="qr-code")
@@ -138,8 +143,9 @@ class SheetDialog(Dialog[str]):
         return self.paragraphs(text, CLOSED_WIDTH)
 
     def _fit_code(self, code: Code, lines: int) -> tuple[Code, bool]:
-        """Return the QR code, or an empty one if it does not fit, and whether it goes next to the text rather than
-        below.
+        """Fit the QR code into the dialog together with the text `lines`.
+
+        Returns the code (empty if it does not fit), and whether to place it next to the text instead of below it.
         """
         wide, high = size_of(code)
         width, height = int(self.app.size.width * WIDEST) - MARGIN, int(self.app.size.height * HIGHEST) - FRAME_LINES

@@ -99,10 +99,10 @@ def _progress_text(report: NodeStatus) -> str:
 
 
 def next_limit(limit: int, step: int, rate: float) -> int:
-    """Return the next lower (`step` -1) or higher (`step` 1) repair limit.
+    """Return the next lower (`step` -1) or higher (`step` 1) repair rate limit.
 
-    Limits are powers of two, and the step after the highest is 0, which means no limit. From no limit, the first step
-    down goes below the current `rate`, so that it has an effect.
+    Limits are powers of two. After the highest comes 0, which means no limit. Stepping down from 0 picks a limit below
+    the current repair `rate`, because a higher one would have no effect.
     """
     steps = [LIMIT_MIN << number for number in range((LIMIT_MAX // LIMIT_MIN).bit_length())]
     if step > 0:
@@ -144,8 +144,8 @@ def outlook(view_model: ViewModel, *, brackets: bool = True) -> list[Cell]:
 def limit_line(limit: int, *, changeable: bool, brackets: bool = True) -> list[Cell]:
     """Return a line with the repair limit and how to change it, or an empty list if the limit is unknown.
 
-    The hint names the shortcuts `[` and `]` if `brackets` is true, and otherwise the `:repair` command, for views in
-    which those shortcuts do something else.
+    If `brackets` is true, the hint names the shortcuts `[` and `]`. Otherwise it names the `:repair` command, because
+    in some views those shortcuts do something else.
     """
     if limit < 0:
         return []

@@ -112,7 +112,10 @@ _PACES = (
 
 
 class WorkerAt(msgspec.Struct, frozen=True):
-    """Identifies one worker on one node, by the name of the dashboard's link, the node's name and the worker's name."""
+    """Identifies one background worker on one node.
+
+    It holds three names: of the dashboard's connection to the node, of the node, and of the worker.
+    """
 
     link: str
     node: str
@@ -147,9 +150,9 @@ def parse_worker_request(words: Sequence[str]) -> WorkerRequest | str:
         except ValueError:
             pace = -1.0
         if not 0.0 <= pace <= PACE_MAX:
-            return f"The pace is idle time / work time, 0 to {PACE_MAX:g}, as in 'workers pace {worker} 4'."
+            return f"Give a pace (idle time / work time) from 0 to {PACE_MAX:g}: 'workers pace {worker} 4'."
     if len(rest) > 1:
-        return "Name one node, or none for all of them."
+        return "Name only one node, or leave it out to select all nodes."
     return WorkerRequest(action, worker, rest[0] if rest else "", pace)
 
 

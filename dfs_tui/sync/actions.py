@@ -92,18 +92,18 @@ class SyncedFolders(Controller):
         text: list[str | Cell] = [f"{question.path}: {question.text}." for question in one.state.questions]
         answers: list[Answer] = []
         if wanted := describe_deletions(one.state.questions):
-            text += [(), f"D: they were deleted on purpose: {wanted}."]
+            text += [(), f"Deleted on purpose? D will {wanted}."]
             answers.append(
                 ("D", "Delete everywhere", lambda: self._run_and_poll(tasks.send_request(self.bridge, one, "remove")))
             )
         if one.folder.direction == "down" and wanted:
             text += [(), f"'dfs-core restore -r {shell_word(one.folder.key)}' brings them back to the cluster."]
         else:
-            text += [(), "B: it was a mistake: each side gets the files it lacks."]
+            text += [(), "Deleted by mistake? B gives each side the files that it lacks."]
             answers.append(
                 ("B", "Bring back", lambda: self._run_and_poll(tasks.send_request(self.bridge, one, "keep")))
             )
-        text += [(), "If a disk is just not mounted, connect it: no answer is needed then."]
+        text += [(), "If they are on a disk that is not mounted, just mount it; no answer is needed."]
         self.confirm("What happened to these files?", text, *answers, danger=True)
 
     async def _compare(self, copy: str) -> None:
@@ -152,7 +152,7 @@ class SyncedFolders(Controller):
         def preview(typed: str) -> list[Cell]:
             return [
                 cell(f"It is synced with the folder of the same name in {cluster or 'the cluster'}.", "dim"),
-                cell("For a different name or excludes, use 'dfs-core folder add'.", "dim"),
+                cell("To choose another name or exclude files, use 'dfs-core folder add'.", "dim"),
             ]
 
         def footer() -> list[Cell]:

@@ -62,7 +62,8 @@ def issues_of(one: FolderWithState) -> Iterator[FolderIssue]:
 
 
 def describe_deletions(questions: tuple[Question, ...]) -> str:
-    """Describe what confirming the deletions in `questions` would do. An empty string means that none can be
-    confirmed.
+    """Describe what would happen if the user confirmed the mass deletions in `questions`.
+
+    Returns "" if none of them can be confirmed.
     """
     return " and ".join(question.wish for question in questions if question.wish)

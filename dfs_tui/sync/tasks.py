@@ -64,9 +64,9 @@ def node_target(location: str, operator_folder: str) -> NodeTarget:
 
 
 async def check_folder(path: str, location: str, operator_folder: str) -> CheckedFolder:
-    """Check whether the folder `path` can be synced with the cluster at `location`, using its name as the key.
+    """Check whether the local directory `path` can be synced with the folder of the same name in a cluster.
 
-    Raises SourceError if it cannot, or if the cluster is unreachable.
+    `location` identifies the cluster. Raises SourceError if syncing is not possible or the cluster is unreachable.
     """
     from dfs_core.client.sync_service.add import examine, new_synced_folder
     from dfs_core.client.sync_service.connections import connect
@@ -127,8 +127,9 @@ async def _keep_running() -> str:
 
 
 async def _change(one: FolderWithState, change: Callable[[SyncedFolder], list[SyncedFolder]]) -> None:
-    """Replace the folder's entry in the saved list with the entries that `change` returns for it (none to remove
-    it).
+    """Update the folder `one` in the saved list of synced folders.
+
+    `change` takes its entry and returns the entries that replace it, or none to remove the folder.
     """
 
     def save() -> None:
@@ -164,7 +165,9 @@ def _version(path: Path) -> Version:
 
 
 async def resolve(bridge: Bridge, copy: str, kept: ConflictChoice) -> None:
-    """Resolve the conflict whose conflict copy is at the path `copy`, keeping the version or versions `kept`."""
+    """Resolve a sync conflict. `copy` is the path of the conflict copy, and `kept` says which version to keep, or
+    both.
+    """
     from dfs_core.client.sync_service.conflicts import resolve_conflict
 
     with bridge.track_action(f"{CHOICES[kept]} of {copy}", copy) as action:

@@ -99,9 +99,9 @@ class TransferActions(Controller):
         if not self.app.is_available("store"):
             return "Nothing can be stored: this dashboard was opened with --read-only."
         if self.bridge.view_model(self.glyphs).view.connection is not Connection.LIVE:
-            return "No node is reachable, so nothing can be stored now. 1 shows the nodes."
+            return "Cannot store files: no node is reachable. Press 1 to see the nodes."
         if not self.bridge.view.can_store:
-            return "Too few nodes are connected, so nothing can be stored now. 2 shows the nodes, S starts one."
+            return "Cannot store files: too few nodes are connected. To start one, press 2, S."
         return ""
 
     def _make_samples(self) -> Path:
@@ -114,8 +114,10 @@ class TransferActions(Controller):
         self.run(self._store_all(replace(request, slowly=slowly)), "store", "transfers")
 
     async def _store_all(self, request: UploadRequest) -> None:
-        """Upload the requested files. On success, record edited copies of opened files as stored, so they can be
-        deleted.
+        """Upload the requested files.
+
+        Some may be temporary copies that the user opened from the dashboard and edited. After a successful upload,
+        these are marked as stored, so that cleanup may delete them.
         """
         states: dict[Path, int] = {}
         if self._private_dir is not None:
@@ -193,7 +195,7 @@ class TransferActions(Controller):
         return workers
 
     def _as_listed(self, request: DownloadRequest) -> DownloadRequest:
-        """Return `request` adjusted to the listing on screen, which may show past versions instead of current ones."""
+        """Return `request` adjusted to download the version that the Keys view lists, which may be a past one."""
         past, listed = self.bridge.past, self.bridge.listed
         if request.is_folder:
             return replace(request, keys=frozenset(listed.below(request.key)), at_s=past.at_s if past else 0.0)
@@ -323,11 +325,17 @@ class TransferActions(Controller):
 
     @property
     def unstored(self) -> list[Path]:
-        """The opened files that were modified, or created next to them, and not uploaded. They are kept on exit."""
+        """The temporary files with changes that were not uploaded. They are not deleted on exit.
+
+        These are files that the user opened and edited, and new files that an editor created next to them.
+        """
         return self._private_dir.unstored() if self._private_dir is not None else []
 
     async def _ask_and_open(self, path: str) -> None:
-        """Open a local file. If that might execute it, ask the user first, because anyone could have stored it."""
+        """Open a local file. If opening might execute it, ask the user first.
+
+        A downloaded file cannot be trusted, because anyone with access to the cluster could have stored it.
+        """
         if not await open_with.may_run(path):
             await self.bridge.own_transfers.open_file(path)
             return
@@ -364,7 +372,7 @@ class TransferActions(Controller):
         """Call `operation` with the id of each transfer, and return the transfers for which it returned True.
 
         `operation` returns False for a transfer that this dashboard did not start. If no transfer is affected, show a
-        warning; `what` is its ending, such as "nothing is paused".
+        warning that ends with the phrase `what`, such as "nothing is paused".
         """
         if not transfers:
             self.show_message("No running transfer is selected.", Level.WARNING)
@@ -416,7 +424,9 @@ class TransferActions(Controller):
             who = fmt.clip_middle(fmt.printable(name), 40, self.glyphs.ellipsis) if len(affected) == 1 else "They"
             self.show_message(priority_message(who, priority if len(affected) == 1 else step, many=len(affected) > 1))
         else:
-            self.show_message("Only transfers started by this dashboard can change their priority.", Level.WARNING)
+            self.show_message(
+                "You can change the priority only of transfers that this dashboard started.", Level.WARNING
+            )
         self.app.pump()
 
     def do_retry(self) -> None:

@@ -63,9 +63,10 @@ class DropHandler(Controller):
         return True
 
     def _is_harmless(self, key: str) -> bool:
-        """Return whether `key` can skip the guard: it does nothing, or only opens a view or the command line.
+        """Return whether `key` can be handled at once, without waiting to see if it is part of a dropped path.
 
-        No key is harmless while a dialog is open, because it could answer the dialog.
+        This is so if the key does nothing, or only opens a view or the command line. No key is harmless while a dialog
+        is open, because it could answer the dialog.
         """
         if len(self.app.screen_stack) > 1 or not self.app.is_drawn:
             return False
@@ -97,7 +98,7 @@ class DropHandler(Controller):
             await self.flush_keys()
 
     async def flush_keys(self) -> None:
-        """Release the keys that the guard is holding, as key presses or as a dropped path, without waiting longer."""
+        """Stop waiting for more key presses, and handle those held back so far, either as keys or as a dropped path."""
         await self._apply_decision(self._guard.flush())
 
     async def _apply_decision(self, decision: KeyDecision[events.Key]) -> None:
@@ -119,8 +120,9 @@ class DropHandler(Controller):
             self.handle_text(text, None)
 
     def handle_text(self, text: str, field: DropInput | None) -> None:
-        """Offer to upload the files that `text` names. If it names none, insert it into `field`, where it was
-        pasted.
+        """Offer to upload the files whose paths are in the pasted `text`.
+
+        If it contains no such paths, insert it into `field`, the text field that it was pasted into.
         """
         self.run(self._offer(text, field), "drop", "drop")
 
@@ -166,7 +168,7 @@ class DropHandler(Controller):
         self._instant_keys = frozenset(file.key for file in request.plan.files)
         self._instant_upload = self.run(self._store(request), "store", "transfers")
         key = fmt.clip_middle(fmt.printable(request.plan.name), 40, self.glyphs.ellipsis)
-        self.show_message(f"Storing {key} now; z undoes it (:drop ask confirms first)")
+        self.show_message(f"Storing {key} now; z undoes it (to be asked first: ':drop ask')")
 
     async def _instant_request(self, paths: Sequence[str]) -> UploadRequest | None:
         """Return the request for an instant upload of `paths`, or None if the upload dialog is needed.
@@ -202,7 +204,7 @@ class DropHandler(Controller):
             self._pending_undo.discard(key)
 
     def undo_instant_upload(self) -> bool:
-        """Undo the instant upload that is in progress. Returns False if there is none."""
+        """Undo a running upload that a dropped file started without a dialog. Returns False if there is none."""
         if self._instant_upload is None or not self._instant_upload.is_running:
             return False
         self.app.pump()
@@ -211,11 +213,14 @@ class DropHandler(Controller):
             self.show_message("Too late to cancel: the file will be removed as soon as it is stored.")
         else:
             self._instant_upload.cancel()
-            self.show_message("Cancelled before it was stored.")
+            self.show_message("The upload was cancelled before the file was stored.")
         return True
 
     def _is_confirming(self) -> bool:
-        """Return whether the instant upload has sent all its bytes. Assume that it has while the display is frozen."""
+        """Return whether the upload of a dropped file has sent all its bytes, so that it may be too late to cancel.
+
+        Returns True while the screen is frozen, because the progress is not known then.
+        """
         if self.bridge.frozen or self._instant_keys & self._just_stored:
             return True
         running = [transfer for transfer in self.bridge.transfers.values() if transfer.own and not transfer.ended]
@@ -224,7 +229,10 @@ class DropHandler(Controller):
         )
 
     def set_mode(self, wanted: str) -> None:
-        """Set how small dropped files are handled ("ask" or "instant"), and show the mode. "" only shows it."""
+        """Set whether small dropped files need confirmation ("ask") or not ("instant"), and show the current mode.
+
+        If `wanted` is empty, the mode is only shown.
+        """
         if wanted and wanted not in DROP_MODES:
             self.show_message(f"Unknown mode '{wanted}': use drop {' or drop '.join(DROP_MODES)}.", Level.WARNING)
             return

@@ -1,4 +1,8 @@
-"""Recognise dropped files: parse the paths in pasted text, and tell a path typed by the terminal from key presses."""
+"""Recognise files that are dropped on the terminal window.
+
+A terminal delivers a drop by pasting the paths, or by sending them as fast key presses. This module parses the paths in
+pasted text, and distinguishes such key presses from the user's own typing.
+"""
 
 from __future__ import annotations
 
@@ -149,17 +153,17 @@ class KeyDecision(msgspec.Struct, Generic[K], frozen=True):
 
 @dataclass(slots=True)
 class BurstGuard(Generic[K]):
-    """Distinguishes real key presses from a dropped path that the terminal types.
+    """Distinguishes the user's typing from a dropped path that the terminal sends as a burst of key presses.
 
     Some terminals deliver a drop as key presses without marking it as a paste. Each letter would trigger its key
     binding, and some bindings delete files or kill nodes. A person cannot type eight letters ten milliseconds apart, so
     the guard holds keys back until their timing shows what they are. It is used only while no text field has the focus.
-    `K` is whatever the caller needs to handle a key later.
+    The type parameter `K` is whatever the caller needs to handle a key later.
 
     - A key that may begin a path (OPENERS) is held for HOLD_S. If a burst follows, the whole burst becomes one paste.
-    - Other printable keys are held for FAST_S, and for as long as more keys follow within that time. BURST_KEYS of
-      them, including at least BURST_KINDS different ones, are a paste. A slow connection may deliver a few real key
-      presses together (`jjjj`); these are fewer or all the same, so they remain key presses.
+    - Other printable keys are held for FAST_S, and for as long as more keys follow within that time. They count as a
+      paste once there are BURST_KEYS of them, including at least BURST_KINDS different ones. A slow connection may
+      deliver a few real key presses together (`jjjj`); these are fewer or all the same, so they remain key presses.
     - Once the held keys count as a paste, every key that follows within TAIL_S joins it, because a slow connection or a
       busy machine may deliver a path in pieces.
     - Keys in `instant` are harmless and cannot begin a path. They pass immediately if no keys are held.
@@ -185,7 +189,7 @@ class BurstGuard(Generic[K]):
         return "".join(character for _, character in self._held)
 
     def key(self, key: K, character: str | None, now: float) -> list[KeyDecision[K]]:
-        """Process a key press that arrived at the time `now`, and return the decisions that it makes possible.
+        """Process a key press that arrived at the time `now`. Return the key presses or pastes that can be handled now.
 
         `character` is the character that the key types, or None for keys such as arrows, which are never part of a
         path.

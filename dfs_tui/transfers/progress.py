@@ -33,20 +33,23 @@ ReportProgress = Callable[
     [int, int, int], None
 ]  # called with: bytes transferred, files completed, bytes of the stored files
 Advice = Sequence[tuple[type[DfsError] | tuple[type[DfsError], ...], str]]
-_RETRY_HINT = "R sends only what is missing"
+_RETRY_HINT = "R retries and sends only what is missing"
 UPLOAD_ADVICE: Advice = (
-    (FileUnusable, "It was not stored; fix the cause, then press R"),
+    (FileUnusable, "The file was not stored; fix the cause, then press R to retry"),
     (NotEnoughCopies, f"Uploaded data is kept; free up space on those nodes or start them (S), then {_RETRY_HINT}"),
     ((NoMajority, StoreFull, PeerError), _RETRY_HINT),
-    (OutcomeUnknown, "Check in Keys (4) whether it was stored before you press R"),
+    (OutcomeUnknown, "Check in Keys (4) whether the file was stored before you retry with R"),
 )
 DOWNLOAD_ADVICE: Advice = (
     (KeyNotFound, "The key has been removed. Nothing was written"),
     (VersionNotFound, "Nothing was written; h shows the existing versions"),
-    ((ChunkCorrupt, ChunkNotFound), "Nothing was written; start the missing nodes, then press R; h has older versions"),
-    (IntegrityError, "Nothing was kept; R retrieves it again"),
-    (FileUnusable, "Nothing was written; fix the cause, then press R, or r for another destination"),
-    ((PeerError, NoMajority), "Downloaded data is kept; start the missing nodes, then R resumes"),
+    (
+        (ChunkCorrupt, ChunkNotFound),
+        "Nothing was written; start the missing nodes and retry (R), or get an older version (h)",
+    ),
+    (IntegrityError, "The download was discarded; press R to retry"),
+    (FileUnusable, "Nothing was written; fix the cause and retry (R), or choose another destination (r)"),
+    ((PeerError, NoMajority), "Downloaded data is kept; start the missing nodes, then press R to resume"),
 )
 
 

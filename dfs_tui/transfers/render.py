@@ -1,4 +1,4 @@
-"""Render transfers: table rows, the details dialog, the summary line and the dock shown in other views."""
+"""Render transfers: table rows, the details dialog, the summary line, and the dock (a short list below other views)."""
 
 from __future__ import annotations
 

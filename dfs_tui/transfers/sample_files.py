@@ -1,4 +1,4 @@
-"""Generate sample images for the first-run guide, since a new user may have no files that take a while to upload."""
+"""Generate sample images for the built-in tutorial, which needs an upload that takes a while."""
 
 from __future__ import annotations
 

@@ -29,8 +29,8 @@ class UploadProgress(msgspec.Struct, frozen=True):
     """The replication progress of an upload, according to the node's reports.
 
     `done_bytes` and `done_copied` are the durable and the fully replicated bytes of the finished files. `under_way`
-    holds the same two numbers for each key in progress. `chunks` maps each node to the number of chunks that it holds
-    of the file reported last.
+    holds the same two numbers for each key in progress. `chunks` maps each node to its number of chunks of the most
+    recently reported file.
     """
 
     done_bytes: int = 0
@@ -113,9 +113,9 @@ class Transfer(msgspec.Struct, frozen=True):
 
     @property
     def mean_per_s(self) -> float | None:
-        """The mean rate in bytes per second from the first byte, or the last resume, to the end.
+        """The mean rate in bytes per second, or None if no time has elapsed.
 
-        It is None if no time has elapsed.
+        It is measured until the end of the transfer, starting at the first byte or, after a pause, at the last resume.
         """
         took = self.ended_at - self.begun_at
         return (self.done_bytes - self.rate.first) / took if took > 0 else None
@@ -203,8 +203,8 @@ def _ended(transfer: Transfer, event: events.TransferEnded, now: float) -> Trans
 def apply_report(transfers: Transfers, link: str, report: NodeTransfer, now: float) -> Transfers:
     """Return `transfers` updated with a report from the node on connection `link`.
 
-    A report about an own transfer only adds its replication progress. Any other report creates or updates a separate
-    entry.
+    If the report is about a transfer that this dashboard started, it only adds the replication progress. Any other
+    report creates or updates a separate entry.
     """
     name = f"{link}/{report.id}"
     known = transfers.get(name)
@@ -244,9 +244,10 @@ def _parse_enum(kind: type[E], word: str, otherwise: E) -> E:
 
 
 def fail_lost_transfers(transfers: Transfers, link: str, now: float) -> Transfers:
-    """Return `transfers` with other clients' unfinished transfers on the lost connection `link` marked as failed.
+    """Return `transfers` after marking as failed the unfinished ones that were reported over the lost connection
+    `link`.
 
-    No more reports will arrive for them.
+    This applies only to the transfers of other clients, for which no more reports will arrive.
     """
     lost = {
         transfer.id: replace(transfer, state=TransferState.FAILED, ended_at=now, text="lost the connection to its node")
@@ -257,10 +258,10 @@ def fail_lost_transfers(transfers: Transfers, link: str, now: float) -> Transfer
 
 
 def _match_own_transfer(transfers: Iterable[Transfer], report: NodeTransfer, now: float) -> Transfer | None:
-    """Return the own transfer that `report` is about, or None if it is about another client's transfer.
+    """Return this dashboard's transfer that `report` is about, or None if it is about another client's transfer.
 
-    Another client may transfer the same keys later. So a report of a running transfer only matches an own transfer that
-    is active or was so recently. A report of a finished transfer matches at any time, because it may be about copies
+    Another client may transfer the same keys later. So a report of a running transfer matches only a transfer that is
+    active or was active recently. A report of a finished transfer matches at any time, because it may be about copies
     that were made much later.
     """
     for transfer in transfers:
@@ -277,7 +278,7 @@ def _match_own_transfer(transfers: Iterable[Transfer], report: NodeTransfer, now
 def _recently_active(transfer: Transfer, now: float) -> bool:
     """Return whether `transfer` is active, or was queued, paused, resumed or ended within the last REPORTED_S.
 
-    The time of the first three is `rate.begun_at`, because each of them restarts the rate.
+    Queueing, pausing and resuming each restart the rate measurement, so `rate.begun_at` gives their time.
     """
     changed = max(transfer.ended_at, transfer.rate.begun_at)
     return transfer.state is TransferState.ACTIVE or now - changed < REPORTED_S

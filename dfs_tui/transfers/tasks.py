@@ -41,7 +41,7 @@ R = TypeVar("R")
 class PauseGate:
     """Pauses a transfer by cancelling its running task, and restarts the task on `resume`.
 
-    A node accepts whatever a client sends, so a file cannot be suspended halfway. Cancelling is cheap: chunks that have
+    The upload or download of a file cannot be suspended halfway, only cancelled. Cancelling is cheap: chunks that have
     arrived are not sent again, and a partial download is resumed.
     """
 
@@ -91,7 +91,7 @@ Rank = Callable[[], int]
 
 
 class PrioritySlots:
-    """A semaphore that gives each free slot to the waiter with the highest priority, or among equals to the oldest.
+    """A semaphore that gives each free slot to the waiter with the highest priority. Ties go to the oldest waiter.
 
     Priorities are compared when a slot becomes free, so raising the priority of a waiting transfer takes effect for the
     next slot. Running files keep their slots.
@@ -163,7 +163,7 @@ class OwnTransfers:
     async def open_file(self, path: str) -> None:
         """Open a local file in its default application, and report the result."""
         shown = fmt.tilde(path)
-        again = "Open retrieved files in Transfers (5), with enter."
+        again = "To open a retrieved file, press enter on it in Transfers (5)."
         with self.bridge.track_action(f"{open_with.program()} {fmt.quote_path(shown)}", "Not opened", again) as action:
             await open_with.open_file(path)
             action.message, action.outcome = f"Opened {shown}", "opened"
@@ -291,7 +291,7 @@ class OwnTransfers:
         If the download is skipped because the file exists, return that file's path. If it fails, report the error and
         return "".
         """
-        error_prefix = f"{request.key} {'is not complete' if request.is_folder else 'was not retrieved'}"
+        error_prefix = f"{request.key} {'was not fully retrieved' if request.is_folder else 'was not retrieved'}"
         with self.bridge.track_action(retrieve_line(request), error_prefix, retrieve_again(request)) as action:
             place, leaf = local_fs.local_names(request.place, request.base, request.leaf)
             path = await local_fs.prepare_target(place, leaf, request.if_exists, folder=request.is_folder)

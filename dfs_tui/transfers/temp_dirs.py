@@ -22,9 +22,10 @@ _MARKERS_SUFFIX = ".stored"
 
 
 class PrivateTempDir:
-    """A private temporary directory that is deleted with this object or at process exit, except for `unstored` files.
+    """A private temporary directory that is deleted when this object is destroyed or the process exits.
 
-    The constructor also cleans up the directories that killed processes have left behind. It does blocking I/O.
+    Files with changes that were not uploaded (`unstored`) are kept. The constructor also cleans up the directories that
+    killed processes have left behind. It does blocking I/O.
     """
 
     def __init__(self) -> None:
@@ -63,9 +64,10 @@ def mark_opened(path: Path, at: int) -> None:
 
 
 def mark_stored(path: Path, at: int) -> None:
-    """Record that the file at `path` is stored in the cluster as it was at the mtime `at` (in nanoseconds).
+    """Record that the file at `path` has been stored in the cluster, so that cleanup may delete it.
 
-    This has no effect unless the file is in the directory of an opened file.
+    `at` is the mtime of the stored content in nanoseconds. This has no effect unless `mark_opened` has started tracking
+    the file's directory.
     """
     marker = path.parent.with_suffix(_MARKERS_SUFFIX) / path.name
     with contextlib.suppress(FileNotFoundError):  # no marker directory, so this is not an opened file's directory

@@ -171,9 +171,9 @@ def key_of(found: ScannedFile, scan: Scan, typed: str) -> str:
 
 
 def _renamed(there: Sequence[PlannedFile], existing: Container[str], wanted: set[str]) -> dict[str, PlannedFile]:
-    """Give each file in `there`, whose key already exists, a numbered key, and return the files by path.
+    """Assign a new, numbered key to each file in `there`, because its key already exists. Return the files by path.
 
-    The new keys are neither in `existing` nor in `wanted`, the keys of the upload's other files.
+    The new keys avoid both the `existing` keys and `wanted`, the keys of the upload's other files.
     """
     given = set(wanted)
     renamed: dict[str, PlannedFile] = {}

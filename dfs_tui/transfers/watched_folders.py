@@ -56,5 +56,5 @@ def watched_lines(folder: WatchedFolder, width: int) -> list[Cell]:
     )
     lines: list[Cell] = [((f"{name:<12}", "dim"), (value, "")) for name, value in fields]
     problem = [cell(line, "warn") for line in fmt.wrap(fmt.printable(folder.problem), max(width, 20))]
-    ends = cell("It stays in sync until its 'dfs-core sync --watch' exits.", "dim")
+    ends = cell("This folder stays in sync while its 'dfs-core sync --watch' is running.", "dim")
     return [*lines, *([(), *problem] if problem else []), (), ends]
