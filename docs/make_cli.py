@@ -106,7 +106,8 @@ Results go to standard output. Errors and hints go to standard error, in lines t
 On a terminal, control characters and invisible characters in names are shown as escapes like `\\x1b`. In a pipe, names
 are written unchanged; use `ls -0` if they may contain newlines. JSON output is ASCII with escapes.
 
-If a result may be out of date, the command warns on standard error: `may be stale: no leader has confirmed it`.
+If a result may be out of date, the command warns on standard error:
+`this result may be stale: no leader has confirmed it`.
 
 ## Paths and keys
 

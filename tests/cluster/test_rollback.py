@@ -211,7 +211,7 @@ def test_without_each_rollback_check_a_majority_loses_an_acknowledged_write(tmp_
             await cluster.ask(lagging, lagging.ready.retrieve("precious"))
         await cluster.start(current)
         await asyncio.sleep(15.0)
-        assert "on one side only" in await alarms(current)
+        assert "on only some of the nodes" in await alarms(current)
         assert await cluster.ask(current, current.ready.retrieve("precious")) == b"precious"
 
     run_scenario(1, tmp_path / "nodes", scenario)

@@ -98,7 +98,7 @@ async def states(size, keep, *, read_only=False):
         await drive.press("escape")
         drive.app.bridge.receive(events.LinkLost(NAS, UNREACHABLE, -1.0))
         await _keep_views(drive, keep, "away-given-up", ("cluster", "keys"))
-    async with after(events.SourceFailed("there is nothing at /srv/node7")) as drive:
+    async with after(events.SourceFailed("no such file or directory: /srv/node7")) as drive:
         await _keep_views(drive, keep, "nothing-there", ("cluster",))
     if read_only:
         return
@@ -148,7 +148,7 @@ async def _transfers(drive, keep):
     receive(events.TransferReported("n1", replace(moving, bytes_copied=130 * mib)))
     why = (
         "n2: chunk 5f0c71aa93de is on no reachable node (n2 no link to it; n3 no link to it). "
-        "Downloaded data is kept; start the missing nodes, then R resumes"
+        "Downloaded data is kept; start the missing nodes, then press R to resume"
     )
     receive(events.TransferEnded("own/45", TransferState.DONE))
     receive(events.TransferEnded("own/5", TransferState.FAILED, why))

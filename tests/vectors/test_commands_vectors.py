@@ -45,7 +45,7 @@ def test_a_batch_is_encoded_and_decoded_as_recorded(case):
 
 @pytest.mark.parametrize("case", VECTORS["refused"], ids=lambda case: case["why"])
 def test_a_recorded_bad_command_is_refused(case):
-    with pytest.raises(RemoteProtocolError, match="not a command"):
+    with pytest.raises(RemoteProtocolError, match="malformed or unknown log command"):
         decode_command(bytes.fromhex(case["encoded"]))
 
 

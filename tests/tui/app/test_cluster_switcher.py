@@ -80,7 +80,7 @@ async def test_attach_switches_to_a_cluster_once_it_answers_and_w_returns(tmp_pa
     async with dashboard() as drive:
         drive.offer()
         await drive.app.clusters.attach(str(tmp_path))
-        assert "Not attached: no node runs with its data in" in drive.message
+        assert "Not attached: no running node uses the data directory" in drive.message
         assert "nodes 5/5" in drive.text
         (tmp_path / "control.sock").symlink_to(world.control)
         await drive.app.clusters.attach(str(tmp_path))
@@ -123,7 +123,7 @@ async def test_all_clusters_are_listed_and_one_that_does_not_answer_blocks_nothi
         drive.app.clusters.known |= {"nas": drive.app.clusters.known["second"], "gone": lambda: None}
         drive.app.clusters.locations = {"nas": str(tmp_path), "gone": str(tmp_path / "gone"), "second": "demo"}
         await drive.press("w")
-        await drive.sees("there is nothing at")
+        await drive.sees("no such file or directory:")
         await drive.until(lambda: any("nas" in line and "HEALTHY" in line for line in drive.text.splitlines()))
         assert any("first  shown" in line and "5/5" in line for line in drive.text.splitlines())
         drive.app.clusters.locations["first"] = str(tmp_path / "first")
@@ -180,7 +180,7 @@ async def test_while_reconnecting_other_keys_work_and_escape_clears_a_filter_fir
         await drive.press("2", "h")
         assert "History works in" in drive.message
         await drive.press("s")
-        assert "No node is reachable, so nothing can be stored now" in drive.message
+        assert "Cannot store files: no node is reachable" in drive.message
         drive.app.lists.filter_by("n3")
         await drive.press("escape")
         assert not drive.app.pane.main_table().filter
@@ -213,7 +213,7 @@ async def test_a_new_address_replaces_the_old_one_once_it_answers(tmp_path, worl
         assert "Where is the cluster?" in drive.text
         assert drive.app.focused.value == str(tmp_path / "old")
         await drive.enter(str(tmp_path / "new"), instead=True)
-        await drive.sees("Not attached: there is nothing at")
+        await drive.sees("Not attached: no such file or directory:")
         assert "RECONNECTING" in drive.text
         (tmp_path / "new").symlink_to(world.control)
         await drive.press("e")
@@ -225,7 +225,7 @@ async def test_a_new_address_replaces_the_old_one_once_it_answers(tmp_path, worl
 
 async def test_a_cluster_never_reached_can_be_tried_again(tmp_path, world):
     clock = HandClock()
-    nothing = mock.Mock(side_effect=SourceError("there is nothing at /srv/node7"))
+    nothing = mock.Mock(side_effect=SourceError("no such file or directory: /srv/node7"))
     async with dashboard(source=LazySource(nothing), clock=clock) as drive:
         drive.app.clusters.known = {"node": lambda: attached(clock, data_dir=str(tmp_path))}
         await drive.sees("There is no cluster to show.")

@@ -115,7 +115,7 @@ async def test_an_address_opens_a_view_of_another_cluster_or_a_tab(drive):
     await drive.command("transfers failed")
     await drive.sees("[failed]")
     await drive.command("transfers sunk")
-    await drive.sees("not 'sunk'")
+    await drive.sees("no tab 'sunk'")
     await drive.command("keys /notes @se")
     await drive.until(lambda: drive.app.clusters.shown == "second")
     await drive.until(lambda: drive.app.view_name == "keys")

@@ -40,10 +40,10 @@ def test_the_printed_settings_are_the_defaults():
         ("[[commands]]\nname='a'\nrun='b'\n[[commands]]\nname = 'c'", 4, "needs both 'name' and 'run'"),
         ("[[commands]]\nname='a'\nrun='b'\n[[commands]]\nname = 'c'\nrun = 'd \"e'", 6, "no closing quotation"),
         ("[[commands]]\nname = 'c'\nrun = \"sh -c 'cat \\\"{key}\\\"'\"", 3, "{key} is quoted for you"),
-        ("keys = 3", 1, "keys must be a table"),
-        ("clusters = 5", 1, "clusters must be a table"),
+        ("keys = 3", 1, "keys must be a TOML table"),
+        ("clusters = 5", 1, "clusters must be a TOML table"),
         ("[clusters]\nnas = ' '", 2, "nas needs HOST:PORT"),
-        ("commands = ['ls']", 1, "begins with [[commands]]"),
+        ("commands = ['ls']", 1, "must begin with a [[commands]] line"),
         ("[[commands]]\nname = 'a'\nrun = ' '", 1, "needs both 'name' and 'run'"),
         ("mouse = true\nview = 'x", 2, "all settings have their defaults"),
     ],
@@ -100,7 +100,7 @@ def test_a_name_that_another_program_could_hand_to_a_shell_is_harmless(run):
         UserCommand("x", ("git", "commit", "-m", "x {answer}")).build_argv({"answer": "a b"})[-1] == "x a b"
     )  # one's own
     for name in (HOSTILE, "a; touch p", "$(touch p)", "a b", "-rf", "+!touch", "`p`", "a\np", "~"):
-        with pytest.raises(ValueError, match="read as a command"):
+        with pytest.raises(ValueError, match="run as shell code"):
             command.build_argv({**values, "key": name})
 
 
@@ -162,10 +162,10 @@ async def test_a_user_command_asks_and_runs_with_the_selected_key(tmp_path):
         await drive.sees("a; b")
         drive.app.pane.main_table().select("a; b")
         UserCommands(drive.app).begin(UserCommand("Tell", ("echo", "about {key}")))
-        await drive.sees("Tell: echo: 'a; b' could be read as a command")
+        await drive.sees("Tell: echo: 'a; b' could be run as shell code")
         drive.app.read_only = True
         await drive.press("f5")
-        assert "Missing is off with --read-only" in drive.message
+        assert "Missing is disabled by --read-only" in drive.message
 
 
 async def test_a_user_command_finds_dfs_core_wherever_the_dashboard_was_installed(tmp_path, monkeypatch):

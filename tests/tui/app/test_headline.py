@@ -75,7 +75,7 @@ def test_an_invalid_comparison_is_explained():
     keys = index_of(entry("a", 3))
     keys.set_filter(filters.parse("a size>big"), WALL_S)
     found = said(keys_empty(picture_of(healthy(), keys)))
-    assert "size>big was treated as part of a name.\nComparisons are written size>1g" in found
+    assert "size>big was treated as part of a name.\nFilter conditions look like size>1g" in found
 
 
 def test_with_more_keys_than_are_counted_the_copies_of_chunks_are_shown():
@@ -99,7 +99,7 @@ def test_without_messages_the_line_offers_to_store_only_if_that_works():
     [
         (VaultCover(True, vaults=1, text="yes, everything as of noon; 2 later changes"), "Vaults alone can restore"),
         (VaultCover(vaults=1, missing_chunks=2, text="no: 2 chunks are on no vault"), "yet: 2 chunks are on no vault"),
-        (VaultCover(text="no, there is no vault: if all 3 are lost"), "No vault: a fire could take all copies."),
+        (VaultCover(text="no, there is no vault: if all 3 are lost"), "No vault: a fire could destroy all copies."),
     ],
 )
 def test_the_vault_status_is_shown_as_a_sentence(vaults, words):

@@ -77,7 +77,7 @@ async def test_a_view_requested_during_the_start_overrides_the_saved_one(tmp_pat
 
 @pytest.mark.parametrize(
     ("text", "said"),
-    [("{", "Saved settings were not loaded"), ('{"dfs_dashboard": 1, "view": "weather", "theme": "gone"}', "")],
+    [("{", "Could not restore the last"), ('{"dfs_dashboard": 1, "view": "weather", "theme": "gone"}', "")],
 )
 async def test_damaged_or_unknown_settings_give_the_defaults(tmp_path, text, said):
     path = tmp_path / "state.json"
@@ -92,7 +92,7 @@ async def test_an_unwritable_directory_is_reported_once(tmp_path):
     async with dashboard(state=tmp_path / "file" / "below" / "state.json") as drive:
         await drive.press("4")
         await drive.press("6")
-        await drive.sees("Settings are not saved")
+        await drive.sees("Could not save the dashboard's state")
         assert drive.app.is_running
 
 

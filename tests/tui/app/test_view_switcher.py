@@ -57,7 +57,7 @@ async def test_too_many_delayed_events_unfreeze_the_screen(monkeypatch):
         await drive.press("f")
         for _ in range(101):
             drive.app.bridge.receive(Noted(Level.INFO, "x", "n1"))
-        await drive.sees("No longer frozen")
+        await drive.sees("no longer frozen")
         assert not drive.app.bridge.frozen
 
 

@@ -43,8 +43,8 @@ async def test_a_data_directory_a_socket_and_a_recording_can_be_reached(tmp_path
 @pytest.mark.parametrize(
     ("place", "said"),
     [
-        ("/no/such/place", "there is nothing at /no/such/place"),
-        ("{folder}", "no node runs with its data in {folder}; 'dfs-core node --data-dir D' starts one"),
+        ("/no/such/place", "no such file or directory: /no/such/place"),
+        ("{folder}", "no running node uses the data directory {folder}; start one with 'dfs-core node"),
         ("{folder}/file", "no node listens at {folder}/file"),
         ("somewhere", "not an operator directory"),
         ("localhost:1", "create one with 'dfs-core join'"),

@@ -80,9 +80,9 @@ async def test_only_an_entry_of_the_same_type_is_replaced(tmp_path):
     (tmp_path / "file").touch()
     os.mkfifo(tmp_path / "fifo")
     for name, folder, why in (
-        ("sub", False, "a directory is in the way"),
-        ("fifo", False, "a special file is in the way"),
-        ("file", True, "a file is in the way"),
+        ("sub", False, "a directory already exists there"),
+        ("fifo", False, "a special file already exists there"),
+        ("file", True, "a file already exists there"),
         ("file/x/y", False, "a part of this path is a file"),
     ):
         with pytest.raises(SourceError, match=why):

@@ -91,7 +91,7 @@ async def test_a_truncated_last_line_is_ignored_and_a_damaged_one_or_a_missing_f
         with pytest.raises(SourceError, match="line 3 is invalid"):
             list(read(path))
     path.write_text("something else\n", encoding="utf-8")
-    with pytest.raises(SourceError, match="not a recording of a dashboard"):
+    with pytest.raises(SourceError, match="not a dashboard recording"):
         list(read(path))
     assert not is_recording(tmp_path / "missing")
     heard = []

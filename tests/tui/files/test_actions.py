@@ -244,7 +244,7 @@ async def test_folders_are_opened_and_left_and_the_flat_list_is_a_key_away():
         assert "This is the top" in drive.message
         await drive.press("escape", "escape")
         assert drive.app.view_name == "keys", "in Cluster, ctrl+d removes a node"
-        assert "1 shows the cluster" in drive.message
+        assert "press 1 for the Cluster view" in drive.message
         table.select(folder)
         await drive.press("l")
         assert f"Keys ▸ {folder}" in drive.text

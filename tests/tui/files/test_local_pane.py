@@ -138,7 +138,7 @@ async def test_the_sync_preview_shows_which_newer_files_are_replaced_and_which_s
         write(here / "a.txt", "newer", NEW_NS)
         write(here / "b.txt", "b")
         await drive.press("ctrl+s", "tab")
-        await drive.sees("Nothing to do; only here: 1 file.")
+        await drive.sees("Nothing to do. 1 file exists only here.")
         await drive.press("x")
         await drive.sees("Nothing to do.  ")
         assert "was not deleted" in drive.text
@@ -183,7 +183,7 @@ async def test_shortcuts_for_cluster_files_do_nothing_in_the_local_pane(here):
         await drive.press("4", "m")
         await drive.sees("This machine")
         await drive.press("ctrl+d")
-        assert "Delete works on files in the cluster: tab switches there." in drive.text
+        assert "Delete works only on files in the cluster: press tab to go there." in drive.text
         await drive.press("g", "j", "c")
         await drive.sees("There is no file to copy.")
         assert len(drive.app.screen_stack) == 1
@@ -223,7 +223,7 @@ async def test_with_read_only_files_are_compared_and_copied_only_to_this_machine
         await drive.press("tab", "G", "c")
         await drive.until(lambda: (here / "theirs").exists())
         await drive.press("ctrl+s")
-        assert "Sync is off with --read-only" in drive.message
+        assert "Sync is disabled by --read-only" in drive.message
 
 
 async def test_the_details_of_a_file_take_the_place_of_the_local_pane(here):

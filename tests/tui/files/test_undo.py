@@ -121,7 +121,7 @@ async def test_an_upload_is_not_undone_if_another_client_has_changed_the_file_si
     stored(bridge, source, "a")
     put(source, a=2)
     await bridge.steps.undo()
-    assert said(bridge) == "The upload of a was not undone: a has changed since then and was skipped"
+    assert said(bridge) == "The upload of a was not undone: a has changed in the meantime and was skipped"
     stored(bridge, source, "gone")
     source.cluster.remove("gone")
     await bridge.steps.undo()
@@ -141,7 +141,7 @@ async def test_what_is_stored_at_the_moment_of_an_undo_stays(did, bridge, source
     take(monkeypatch, source, "b")
     await bridge.steps.undo()
     assert now(source) == {"a": 1, "b": 9, "other": 5}
-    assert "in part: b has changed since then and was skipped" in said(bridge)
+    assert "in part: b has changed in the meantime and was skipped" in said(bridge)
 
 
 @pytest.mark.parametrize(
@@ -154,7 +154,7 @@ async def test_a_moved_file_keeps_a_name_if_one_is_taken_at_the_moment_of_an_und
     await bridge.files.move_or_copy({"b": ("a", ["a"])}, moves=True)
     take(monkeypatch, source, taken)
     await bridge.steps.undo()
-    assert said(bridge) == f"{text}: {taken} has changed since then and was skipped"
+    assert said(bridge) == f"{text}: {taken} has changed in the meantime and was skipped"
     assert now(source) == {"a": 1, "b": 1} | {taken: 9}
     assert bridge.steps.next_redo() is None, "it would remove a, which may be the only name of the moved file"
 
@@ -164,7 +164,7 @@ async def test_a_move_is_not_undone_over_newer_files(bridge, source):
     await bridge.files.move_or_copy({f"new {key}": (key, [key]) for key in now(source)}, moves=True)
     put(source, **{"taken": 7, "new changed": 7})
     await bridge.steps.undo()
-    assert "Undid the move of 3 keys, in part: new changed and taken have changed since then" in said(bridge)
+    assert "Undid the move of 3 keys, in part: new changed and taken have changed in the meantime" in said(bridge)
     assert now(source) == {"moved": 1, "new changed": 7, "new taken": 2, "taken": 7}
 
 
@@ -187,7 +187,7 @@ async def test_a_repeated_undo_does_not_mistake_another_clients_file_for_the_res
         await bridge.steps.undo()
     put(source, k=2)
     await bridge.steps.undo()
-    assert said(bridge) == "The deletion of k was not undone: k has changed since then and was skipped"
+    assert said(bridge) == "The deletion of k was not undone: k has changed in the meantime and was skipped"
     assert now(source) == {"k": 2}
 
 
@@ -219,7 +219,7 @@ async def test_an_undo_brings_back_no_older_version_if_the_right_one_is_no_longe
     after = now(source)
     del source.cluster.past.versions["k"][1]
     await bridge.steps.undo()
-    right = "the removed version of k" if did == "removed" else "the version of k that was replaced"
+    right = "the removed version of k" if did == "removed" else "the replaced version of k"
     assert said(bridge).endswith(f"was not undone: {right} is no longer kept")
     assert now(source) == after
 

@@ -52,7 +52,7 @@ def out(name):
 
 @pytest.mark.parametrize(
     ("copies", "goes_on"),
-    [(2, "its copies are rebuilt elsewhere"), (3, "no node can take its copies; start it or add one")],
+    [(2, "its copies are rebuilt elsewhere"), (3, "no node can take its copies; start it or add a node")],
 )
 def test_a_node_that_is_out_is_replaced_only_if_another_one_can_take_its_copies(copies, goes_on):
     timeline, view = of_a_killed_node()

@@ -168,7 +168,7 @@ async def test_with_read_only_neither_workers_nor_the_repair_limit_are_changed(d
     await hurt(drive)
     assert "[ ] change" not in drive.text
     await drive.press("left_square_bracket")
-    assert "off with --read-only" in drive.message
+    assert "disabled by --read-only" in drive.message
     await on_worker(drive, "n3/scrub")
     for key in ("P", "W", "x"):
         await drive.press(key)

@@ -81,7 +81,7 @@ def test_a_worker_command_round_trips(typed, wish):
         ("pace scrub fast", "0 to 1000"),
         ("pace scrub nan", "0 to 1000"),
         ("pace scrub -1", "0 to 1000"),
-        ("pause scrub n1 n2", "Name one node"),
+        ("pause scrub n1 n2", "Name only one node"),
     ],
 )
 def test_an_invalid_worker_command_is_explained(typed, said):

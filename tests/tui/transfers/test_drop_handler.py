@@ -135,7 +135,7 @@ async def test_undo_during_an_instant_upload_cancels_it(tmp_path, drive):
     await drive.sees("Storing big.raw now")
     await drive.until(lambda: bool(drive.cluster.transfers))
     await drive.press("z")
-    await drive.sees("Cancelled before it was stored")
+    await drive.sees("cancelled before the file was stored")
     await drive.pass_time(5.0)
     assert "big.raw" not in drive.cluster.keys
     await drive.press("z")

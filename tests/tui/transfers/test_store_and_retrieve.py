@@ -81,7 +81,7 @@ async def test_storing_is_disabled_while_most_nodes_are_down():
             drive.cluster.kill(name)
         await drive.until(lambda: not drive.app.bridge.view.can_store)
         await drive.press("s")
-        assert "Too few nodes are connected" in drive.message
+        assert "too few nodes are connected" in drive.message
         assert len(drive.app.screen_stack) == 1
 
 

@@ -91,7 +91,7 @@ async def test_a_folder_that_cannot_be_retrieved_whole_names_the_file_that_is_mi
     )
     bridge.pump()
     said = [*bridge.log.lines.values()][-1].text
-    assert f"pics/ is not complete: 2 of 3 files were retrieved. {world.key('pics/b')}: " in said
+    assert f"pics/ was not fully retrieved: 2 of 3 files were retrieved. {world.key('pics/b')}: " in said
 
 
 async def test_a_file_that_cannot_be_retrieved_says_why_and_what_to_do(world, tmp_path):
@@ -241,9 +241,9 @@ ID, CHUNK = "ab" * 32, "cd" * 32
             NotEnoughCopies(2, 1, {ID: "its disk is full"}),
             ("1 of 2", "n2: its disk", "Uploaded data is kept"),
         ),
-        (UPLOAD_ADVICE, NoMajority([ID]), ("unreachable: n2", "R sends only what is missing")),
-        (UPLOAD_ADVICE, StoreFull("/data is full"), ("/data is full", "R sends")),
-        (UPLOAD_ADVICE, PeerUnreachable(ID, "the link broke"), ("n2: the link broke", "R sends")),
+        (UPLOAD_ADVICE, NoMajority([ID]), ("unreachable: n2", "R retries and sends only what is missing")),
+        (UPLOAD_ADVICE, StoreFull("/data is full"), ("/data is full", "R retries and sends")),
+        (UPLOAD_ADVICE, PeerUnreachable(ID, "the link broke"), ("n2: the link broke", "R retries and sends")),
         (UPLOAD_ADVICE, FileUnusable("/a.raw", "Permission denied"), ("/a.raw: Permission denied", "fix the cause")),
         (UPLOAD_ADVICE, OutcomeUnknown("00ff"), ("not known", "Check in Keys")),
         (UPLOAD_ADVICE, Cancelled("somebody else cancelled it"), ("somebody else cancelled it",)),
@@ -254,12 +254,12 @@ ID, CHUNK = "ab" * 32, "cd" * 32
             ChunkCorrupt(CHUNK, f"every node ({ID[:12]})"),
             (CHUNK[:12], "damaged", "(n2)", "Nothing was"),
         ),
-        (DOWNLOAD_ADVICE, ChunkNotFound(CHUNK), (CHUNK[:12], "any reachable node", "h has older versions")),
-        (DOWNLOAD_ADVICE, IntegrityError("it does not hash to b3"), ("does not hash", "R retrieves it again")),
+        (DOWNLOAD_ADVICE, ChunkNotFound(CHUNK), (CHUNK[:12], "any reachable node", "get an older version (h)")),
+        (DOWNLOAD_ADVICE, IntegrityError("it does not hash to b3"), ("does not hash", "press R to retry")),
         (
             DOWNLOAD_ADVICE,
             FileUnusable("/dl", "Read-only file system"),
-            ("/dl: Read-only", "r for another destination"),
+            ("/dl: Read-only", "another destination (r)"),
         ),
         (
             DOWNLOAD_ADVICE,

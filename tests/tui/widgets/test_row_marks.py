@@ -59,7 +59,7 @@ def test_a_range_that_was_begun_says_how_it_ends():
     marks = Marks()
     marks.mark(["a", "b"])
     marks.mark_range(ROWS, "b")
-    assert "v ends it" in text_of(marked_line(marks, "nodes", 0, ASCII))
+    assert "and press v" in text_of(marked_line(marks, "nodes", 0, ASCII))
 
 
 def test_every_view_with_marks_has_a_name_for_its_rows():

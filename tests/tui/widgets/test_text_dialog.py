@@ -117,7 +117,7 @@ async def test_a_version_is_compared_with_the_next_older_or_the_marked_one():
         assert dialog.app.answers == [VersionRequest("compare", VERSIONS[0], VERSIONS[2])]
     async with shown(dialog_of) as dialog:
         await dialog.press("G", "c")
-        assert "no other version" in dialog.text
+        assert "No version to compare with" in dialog.text
         await dialog.press("space", "space", "c")
         assert dialog.app.answers == []
 

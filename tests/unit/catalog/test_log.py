@@ -74,7 +74,7 @@ def test_saved_entries_are_there_after_reopening(path):
 )
 def test_entries_that_would_leave_a_gap_are_refused(log, wrong):
     log.save(None, entries(1, 5))
-    with pytest.raises(ValueError, match=r"does not fit|not contiguous"):
+    with pytest.raises(ValueError, match=r"cannot write entry|not contiguous"):
         log.save(HardState(9, None), wrong)
     assert everything(log) == entries(1, 5)
     assert log.load(0).hard_state == HardState(0, None)

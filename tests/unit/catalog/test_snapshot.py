@@ -126,7 +126,7 @@ def test_readers_and_the_applier_use_an_installed_snapshot_immediately(busy, dra
 
 def test_an_older_snapshot_is_refused_and_changes_nothing(busy, snapshot):
     before = rows_of(busy.path)
-    with pytest.raises(StoreError, match="is already applied"):
+    with pytest.raises(StoreError, match="has already applied"):
         busy.applier.install(snapshot)
     assert rows_of(busy.path) == before
 

@@ -42,4 +42,4 @@ async def test_a_presigned_url_points_to_a_gateway_that_other_machines_can_reach
     for running in ([here, anywhere], ["https://[::]:7480"]):
         assert "--endpoint https://HOST:7480" in (await share(running, "b/k")).err
     for wrong in ("s3.example.org", "ftp://a", "https://", "https://a:x", "https://["):
-        assert "is a URL like https://" in (await share([], "b/k", "--endpoint", wrong)).err
+        assert "must be a URL like https://" in (await share([], "b/k", "--endpoint", wrong)).err

@@ -30,4 +30,4 @@ def test_an_interrupted_up_names_the_running_nodes(run, tmp_path, monkeypatch):
     monkeypatch.setattr(LocalCluster, "up", interrupted)
     ended = run("local", "up", "--root", str(tmp_path))
     assert ended.code == 130
-    assert f"n1 already started and still running; 'dfs-core local down --root {tmp_path}' stops them" in ended.err
+    assert f"these nodes keep running: n1; 'dfs-core local down --root {tmp_path}' stops them" in ended.err

@@ -196,7 +196,7 @@ def test_a_forged_catalog_is_skipped(run, vault, tmp_path, forge):
     vault.snapshot(2, forge=forge)
     assert [minute_of(state) for state in states(run, vault)] == [1]
     done = run("recovery", "files", *vault.arguments, "--at", "1s", "--to", str(tmp_path / "to"))
-    assert done.code == 0 and "not usable: snapshot 2: it contains something that dfs never creates" in done.err
+    assert done.code == 0 and "not usable: snapshot 2: its SQL schema contains something" in done.err
     assert contents(tmp_path / "to") == {"a": b"a"}
 
 
@@ -248,7 +248,7 @@ def test_a_bucket_is_read_like_a_directory_unless_another_cluster_owns_it(run, v
 
 def test_a_vault_without_snapshots_or_of_another_cluster_is_named(run, vault, tmp_path, monkeypatch):
     monkeypatch.setattr(vault_snapshots, "NUMBERS_MAX", 20_000)
-    assert "no catalog snapshot here" in run("recovery", "files", *vault.arguments).err
+    assert "no catalog snapshot on these vaults" in run("recovery", "files", *vault.arguments).err
     vault.store({"a": b"a"})
     vault.snapshot(1)
     stranger = RecoverySheet(vault.sheet.cluster, ClusterSecrets.generate(Random(1).randbytes))

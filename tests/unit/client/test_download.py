@@ -283,7 +283,7 @@ async def test_existing_files_are_detected_before_the_transfer(client, put, tmp_
     with pytest.raises(FileThere):
         await client.retrieve_path("k", path, progress=seen.append, if_exists=IfExists.FAIL)
     os.utime(path, ns=(5, 5))
-    with pytest.raises(FileThere, match="differs from the stored one"):
+    with pytest.raises(FileThere, match="differs from the stored file"):
         await client.retrieve_path("k", path, progress=seen.append, if_exists=IfExists.FAIL)
     assert path.read_bytes() == b"old"
     path.write_bytes(b"new")

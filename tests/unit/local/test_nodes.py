@@ -166,7 +166,7 @@ async def test_a_node_that_ignores_sigterm_is_killed(processes, stand_in, tmp_pa
     await processes.start(record(tmp_path), MagicMock())
     told, running = MagicMock(), record(tmp_path)
     await processes.stop(running, told)
-    assert [call.args[1] for call in told.call_args_list] == ["stopping", "did not stop; killing it"]
+    assert [call.args[1] for call in told.call_args_list] == ["stopping", "did not stop in time; killing it"]
     assert not process.is_running(running.pid, running.mark)
     assert processes.inspect(record(tmp_path)).state == "stopped"
 

@@ -47,7 +47,7 @@ def test_a_service_not_written_by_dfs_is_neither_replaced_nor_deleted(machine):
     found = service("dfs", system=False, folder=machine)
     found.path.write_text("[Service]\nExecStart=/opt/dfs/bin/dfs-core node\n")
     for act in (lambda: found.install(ServicePlan(machine)), found.remove):
-        with pytest.raises(InvalidInput, match="not written by this command"):
+        with pytest.raises(InvalidInput, match="not written by dfs"):
             act()
     assert found.path.read_text().startswith("[Service]") and not (machine / "calls").exists()
 

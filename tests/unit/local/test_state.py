@@ -145,7 +145,7 @@ def test_given_options_are_kept_and_the_directory_is_named_after_the_node(tmp_pa
     [
         *(({"name": name}, "begin with a letter") for name in ("a b", ".tea", "a/b", "../up", "x" * 25, "tea\n", "té")),
         ({"name": "N1"}, "a node named N1 already exists; choose another name"),
-        ({"name": "lock"}, "used by a file"),
+        ({"name": "lock"}, "has a file named lock"),
         ({"name": "cluster.json"}, ""),
         ({"port": 80}, "a port must be between 1024 and 65535"),
         ({"port": 65_536}, ""),
@@ -227,4 +227,4 @@ def test_an_invitation_must_be_for_a_node_of_this_cluster(tmp_path):
     assert "starts with 'dfs1-'" in said(tmp_path, invitation="tea")["invitation"]
     for role in ("vault", "operator"):
         assert f"role '{role}'" in said(tmp_path, invitation=line(role))["invitation"]
-    assert "this cluster has no nodes yet" in said(tmp_path, ClusterRecord(), invitation=line())["invitation"]
+    assert "this one has no nodes" in said(tmp_path, ClusterRecord(), invitation=line())["invitation"]

@@ -30,10 +30,10 @@ def test_a_later_incarnation_with_all_durable_entries_is_accepted(met, start):
 @pytest.mark.parametrize(
     ("start", "said"),
     [
-        (Incarnation(6, b"b", 3, 100), "incarnation 6 of the node, but incarnation 7 was seen before"),
-        (Incarnation(7, b"b", 3, 100), "another process has run as incarnation 7"),
-        (Incarnation(8, b"b", 3, 99), "its log ends at 99 in term 3, but was durable up to 100"),
-        (Incarnation(8, b"b", 2, 100), "in term 2, but was durable up to 100 in term 3"),
+        (Incarnation(6, b"b", 3, 100), "incarnation (start number) 6, but incarnation 7 was seen before"),
+        (Incarnation(7, b"b", 3, 100), "another process has run as incarnation (start number) 7"),
+        (Incarnation(8, b"b", 3, 99), "its log ends at entry 99 in term 3, but had reached entry 100"),
+        (Incarnation(8, b"b", 2, 100), "in term 2, but had reached entry 100 in term 3"),
     ],
 )
 def test_a_rolled_back_node_is_refused_with_a_reason_and_a_remedy(met, start, said):
@@ -51,7 +51,7 @@ def test_a_node_whose_entries_were_truncated_by_a_later_leader_is_accepted(met):
     assert met.observe(NODE, Incarnation(7, b"a", 3, 110)) == ""
     met.record_progress(NODE, 7, 4, 104)
     assert met.observe(NODE, Incarnation(8, b"b", 4, 106)) == ""
-    assert "was durable up to 104" in met.observe(NODE, Incarnation(9, b"c", 4, 103))
+    assert "had reached entry 104" in met.observe(NODE, Incarnation(9, b"c", 4, 103))
 
 
 def test_a_removal_is_a_permanent_refusal_and_other_reasons_are_not():

@@ -117,7 +117,7 @@ def test_a_damaged_page_raises_only_invalid_input(page, place, flip):
 def test_a_page_with_a_count_beyond_its_length_is_refused():
     data = bytearray(encode_page(Page(1, (ref(1),))))
     data[10:12] = (65535).to_bytes(2, "big")
-    with pytest.raises(InvalidInput, match="announced 65535"):
+    with pytest.raises(InvalidInput, match="list of 65535 chunks"):
         decode_page(data, [bytes(32)])
 
 

@@ -181,9 +181,9 @@ def test_more_than_half_of_the_voters_are_a_majority(values, reached):
 
 
 def test_a_configuration_history_must_start_at_the_log_and_be_ordered():
-    with pytest.raises(ValueError, match="ascending"):
+    with pytest.raises(ValueError, match="not sorted"):
         Membership([])
-    with pytest.raises(ValueError, match="ascending"):
+    with pytest.raises(ValueError, match="not sorted"):
         Membership([(3, Configuration()), (2, Configuration())])
 
 

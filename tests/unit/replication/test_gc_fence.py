@@ -223,7 +223,7 @@ async def test_a_full_node_reads_deletion_records_from_its_catalog(files):
     source = CatalogRecordSource(files.applier, files.catalog, has_caught_up)
     assert (source.read_to, source.newest, source.horizon) == (index, index, 0)
     assert await source.next_record(index) == DeletionRecord(index, ())
-    with pytest.raises(StoreError, match="stored again"):  # the fence is lost, and the catalog may be an old one
+    with pytest.raises(StoreError, match="in use again"):  # the fence is lost, and the catalog may be an old one
         await source.next_record(0)
     has_caught_up.return_value = True
     assert await source.next_record(0) == DeletionRecord(index, (TEA_ADDRESS,))

@@ -58,7 +58,7 @@ def test_options_override_the_environment_which_overrides_the_file_and_errors_na
         ("advertise = [1]", "advertise"),
         ('durability = "fast"', "fast"),
         ("durability = true", "durability"),
-        (r'name = "two\nlines"', "a name must be"),
+        (r'name = "two\nlines"', "a node's name must be"),
         ("bootstrap = {}", "bootstrap"),
         ('bootstrap = ["a:1"]\nbootstrap = ["b:1"]', r"a setting appears twice.*\(at line 2"),
     ],

@@ -144,7 +144,7 @@ def test_a_sole_voter_salvages_the_entries_after_the_damage(tmp_path, voters):
 
 def test_an_interrupted_force_quorum_must_be_ended_first(folder):
     (folder / NEXT_LOG_NAME).touch()
-    advice = "interrupted here → run 'dfs-core recovery force-quorum' again"
+    advice = "interrupted on this node → run 'dfs-core recovery force-quorum' again"
     with pytest.raises(StoreError, match=advice), opened(folder, []):
         pass
 
@@ -266,10 +266,10 @@ async def test_a_node_that_agrees_with_the_others_or_most_of_them_reads_no_rows(
 
 
 async def test_a_node_that_differs_from_most_others_is_wrong_and_if_a_rebuild_does_not_help_its_log_differs(bench):
-    with pytest.raises(FileDamaged, match="2 nodes have different rows after log entry 7"):
+    with pytest.raises(FileDamaged, match="differs from those of 2 other nodes after log entry 7"):
         await bench.told(b"x", b"x")
     (alarm,) = await bench.told(b"x", b"x", index=8)
-    assert "on one side only" in alarm
+    assert "on only some of the nodes" in alarm
     bench.clock.advance(REBUILD_INTERVAL_S)
     with pytest.raises(FileDamaged):
         await bench.told(b"x", b"x")

@@ -132,7 +132,7 @@ async def test_an_operator_is_listed_with_its_permission_its_inviter_and_when_it
     assert listed["helper"].invited_by == listed["boss"].node
     assert listed["boss"].invited_by in ("", str(node.node_id))
     assert 0 <= listed["helper"].seen_s < 60
-    with pytest.raises(Refused, match="helper is an operator"):
+    with pytest.raises(Refused, match="cannot rename helper: it is an operator"):
         await client.rename_node("helper", "desktop")
     await client.remove_member("Helper")
     assert [one.name for one in await client.operators()] == ["boss"]

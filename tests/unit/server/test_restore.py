@@ -139,7 +139,7 @@ async def test_surviving_nodes_accept_only_the_sheet_of_their_cluster(cluster):
             await survivors.connect([cluster.vault_address, "127.0.0.1:1"])
             assert survivors.found == []
             assert set(survivors.silent) == {cluster.vault_address, "127.0.0.1:1"}
-            with pytest.raises(PeerUnreachable, match=f"this one belongs to cluster {sheet.cluster}"):
+            with pytest.raises(PeerUnreachable, match=f"This sheet belongs to cluster {sheet.cluster}"):
                 await survivors.connect_with_vaults([])
 
 

@@ -73,7 +73,7 @@ async def test_known_incarnations_of_members_survive_a_restart(bench):
     assert bench.meet(OTHER, 4, b"x", term=2, by=bench.again()) == "", "progress is saved at intervals"
     bench.clock.advance(1.0)
     await bench.clock.sleeping()
-    assert "durable up to 500" in bench.meet(OTHER, 4, b"x", term=2, by=bench.again())
+    assert "had reached entry 500" in bench.meet(OTHER, 4, b"x", term=2, by=bench.again())
     assert bench.meet(OTHER, 4, b"x", term=2, log_end=500, by=bench.again()) == ""
     running.cancel()
 

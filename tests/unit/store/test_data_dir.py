@@ -90,7 +90,7 @@ def test_an_incomplete_data_dir_is_refused_and_unchanged(tmp_path, made, words, 
 
 def test_a_data_dir_is_committed_once_and_locked_until_then(path):
     with DataDir.create(path) as folder:
-        with pytest.raises(ValueError, match="not finished"):
+        with pytest.raises(ValueError, match="still being created"):
             _ = folder.marker
         with pytest.raises(StoreError, match="in use"):
             DataDir.create(path)

@@ -128,7 +128,7 @@ async def test_the_advice_names_the_cause(service, tmp_path, monkeypatch, answer
 
 def test_a_library_that_is_too_old_is_named(tmp_path, monkeypatch):
     monkeypatch.setattr(object_url, "version", lambda name: "0.10.1")
-    with pytest.raises(ConfigError, match=r"obstore 0\.11 or newer, and 0\.10\.1"):
+    with pytest.raises(ConfigError, match=r"obstore 0\.11 or newer, but 0\.10\.1"):
         ObjectUrl.parse("s3://bucket/a").check_library()
 
     def missing(name: str) -> str:

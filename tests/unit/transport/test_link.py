@@ -112,7 +112,7 @@ async def test_requests_beyond_the_limit_wait():
         asking = [asyncio.create_task(here.call(AskChunks(b"a"), timeout_s=60)) for _ in range(1100)]
         await until(lambda: len(answers.started) == 1024)
         assert not here.connection.requests_free
-        with pytest.raises(PeerTimeout, match="too many requests have been waiting"):
+        with pytest.raises(PeerTimeout, match="the request could not be sent within"):
             await here.open(AskMembers(1), timeout_s=0.01)
         answers.go_on.set()
         assert await asyncio.gather(*asking) == [ChunksHeld(b"a")] * 1100

@@ -109,9 +109,9 @@ async def test_too_many_bytes_before_the_start_end_the_connection():
     wired.hear(bytes(HEADER_BYTES + HELLO_BYTES_MAX))
     assert wired.wire.reason is None, "the largest HELLO fits"
     wired.hear(b"!")
-    assert wired.wire.reason == "it sent too much before the greeting"
+    assert wired.wire.reason == "it sent too much data before the handshake"
     wired.start()
-    assert wired.closed == ["it sent too much before the greeting"]
+    assert wired.closed == ["it sent too much data before the handshake"]
 
 
 async def test_starting_a_lost_connection_raises_an_error():
@@ -225,12 +225,12 @@ async def test_a_protocol_error_closes_the_connection_and_sends_the_reason():
     await wired.settle()
     wired.hear(b"\xff" * 10)
     assert wired.transport.closed
-    assert wired.wire.reason == "frame of unknown kind 255"
+    assert wired.wire.reason == "malformed frame of unknown kind 255"
     give(wired.other, wired.transport.bytes)
-    assert wired.other.events()[-1] == GoodbyeReceived("frame of unknown kind 255")
+    assert wired.other.events()[-1] == GoodbyeReceived("malformed frame of unknown kind 255")
     wired.hear(b"more")  # is ignored
     wired.wire.connection_lost(None)
-    assert wired.closed == ["frame of unknown kind 255"]
+    assert wired.closed == ["malformed frame of unknown kind 255"]
 
 
 async def test_a_stalled_frame_is_detected_without_pings():

@@ -168,7 +168,7 @@ async def test_one_scrub_quarantines_every_damaged_copy_and_reports_files_delete
     assert (status.last_damaged, len(bench.store.quarantined)) == (len(bad), len(bad))
     assert (status.missing, status.last_checked) == (3, 197)
     assert bench.notes == [
-        ("error", "scrub: 3 chunk files have disappeared; needed ones will be fetched again"),
+        ("error", "scrub: 3 chunk files have disappeared; those still needed will be fetched again"),
         ("warning", f"scrub: 197 chunks checked, {len(bad)} were damaged"),
     ]
 
