@@ -6,7 +6,7 @@ import os
 import sys
 
 from dfs_core import __version__
-from dfs_core.util.startup import begin_imports, prepare
+from dfs_core.util.process_setup import begin_imports, prepare
 
 
 def main() -> None:

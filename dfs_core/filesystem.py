@@ -34,7 +34,7 @@ from dfs_core.client import (
     SyncClient,
     VersionChanged,
 )
-from dfs_core.client.blocking import run
+from dfs_core.client.blocking_client import run
 from dfs_core.client.connection import is_node_unreachable, with_reconnect
 from dfs_core.client.filenames import folder_key, is_folder_key
 from dfs_core.client.tree import FOLDER_MODE

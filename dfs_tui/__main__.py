@@ -45,7 +45,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         print(f"dfs-tui {__version__}")
         return 0
     if arguments is None:
-        from dfs_core.util.startup import prepare
+        from dfs_core.util.process_setup import prepare
 
         prepare()
     if options.keys:
@@ -59,9 +59,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
         print(default_settings_text(), end="")
         return 0
     if options.web is not None:
-        from dfs_tui.web import serve
+        from dfs_tui.web import web_command
 
-        code = serve.main(options.web, without_web(sys.argv[1:] if arguments is None else arguments), "dfs")
+        code = web_command.main(options.web, without_web(sys.argv[1:] if arguments is None else arguments), "dfs")
         if first_label(options) == LOCAL and not code:
             from dfs_tui.startup.shutdown import still_running
 

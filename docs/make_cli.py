@@ -17,7 +17,7 @@ from dfs_core.cli.commands.queue import Job
 from dfs_core.cli.main import ALIASES, SECTIONS, dfs_core_command
 from dfs_core.cli.run import EXIT_CODES, MEANINGS
 from dfs_core.client.folders.check import Mismatch
-from dfs_core.client.folders.sync_run import SyncOutcome
+from dfs_core.client.folders.sync_pass_state import SyncOutcome
 from dfs_core.client.sync_service.state import FolderState
 from dfs_core.encoding.admin_messages import (
     AccessEntry,

@@ -14,8 +14,8 @@ import msgspec
 from dfs_core.encoding import (
     admin_messages,
     alert_messages,
+    batch_lookup_messages,
     control_messages,
-    lookup_messages,
     peer_messages,
     space_messages,
 )
@@ -28,7 +28,7 @@ SECTIONS: dict[str, tuple[type[msgspec.Struct], ...]] = {
     "Responses to any request": (Done, Failed),
     "Between nodes": declared_in(peer_messages),
     "Between nodes: Raft": RAFT_MESSAGES,
-    "From clients": (*declared_in(control_messages), *declared_in(lookup_messages)),
+    "From clients": (*declared_in(control_messages), *declared_in(batch_lookup_messages)),
     "From clients: health, layout, workers, secrets": declared_in(admin_messages),
     "Alerts": declared_in(alert_messages),
     "Space": declared_in(space_messages),

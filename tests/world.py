@@ -28,11 +28,11 @@ from dfs_core.encoding.message import Message
 from dfs_core.errors import PeerUnreachable
 from dfs_core.limits import CHUNK_BYTES_MIN, GIB, MIB
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.replication.events import Subscription
+from dfs_core.replication.event_bus import Subscription
 from dfs_core.server import Node, NodeConfig
 from dfs_core.server.cluster_init import InitResult, init
 from dfs_core.server.cluster_join import join
-from dfs_core.server.environment import Environment
+from dfs_core.server.node_dependencies import Environment
 from dfs_core.store.base import ChunkStore, Durability
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.transport.exchange import Exchange, Handler

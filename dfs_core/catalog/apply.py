@@ -26,7 +26,14 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from dfs_core.catalog import apply_cluster, apply_files, apply_gc, apply_object_lock, content_index, folder_copies
+from dfs_core.catalog import (
+    apply_cluster,
+    apply_files,
+    apply_gc,
+    apply_object_lock,
+    content_token_index,
+    folder_target_copies,
+)
 from dfs_core.catalog import apply_cluster as apply_objects
 from dfs_core.catalog import apply_cluster as apply_recovery
 from dfs_core.catalog.apply_context import VOID, ApplyContext, ApplyResult, Outcomes
@@ -120,8 +127,8 @@ _HANDLERS: dict[type[Any], Callable[[ApplyContext, Any], Outcome]] = {
     EndVersion: apply_objects.end_one_version,
     MarkRemoved: apply_object_lock.mark_removed,
     LockVersion: apply_object_lock.lock_version,
-    SetCopies: folder_copies.set_copies,
-    Recount: folder_copies.recount,
+    SetCopies: folder_target_copies.set_copies,
+    Recount: folder_target_copies.recount,
 }
 
 
@@ -168,11 +175,11 @@ class Applier:
         """Load the in-memory state from the database, after opening it and after a rollback."""
         with translate_errors(self._path):
             self._connection.execute(FOLDER_INDEX)
-            content_index.prepare(self._connection)
+            content_token_index.prepare(self._connection)
             self._rows = Rows(self._connection)
             self._references = References(self._rows)
             self._outcomes = Outcomes(self._rows)
-            self._unindexed = content_index.UnindexedVersions(self._rows)
+            self._unindexed = content_token_index.UnindexedVersions(self._rows)
         self._cluster_exists = False  # not checked yet; once true, it stays true
         self._publish_state()
 

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from dfs_core.catalog import content_index
+from dfs_core.catalog import content_token_index
 from dfs_core.catalog.apply_context import (
     INTEGER_MAX,
     ApplyContext,
@@ -27,7 +27,7 @@ from dfs_core.catalog.apply_context import (
     require_valid,
 )
 from dfs_core.catalog.apply_gc import check_gc_not_paused, clear_deletion_records, deletion_records
-from dfs_core.catalog.folder_copies import count_page, effective_copies, had_smaller_quorum, recount_if_changed
+from dfs_core.catalog.folder_target_copies import count_page, effective_copies, had_smaller_quorum, recount_if_changed
 from dfs_core.catalog.schema import CURRENT, HEAD, LOCKED, PAGE, UPLOAD, VERSION, Row
 from dfs_core.catalog.settings import SETTINGS
 from dfs_core.encoding.commands import Abandon, Commit, Expire, ManifestPage, Outcome, Refer, Remove
@@ -208,7 +208,7 @@ def end_version(context: ApplyContext, version: Row) -> list[bytes]:
     unreferenced: list[bytes] = []
     if not version[_REMOVED]:
         context.outcomes.add_ended(version[_VERSION_ID], version[1], version[_INDEX], context.log_ms)
-        content_index.remove(rows, version)
+        content_token_index.remove(rows, version)
         unreferenced = delete_pages(context, version[_VERSION_ID])
         head = rows.get(HEAD, version[1])
         assert head is not None, "every version except a tombstone has a head"

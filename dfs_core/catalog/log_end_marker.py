@@ -25,7 +25,7 @@ from typing import NamedTuple
 from blake3 import blake3
 
 from dfs_core.disk import fsync
-from dfs_core.disk.errors import read_or_empty, translate_os_errors
+from dfs_core.disk.io_error_classification import read_or_empty, translate_os_errors
 from dfs_core.disk.safe_open import open_file
 
 _log = logging.getLogger(__name__)

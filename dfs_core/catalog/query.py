@@ -17,8 +17,8 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from dfs_core.catalog import content_index
-from dfs_core.catalog import folder_copies as copies
+from dfs_core.catalog import content_token_index
+from dfs_core.catalog import folder_target_copies as copies
 from dfs_core.catalog.apply_context import find_outcome
 from dfs_core.catalog.folder_queries import FolderSum, changes, count_hidden, sum_folders
 from dfs_core.catalog.listing import key_range, rows_with_delimiter, select_versions, stale_multipart_parts
@@ -295,7 +295,7 @@ class CatalogReader:
     def by_content(self, token: bytes) -> Version | None:
         """Return the newest version with this content token, including its head, or None. Prefers current versions."""
         return self._version(
-            f"{_WITH_HEAD} JOIN ({content_index.FIND}) USING (key, number) LEFT JOIN current USING (key, number)"
+            f"{_WITH_HEAD} JOIN ({content_token_index.FIND}) USING (key, number) LEFT JOIN current USING (key, number)"
             " ORDER BY current.number IS NULL, version.number DESC LIMIT 1",
             token,
         )

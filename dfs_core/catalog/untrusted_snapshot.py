@@ -15,12 +15,12 @@ from typing import NamedTuple
 
 import apsw
 
-from dfs_core.catalog import content_index
+from dfs_core.catalog import content_token_index
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.schema import ADDED_TABLES, FOLDER_INDEX, GIVEN_UP_BEFORE, IS_FOLDER, SCHEMA, open_catalog
 from dfs_core.db import page_checksums
 from dfs_core.db.connection import Connection, translate_errors
-from dfs_core.disk.errors import translate_os_errors
+from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import IntegrityError
 from dfs_core.model.ids import UPLOADS
 
@@ -87,7 +87,7 @@ def _known_statements() -> frozenset[str]:
         connection.execute(_LEGACY_INDEX)
         older = {sql for (sql,) in connection.execute("SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL")}
         connection.execute(FOLDER_INDEX)
-        content_index.prepare(connection)
+        content_token_index.prepare(connection)
         return frozenset(
             older | {sql for (sql,) in connection.execute("SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL")}
         )

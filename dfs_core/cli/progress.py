@@ -14,7 +14,7 @@ from dfs_core.cli.terminal import ProgressBarState, say
 from dfs_core.client.client import Client
 from dfs_core.errors import DfsError
 from dfs_core.util.format import counted, format_duration, format_size, short_id
-from dfs_core.util.rate import SETTLED_S, STALLED_S, WINDOW_S
+from dfs_core.util.rate_estimator import SETTLED_S, STALLED_S, WINDOW_S
 
 if TYPE_CHECKING:
     from rich.progress import Progress

@@ -19,7 +19,7 @@ import click
 
 from dfs_core.cli.terminal import say, say_all
 from dfs_core.errors import ConfigError, DfsError, InvalidInput, KeyNotFound, NodeNotRunning
-from dfs_core.util.startup import end_imports
+from dfs_core.util.process_setup import end_imports
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
@@ -167,7 +167,7 @@ def with_client(
             try:
                 return await use(client)
             except KeyNotFound as error:
-                from dfs_core.cli.advice import with_advice
+                from dfs_core.cli.missing_key_hints import with_advice
 
                 raise await with_advice(client, error) from error
 
@@ -276,7 +276,7 @@ def run_command(command: Callable[[], object]) -> int:
             raise
         if (
             error.errno == errno.EBADF and error.filename is None
-        ):  # `dfs_core.util.startup` fills closed standard streams with unusable ones
+        ):  # `dfs_core.util.process_setup` fills closed standard streams with unusable ones
             say("this command needs standard input or output, which is closed")
         else:
             say(": ".join(str(part) for part in (error.filename, error.strerror or error) if part))

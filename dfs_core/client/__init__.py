@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:  # `as` exports a name for type checkers
     # isort: off
-    from dfs_core.client.blocking import SyncClient as SyncClient
+    from dfs_core.client.blocking_client import SyncClient as SyncClient
     from dfs_core.client.client import Client as Client, NamePage as NamePage
     from dfs_core.client.connection import Connecting as Connecting
-    from dfs_core.client.destination import IfExists as IfExists, Place as Place
+    from dfs_core.client.download_destination import IfExists as IfExists, Place as Place
     from dfs_core.client.download import Retrieval as Retrieval, Retrieved as Retrieved
     from dfs_core.client.excludes import Excluded as Excluded, Rules as Rules
     from dfs_core.client.folders.restore import (
@@ -148,10 +148,10 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
     # isort: on
 
 _EXPORTS = {  # module → the public names that it defines
-    "dfs_core.client.blocking": "SyncClient",
+    "dfs_core.client.blocking_client": "SyncClient",
     "dfs_core.client.client": "Client NamePage",
     "dfs_core.client.connection": "Connecting",
-    "dfs_core.client.destination": "IfExists Place",
+    "dfs_core.client.download_destination": "IfExists Place",
     "dfs_core.client.download": "Retrieval Retrieved",
     "dfs_core.client.excludes": "Excluded Rules",
     "dfs_core.client.folders.restore": "RestoreWatcher removed_below restore_all",

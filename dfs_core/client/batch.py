@@ -17,6 +17,7 @@ from blake3 import blake3
 
 from dfs_core.client.connection import is_node_unreachable, label_link_errors
 from dfs_core.client.upload import retry_until_reply
+from dfs_core.encoding.batch_lookup_messages import FoundFile
 from dfs_core.encoding.control_messages import (
     FilesRetrieved,
     FilesStored,
@@ -28,7 +29,6 @@ from dfs_core.encoding.control_messages import (
     SmallFile,
     StoreFiles,
 )
-from dfs_core.encoding.lookup_messages import FoundFile
 from dfs_core.errors import (
     DfsError,
     IntegrityError,

@@ -48,10 +48,11 @@ from dfs_core.client.connection import (
     label_link_errors,
     with_reconnect,
 )
-from dfs_core.client.destination import IfExists, Place
+from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.filenames import FOLDER_PART, is_folder_key
-from dfs_core.client.history import PROTOCOL_POINT_IN_TIME, HistoryCalls, wall_ms
+from dfs_core.client.version_history import PROTOCOL_POINT_IN_TIME, HistoryCalls, wall_ms
 from dfs_core.encoding import admin_messages as messages
+from dfs_core.encoding.batch_lookup_messages import FilesFound, FindFiles
 from dfs_core.encoding.control_messages import (
     CancelTransfer,
     ChangeSetting,
@@ -93,7 +94,6 @@ from dfs_core.encoding.control_messages import (
     WatchedFolder,
     WatchStarted,
 )
-from dfs_core.encoding.lookup_messages import FilesFound, FindFiles
 from dfs_core.encoding.message import Done, Message
 from dfs_core.errors import (
     Cancelled,

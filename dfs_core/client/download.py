@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, NamedTuple, Self
 import msgspec
 from blake3 import blake3
 
-from dfs_core.client.destination import IfExists, Place
+from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.local_writer import (
     Afterwards,
     FinalName,

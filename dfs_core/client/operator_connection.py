@@ -18,7 +18,7 @@ from pathlib import Path
 
 from dfs_core.client.connection import first_link
 from dfs_core.crypto.identity import Identity
-from dfs_core.encoding.operator_record import OPERATOR_NAME, OperatorRecord, decode_operator, encode_operator
+from dfs_core.encoding.operator_file_format import OPERATOR_NAME, OperatorRecord, decode_operator, encode_operator
 from dfs_core.encoding.peer_messages import AskMembers, MembersKnown
 from dfs_core.errors import ConfigError, DfsError, NotAdmitted, PeerUnreachable
 from dfs_core.model.ids import NodeId

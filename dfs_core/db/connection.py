@@ -27,7 +27,7 @@ import apsw
 from dfs_core.db import page_checksums
 from dfs_core.db.wal_check import Wal, written_since_boot
 from dfs_core.disk import fsync
-from dfs_core.disk.errors import NO_ROOM, translate_os_errors
+from dfs_core.disk.io_error_classification import NO_ROOM, translate_os_errors
 from dfs_core.errors import FileDamaged, StoreError, StoreFull
 from dfs_core.limits import MIB
 

@@ -14,8 +14,8 @@ import msgspec
 from dfs_core.encoding import (
     admin_messages,
     alert_messages,
+    batch_lookup_messages,
     control_messages,
-    lookup_messages,
     peer_messages,
     space_messages,
 )
@@ -42,7 +42,7 @@ ALL_MESSAGES: tuple[type[msgspec.Struct], ...] = (
     *declared_in(control_messages),
     *declared_in(admin_messages),
     *declared_in(alert_messages),
-    *declared_in(lookup_messages),
+    *declared_in(batch_lookup_messages),
     *declared_in(space_messages),
 )
 

@@ -436,7 +436,7 @@ class AskVisit(Message, frozen=True, tag="ask_visit"):
 class ShareAddresses(Message, frozen=True, tag="share_addresses"):
     """A one-way message that distributes signed address and name records, each verified by its own signature.
 
-    See `crypto.identity.AddressRecord` and `crypto.signed_names.NameRecord`.
+    See `crypto.identity.AddressRecord` and `crypto.signed_node_names.NameRecord`.
     """
 
     records: list[bytes]

@@ -15,7 +15,7 @@ from dfs_core.client import KeyEntry
 from dfs_core.gateway.buckets import Bucket, Buckets
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.key_mapping import CopySource, copy_source
-from dfs_core.gateway.operations import ACTIONS, BUCKET, OBJECT
+from dfs_core.gateway.operation_table import ACTIONS, BUCKET, OBJECT
 from dfs_core.gateway.policy import EXISTING_TAG, REQUEST_TAG, VERSIONED, Policy
 from dfs_core.gateway.public_access import PublicAccess, bucket_policy
 from dfs_core.gateway.request import GrantedAccess, S3Request, access_denied

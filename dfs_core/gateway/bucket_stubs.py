@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from dfs_core.gateway.buckets import Buckets
 from dfs_core.gateway.errors import S3Error, not_implemented
-from dfs_core.gateway.operations import ABSENT
+from dfs_core.gateway.operation_table import ABSENT
 from dfs_core.gateway.request import Operation, S3Request, S3Response
 from dfs_core.gateway.s3_xml import Value
 

@@ -20,7 +20,7 @@ from dfs_core.gateway.errors import S3Error, not_implemented
 from dfs_core.gateway.key_mapping import FOLDER_PART, can_be_bucket, check_new_bucket
 from dfs_core.gateway.lifecycle_config import check_lifecycle
 from dfs_core.gateway.metadata import check_supported
-from dfs_core.gateway.operations import ABSENT, SETTABLE
+from dfs_core.gateway.operation_table import ABSENT, SETTABLE
 from dfs_core.gateway.request import S3Request, S3Response, page_of, with_failover
 from dfs_core.gateway.s3_xml import Element, Value, element_to_xml, read, to_xml
 from dfs_core.gateway.tags import read_tags

@@ -19,7 +19,7 @@ from dfs_core.gateway.listing import Listings
 from dfs_core.gateway.multipart import MultipartUploads
 from dfs_core.gateway.object_lock import enables_locks
 from dfs_core.gateway.objects import Objects
-from dfs_core.gateway.operations import ACTIONS, BUCKET, OBJECT, SETTABLE
+from dfs_core.gateway.operation_table import ACTIONS, BUCKET, OBJECT, SETTABLE
 from dfs_core.gateway.public_access import PublicAccess
 from dfs_core.gateway.request import Operation, S3Request, S3Response, access_denied
 from dfs_core.gateway.request_scope import scope_of, scoped_client, set_scope

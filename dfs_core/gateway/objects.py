@@ -30,11 +30,11 @@ from dfs_core.gateway.errors import S3Error, not_implemented
 from dfs_core.gateway.key_mapping import IMPORTED, SOURCE_VERSION_ID, dfs_key, new_key, uploads_prefix
 from dfs_core.gateway.listing import Listings
 from dfs_core.gateway.object_lock import ObjectLocks, may_bypass, requested_lock
-from dfs_core.gateway.replay_buffer import ReplayBuffer
 from dfs_core.gateway.request import S3Request, S3Response, access_denied, s3_error, with_failover
 from dfs_core.gateway.request_scope import extend_scope
 from dfs_core.gateway.s3_xml import Value
 from dfs_core.gateway.tags import TAGGING, read_tags, tag_set, written_tags
+from dfs_core.gateway.upload_retry_buffer import ReplayBuffer
 
 _DELETES_MAX = 1000
 _FOLDER_MODE = 0o755

@@ -22,6 +22,7 @@ from dfs_core.gateway.body import Body
 from dfs_core.gateway.checksums import HEADERS
 from dfs_core.gateway.cors import cors_headers
 from dfs_core.gateway.dispatch import S3Dispatcher
+from dfs_core.gateway.download_streaming import send_blocks
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.metadata import hoisted_headers
 from dfs_core.gateway.post_object import read_form
@@ -37,7 +38,6 @@ from dfs_core.gateway.request import (
 )
 from dfs_core.gateway.s3_xml import to_xml
 from dfs_core.gateway.signing import V2_RESOURCE, Claim, SignedRequest, read_claim
-from dfs_core.gateway.streaming import send_blocks
 
 REQUESTS_MAX = 256
 IDLE_MAX_S = 75.0  # timeout for an idle connection, and for receiving a request's headers

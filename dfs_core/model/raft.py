@@ -90,7 +90,6 @@ from dataclasses import replace
 from dfs_core.errors import InvalidInput, NotLeader, Refused, RemoteProtocolError
 from dfs_core.model.raft_leader import LeaderState
 from dfs_core.model.raft_log import Membership, RaftLog
-from dfs_core.model.raft_recovery import PeerLogEnds
 from dfs_core.model.raft_types import (
     COMMAND,
     CONFIGURATION,
@@ -120,6 +119,7 @@ from dfs_core.model.raft_types import (
     TimeoutNow,
     VoteAnswer,
 )
+from dfs_core.model.raft_vote_guard import PeerLogEnds
 
 _NOTHING = Ready(0)
 _ROUND_TRIPS = 3  # slow round trips that fit into the shortest election timeout

@@ -23,7 +23,7 @@ from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.key_mapping import FOLDER_PART
 from dfs_core.gateway.lifecycle_config import check_lifecycle
-from dfs_core.gateway.operations import BUCKET
+from dfs_core.gateway.operation_table import BUCKET
 from dfs_core.gateway.request import GrantedAccess, S3Request, S3Response
 from dfs_core.gateway.s3_xml import Element, element_to_xml, read, to_xml
 from dfs_core.model.s3_versioning import CREATED

@@ -18,8 +18,8 @@ from dfs_core.catalog.log import LogStore
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.invitation import Invitation, redeem_proof
 from dfs_core.crypto.secrets import ClusterSecrets
-from dfs_core.crypto.signed_names import NameRecord
-from dfs_core.encoding.operator_record import OPERATOR_NAME, OperatorRecord, encode_operator
+from dfs_core.crypto.signed_node_names import NameRecord
+from dfs_core.encoding.operator_file_format import OPERATOR_NAME, OperatorRecord, encode_operator
 from dfs_core.encoding.peer_messages import Admitted, MembersKnown, Redeem
 from dfs_core.errors import (
     DfsError,

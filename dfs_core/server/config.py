@@ -15,7 +15,7 @@ from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any, Literal, get_args
 
-from dfs_core.disk.errors import read_or_empty
+from dfs_core.disk.io_error_classification import read_or_empty
 from dfs_core.disk.safe_open import read_small
 from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.limits import ZONE_BYTES_MAX

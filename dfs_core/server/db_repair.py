@@ -43,9 +43,9 @@ from dfs_core.model.raft_types import (
     SnapshotPlace,
     SnapshotWanted,
 )
-from dfs_core.replication.log.context import NodeContext
+from dfs_core.replication.log.node_context import NodeContext
+from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.replication.log.snapshots import INCOMING_NAME, SnapshotTransfer, finish_incoming, install_incoming
-from dfs_core.replication.log.start_counter import StartCounter
 from dfs_core.server.config import OBJECTS_NAME
 from dfs_core.store.deletion_hold_index import HELD_NAME
 

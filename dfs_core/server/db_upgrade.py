@@ -14,9 +14,9 @@ from pathlib import Path
 from dfs_core.catalog.schema import check_rows, open_catalog
 from dfs_core.db import page_checksums
 from dfs_core.db.connection import record_damage, rewrite_checksums, translate_errors
-from dfs_core.disk.errors import translate_os_errors
+from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import StoreError
-from dfs_core.replication.log.start_counter import END_NAME
+from dfs_core.replication.log.rollback_detection import END_NAME
 from dfs_core.server.config import OBJECTS_NAME
 from dfs_core.store.node_state import was_used_by_older_release
 

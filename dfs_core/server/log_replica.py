@@ -18,13 +18,13 @@ from dfs_core.encoding.peer_messages import FetchSnapshot
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.compaction import LogCompactor
 from dfs_core.replication.log.consensus import Consensus
-from dfs_core.replication.log.context import FullContext, NodeContext
+from dfs_core.replication.log.node_context import FullContext, NodeContext
+from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.replication.log.snapshots import SnapshotFetcher, SnapshotSource
-from dfs_core.replication.log.start_counter import StartCounter
 from dfs_core.replication.log.witness import EntrySealer
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.db_repair import open_log_and_catalog
-from dfs_core.server.environment import Environment
+from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.transport.exchange import Exchange
 

@@ -1,9 +1,9 @@
 """`Node`: the life cycle of one node. It starts the node's parts, runs their tasks, and stops them.
 
-A start has four stages: `local_state.py` opens the data directory, `node_parts.py` builds the parts,
-`request_handlers.py` registers the handlers, and then the node listens and connects. All tasks run in one task group,
-so the whole node ends if one part fails. Stopping transfers the leadership and closes all connections cleanly, but
-nothing on disk depends on that: a killed node loses no data either.
+A start has four stages: `open_data_dir.py` opens the data directory, `node_parts.py` builds the parts,
+`handler_registration.py` registers the handlers, and then the node listens and connects. All tasks run in one task
+group, so the whole node ends if one part fails. Stopping transfers the leadership and closes all connections cleanly,
+but nothing on disk depends on that: a killed node loses no data either.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from dfs_core.encoding.control_messages import FileStored, NodeStatus
 from dfs_core.errors import IntegrityError, NotAllowed
 from dfs_core.model.ids import ClusterId, NodeId, VersionId, check_key
 from dfs_core.model.member import check_listen
-from dfs_core.replication.events import EventBus
+from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.files.writer import BytesSource, UploadRequest
-from dfs_core.replication.log.context import NodeContext
+from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.log.witness import Witness
 from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.server.api.dispatch import Dispatcher
@@ -29,20 +29,20 @@ from dfs_core.server.config import (
     NodeConfig,
 )
 from dfs_core.server.db_repair import watch_for_damage
-from dfs_core.server.environment import Environment
-from dfs_core.server.full_node import FullParts
-from dfs_core.server.local_state import open_local_state
+from dfs_core.server.full_node_parts import FullParts
+from dfs_core.server.handler_registration import build_dispatcher
 from dfs_core.server.machine_load import LoadMeter
 from dfs_core.server.maintenance.chunk_service import ChunkService
 from dfs_core.server.maintenance.vault_hold import VaultHold
 from dfs_core.server.members.addresses import LanDiscovery, uses_mdns
 from dfs_core.server.members.port_mapping import PortMapping, check_mapping, find_router
+from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.node_parts import NodeParts, build_node_parts
+from dfs_core.server.open_data_dir import open_local_state
 from dfs_core.server.peer_api import PeerApi
-from dfs_core.server.request_handlers import build_dispatcher
 from dfs_core.transport.control_socket import control_socket_path
 from dfs_core.transport.listener import ControlListener
-from dfs_core.util.forward import Forward
+from dfs_core.util.forward_reference import Forward
 
 MODE_DEFAULT = 0o644  # the permissions of a file that is stored from memory
 

@@ -23,29 +23,29 @@ from pathlib import Path
 from dfs_core.catalog.snapshot import SnapshotInfo
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.encoding.control_messages import PendingFree
-from dfs_core.replication.events import EventBus
-from dfs_core.replication.log.context import NodeContext
+from dfs_core.replication.event_bus import EventBus
+from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.server.api.dispatch import Dispatcher
 from dfs_core.server.api.files import Transfers
 from dfs_core.server.api.status import LinksApi, StatusSource
 from dfs_core.server.db_repair import CatalogMissing, CatalogRenewal
-from dfs_core.server.environment import Environment
-from dfs_core.server.full_node import FullParts, build_full_parts
-from dfs_core.server.local_state import LocalState
+from dfs_core.server.full_node_parts import FullParts, build_full_parts
 from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.maintenance.chunk_service import ChunkService
 from dfs_core.server.maintenance.vault_hold import VaultHold
 from dfs_core.server.members.addresses import AddressAnnouncer, AddressBook
 from dfs_core.server.members.heartbeat import Heartbeat, PeerRecords
 from dfs_core.server.members.rollback_check import RollbackCheck
+from dfs_core.server.node_dependencies import Environment
+from dfs_core.server.open_data_dir import LocalState
 from dfs_core.server.peer_api import PeerApi
 from dfs_core.server.peer_events import PeerEvents
 from dfs_core.server.witness_role import WitnessRole
 from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_core.transport.listener import TlsNetwork
 from dfs_core.transport.mesh import Mesh
-from dfs_core.util.forward import Forward
+from dfs_core.util.forward_reference import Forward
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -1,6 +1,6 @@
 """Handlers for the requests that other nodes send to this node.
 
-Whether the sender's role may send a request is checked earlier, by the link (`transport/roles.py`).
+Whether the sender's role may send a request is checked earlier, by the link (`transport/sender_authorization.py`).
 """
 
 from __future__ import annotations
@@ -44,20 +44,20 @@ from dfs_core.errors import ChunkCorrupt, ChunkNotFound, NotAllowed, RemoteProto
 from dfs_core.limits import ASK_CHUNKS_MAX, ASSUMED_CHUNK_BYTES, CONFIRM_CHUNKS_MAX, OWE_CHUNKS_MAX, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address, NodeId, split_addresses
 from dfs_core.model.placement import holders
-from dfs_core.replication.chunks.budget import BufferPool, PeerShares, WindowSizes
 from dfs_core.replication.chunks.deferred_fsync import DeferredFsyncQueue
 from dfs_core.replication.chunks.gc_fence import GcFence
 from dfs_core.replication.chunks.inventory import Inventory
+from dfs_core.replication.chunks.transfer_limits import BufferPool, PeerShares, WindowSizes
 from dfs_core.replication.chunks.verify import AddressLocks, reread
-from dfs_core.replication.log.admission import Admission
 from dfs_core.replication.log.consensus import Consensus
-from dfs_core.replication.log.context import NodeContext
+from dfs_core.replication.log.member_admission import Admission
 from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.resync import PendingCopies, check_revision
 from dfs_core.server.api.dispatch import answers
 from dfs_core.store.base import ChunkStore, intact
 from dfs_core.transport.exchange import Exchange
-from dfs_core.transport.roles import RECOVERY
+from dfs_core.transport.sender_authorization import RECOVERY
 
 Handler = Callable[[Exchange], Awaitable[None]]
 

@@ -17,16 +17,16 @@ from dfs_core.encoding.peer_messages import MembersKnown, PassEntries, ReportNod
 from dfs_core.model.ids import NodeId
 from dfs_core.model.raft_types import RaftMessage
 from dfs_core.replication.log.consensus import Consensus
-from dfs_core.replication.log.context import NodeContext
+from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.log.witness import Witness
 from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.server.db_repair import CatalogRenewal
-from dfs_core.server.local_state import LocalState
 from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.maintenance.chunk_service import ChunkService
 from dfs_core.server.members.addresses import AddressBook
 from dfs_core.server.members.heartbeat import Heartbeat, PeerRecords
 from dfs_core.server.members.rollback_check import RollbackCheck
+from dfs_core.server.open_data_dir import LocalState
 from dfs_core.server.witness_role import WitnessRole
 from dfs_core.transport.hello import HelloFields
 from dfs_core.transport.link import Link

@@ -16,7 +16,7 @@ from collections.abc import Callable
 
 from dfs_core.errors import DfsError, Expelled, StoreFull
 from dfs_core.limits import FULL_WAIT_S
-from dfs_core.replication import events
+from dfs_core.replication import event_bus
 from dfs_core.server.config import NodeConfig
 from dfs_core.server.db_repair import DatabaseRepairs, RestartRequired, restart_cause
 from dfs_core.server.node import Node
@@ -47,7 +47,7 @@ class RepeatedWarningFilter:
         self._passed_at: dict[str, float] = {}
 
     def __call__(self, record: logging.LogRecord) -> bool:
-        if record.levelno < logging.WARNING or record.name == events.__name__:
+        if record.levelno < logging.WARNING or record.name == event_bus.__name__:
             return True
         text, now = record.getMessage(), self._now()
         if now - self._passed_at.get(text, -REPEAT_S) < REPEAT_S:

@@ -11,11 +11,11 @@ from contextlib import AsyncExitStack, suppress
 
 from dfs_core.errors import StoreError, StoreFull
 from dfs_core.model.ids import NodeId
-from dfs_core.replication.log.context import NodeContext
+from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.log.witness import UnusableLog, Witness, has_voted, not_voting_message
-from dfs_core.server.environment import Environment
-from dfs_core.server.local_state import LocalState
 from dfs_core.server.members.rollback_check import OwnLog
+from dfs_core.server.node_dependencies import Environment
+from dfs_core.server.open_data_dir import LocalState
 
 POLL_INTERVAL_S = 1.0
 

@@ -32,7 +32,13 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 
-from dfs_core.disk.errors import is_damage, read_or_empty, skip_damaged_file, store_error, translate_os_errors
+from dfs_core.disk.io_error_classification import (
+    is_damage,
+    read_or_empty,
+    skip_damaged_file,
+    store_error,
+    translate_os_errors,
+)
 from dfs_core.disk.mounts import disk_id
 from dfs_core.disk.safe_open import open_file, restore_owner_access
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull

@@ -21,11 +21,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 from dfs_core.db.connection import damaged_files, open_readonly, transaction, translate_errors
-from dfs_core.disk.errors import translate_os_errors
+from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import FileDamaged
 from dfs_core.model.ids import Address
-from dfs_core.store.shared_db import SharedDatabase
 from dfs_core.store.snapshot_arrivals import ArrivalFiles, RootArrival
+from dfs_core.store.thread_safe_db import SharedDatabase
 
 HELD_NAME = "held.sqlite"
 MARKER = int.from_bytes(b"dfsH", "big")

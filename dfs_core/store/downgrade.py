@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from dfs_core.disk.errors import translate_os_errors
+from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import ChunkCorrupt, InvalidInput
 from dfs_core.model.ids import Address
 from dfs_core.store.data_dir import FORMAT_DELETION_HOLD, DataDir, mark_unpacked

@@ -16,7 +16,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from dfs_core.disk.errors import is_damage, translate_os_errors
+from dfs_core.disk.io_error_classification import is_damage, translate_os_errors
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import MIB, PACKED_BYTES_MAX
 from dfs_core.model.ids import PARTITION_COUNT, Address, before_partition

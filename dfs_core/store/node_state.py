@@ -27,7 +27,7 @@ from blake3 import blake3
 from dfs_core.db import page_checksums
 from dfs_core.db.connection import record_damage, translate_errors
 from dfs_core.disk import fsync
-from dfs_core.disk.errors import translate_os_errors
+from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.disk.safe_open import read_small
 from dfs_core.errors import InvalidInput, StoreFull
 from dfs_core.limits import (
@@ -39,7 +39,7 @@ from dfs_core.limits import (
     UPTIME_SAVE_PERIOD_S,
 )
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.store.shared_db import SharedDatabase
+from dfs_core.store.thread_safe_db import SharedDatabase
 
 _log = logging.getLogger(__name__)
 

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from dfs_core.errors import FileDamaged, StoreError, StoreFull
 from dfs_core.model.ids import Address
-from dfs_core.store.shared_db import SharedDatabase
+from dfs_core.store.thread_safe_db import SharedDatabase
 
 _MARKER = int.from_bytes(b"dfsO", "big")
 _SCHEMA = (

@@ -25,7 +25,7 @@ from typing import NamedTuple
 
 from blake3 import blake3
 
-from dfs_core.disk.errors import is_damage
+from dfs_core.disk.io_error_classification import is_damage
 from dfs_core.limits import MIB
 from dfs_core.model.ids import Address
 from dfs_core.store.base import Buffer

@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from dfs_core.disk.errors import read_or_empty
+from dfs_core.disk.io_error_classification import read_or_empty
 from dfs_core.errors import StoreError
 from dfs_core.limits import CONTROL_PATH_BYTES_MAX
 

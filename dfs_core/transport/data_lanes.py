@@ -52,7 +52,7 @@ from dfs_core.limits import (
 )
 from dfs_core.transport.exchange import BaseExchange, Buffer, Exchange, Handler, failure, run_handler
 from dfs_core.transport.link import Link
-from dfs_core.transport.roles import refusal
+from dfs_core.transport.sender_authorization import refusal
 from dfs_core.transport.sockets import mark_as_bulk, readable
 
 P = ParamSpec("P")

@@ -392,6 +392,8 @@ async def run_handler(exchange: Exchange, handler: Handler) -> None:
 
 
 def _refusal(role: str, message: msgspec.Struct) -> str:
-    from dfs_core.transport.roles import refusal  # imported here, since clients do not need all message types
+    from dfs_core.transport.sender_authorization import (
+        refusal,  # imported here, since clients do not need all message types
+    )
 
     return refusal(role, message)

@@ -37,7 +37,7 @@ from dfs_core.transport.hello import CODECS, Hello, HelloFields
 from dfs_core.transport.link import Link, Notified
 from dfs_core.transport.listener import LinkCallbacks, Network, TlsNetwork
 from dfs_core.transport.relay import RelayServer, open_tunnel, supports_relay
-from dfs_core.transport.roles import RECOVERY
+from dfs_core.transport.sender_authorization import RECOVERY
 from dfs_core.transport.sockets import open_socket
 
 RELAY_AFTER_S = 2.0  # time without a link before looking for a relay: most lost peers soon come back

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from dfs_tui.cluster.controller import Controller
+from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.types import Level
 from dfs_tui.nodes.actions import freeze_node, run_node
 from dfs_tui.nodes.render import consequences

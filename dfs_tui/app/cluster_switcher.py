@@ -14,7 +14,7 @@ from dfs_core.client import NodeStatus
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.connect import DEMO, check_reachable, poll_status, source_at
-from dfs_tui.cluster.controller import Answer, Controller
+from dfs_tui.cluster.controller_base import Answer, Controller
 from dfs_tui.cluster.source import Source, SourceError
 from dfs_tui.cluster.state import Connection, KnownCluster
 from dfs_tui.cluster.types import Level

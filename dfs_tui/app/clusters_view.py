@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from dfs_core.client import NodeStatus
-from dfs_tui.app.headline import HEALTH_TONES, space_of
+from dfs_tui.app.cluster_status_text import HEALTH_TONES, space_of
 from dfs_tui.app.view_model import ViewModel
-from dfs_tui.cluster.pane import Pane
+from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.state import KnownCluster
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt

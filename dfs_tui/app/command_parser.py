@@ -17,8 +17,8 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs_core.client import IfExists
+from dfs_core.client.effect_summaries import survival
 from dfs_core.client.excludes import Excluded
-from dfs_core.client.summary_text import survival
 from dfs_core.util.format import shell_word
 from dfs_tui.keymap import VIEW_NAMES
 from dfs_tui.nodes.new_node_form import OPTIONS, parse_add_arguments

@@ -21,7 +21,7 @@ from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, cell
 from dfs_tui.widgets.dialog import Dialog
 from dfs_tui.widgets.fields import Field
-from dfs_tui.widgets.messages import RowChosen
+from dfs_tui.widgets.input_events import RowChosen
 from dfs_tui.widgets.path_completion import CommandCompletion
 from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import Lines

@@ -15,7 +15,7 @@ from pathlib import PurePath
 from typing import Any
 
 from dfs_core.util.format import shell_word
-from dfs_tui.files.folders import FOLDER_COLUMNS
+from dfs_tui.files.folder_listing import FOLDER_COLUMNS
 from dfs_tui.files.render import KEY_COLUMNS
 from dfs_tui.keymap import (
     ACTIONS,
@@ -27,7 +27,7 @@ from dfs_tui.keymap import (
     parse_key,
     shown_keys,
 )
-from dfs_tui.logs.activity import ACTIVITY_COLUMNS
+from dfs_tui.logs.action_history import ACTIVITY_COLUMNS
 from dfs_tui.nodes.render import NODE_COLUMNS, NODE_COLUMNS_WIDE
 from dfs_tui.peers.render import PEER_COLUMNS
 from dfs_tui.repair.state import WORKER_COLUMNS

@@ -23,7 +23,7 @@ from textual.worker import Worker, WorkerState
 from dfs_tui.app.chaos import Chaos
 from dfs_tui.app.cluster_switcher import Clusters
 from dfs_tui.app.clusters_view import ClustersPane
-from dfs_tui.app.commands import Commands
+from dfs_tui.app.command_controller import Commands
 from dfs_tui.app.config import Settings
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.app.home_view import ClusterPane
@@ -32,13 +32,13 @@ from dfs_tui.app.preferences import THEMES, Preferences
 from dfs_tui.app.status_bars import Status
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.app.view_switcher import HOME_VIEW, ViewSwitcher
-from dfs_tui.cluster.controller import Controller
+from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import SourceFailed
-from dfs_tui.cluster.pane import Pane
+from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.state import Connection
 from dfs_tui.cluster.types import Level
 from dfs_tui.files.actions import KeyActions
-from dfs_tui.files.folders import PARENT
+from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.files.navigation import FolderNavigation
 from dfs_tui.files.view import KeysPane
 from dfs_tui.gateways.actions import AccessPoller
@@ -71,11 +71,11 @@ from dfs_tui.transfers.actions import TransferActions
 from dfs_tui.transfers.drop_handler import DropHandler
 from dfs_tui.transfers.view import TransfersPane
 from dfs_tui.widgets.cells import Glyphs
-from dfs_tui.widgets.color_palette import NearestColours
+from dfs_tui.widgets.color_quantization import NearestColours
 from dfs_tui.widgets.dialog import Dialog
 from dfs_tui.widgets.fields import DropInput, FilterLine
-from dfs_tui.widgets.messages import ActionRequested, CursorMoved, FilterTyped, HeadingClicked, RowChosen
-from dfs_tui.widgets.screen import MainScreen
+from dfs_tui.widgets.input_events import ActionRequested, CursorMoved, FilterTyped, HeadingClicked, RowChosen
+from dfs_tui.widgets.main_screen import MainScreen
 from dfs_tui.widgets.screen_diff import ScreenDiff
 from dfs_tui.widgets.table import NAVIGATION_KEYS
 from dfs_tui.widgets.text_lines import Hints, Lines, Tabs

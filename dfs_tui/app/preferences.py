@@ -15,12 +15,12 @@ from typing import Any
 
 from textual.theme import Theme
 
-from dfs_tui.app import state_file
+from dfs_tui.app import preference_files
+from dfs_tui.app.cluster_status_text import Guide
 from dfs_tui.app.config import parse_settings as read_settings
-from dfs_tui.app.headline import Guide
-from dfs_tui.app.saved_state import SavedState, merge_states, parse_state, state_to_json
+from dfs_tui.app.saved_state_format import SavedState, merge_states, parse_state, state_to_json
 from dfs_tui.app.view_switcher import HOME_VIEW
-from dfs_tui.cluster.controller import Controller
+from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.types import Direction, Level
 from dfs_tui.files.state import Order
@@ -92,8 +92,8 @@ class Preferences(Controller):
     def configure(self, path: Path | None = None) -> None:
         """Apply the user's settings file, if there is one. Errors in it are reported later, once the app runs."""
         try:
-            path = path or state_file.settings_path()
-            text = state_file.read(path) if path is not None else None
+            path = path or preference_files.settings_path()
+            text = preference_files.read(path) if path is not None else None
         except (OSError, ValueError, SourceError) as error:
             self._settings_errors = [f"Could not read the settings file: {error}"]
             return
@@ -105,10 +105,10 @@ class Preferences(Controller):
     def load(self, path: Path | None = None) -> None:
         """Restore the state that the last run saved, and use the same file for saving changes."""
         try:
-            self.file = path or state_file.state_path()
+            self.file = path or preference_files.state_path()
             if self.file is None:
                 return
-            text = state_file.read(self.file)
+            text = preference_files.read(self.file)
         except (OSError, ValueError, SourceError) as error:
             text, self._error = None, str(error)
         if text is None:
@@ -177,9 +177,9 @@ class Preferences(Controller):
             now = wanted = self.saved_state
             if self._saved is not None:
                 with contextlib.suppress(OSError, ValueError, SourceError):
-                    on_disk, error = parse_state(state_file.read(path) or "")
+                    on_disk, error = parse_state(preference_files.read(path) or "")
                     wanted = now if error else merge_states(on_disk, self._saved, now)
-            state_file.write(path, state_to_json(wanted))
+            preference_files.write(path, state_to_json(wanted))
             self._saved = now
 
     async def _write(self, path: Path) -> None:

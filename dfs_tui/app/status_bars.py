@@ -6,9 +6,9 @@ transfers itself. On shorter screens, the message line shows their progress when
 
 from __future__ import annotations
 
-from dfs_tui.app.headline import Notices, banner, headline, idle_text, notice_line, unreachable_warning
+from dfs_tui.app.cluster_status_text import Notices, banner, headline, idle_text, notice_line, unreachable_warning
 from dfs_tui.app.view_model import ViewModel
-from dfs_tui.cluster.controller import Controller
+from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.state import node_names
 from dfs_tui.cluster.types import Level

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 from dfs_tui.app.config import UserCommand, fill_placeholders
-from dfs_tui.cluster.controller import TASK_ORIGIN, Controller, TaskOrigin, user_environment
+from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller, TaskOrigin, user_environment
 from dfs_tui.cluster.types import Level
 from dfs_tui.nodes.state import node_rows
 from dfs_tui.widgets import format as fmt

@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING
 from dfs_core.client import KeyDetail
 from dfs_tui.cluster.state import ClusterView, Connection, KnownCluster
 from dfs_tui.cluster.trends import CounterId, CounterTrends
-from dfs_tui.files.copies import TargetCopies
-from dfs_tui.files.folders import FolderList
+from dfs_tui.files.folder_listing import FolderList
 from dfs_tui.files.state import KeyIndex, PastListing
-from dfs_tui.logs.activity import Activity
+from dfs_tui.files.target_copies import TargetCopies
+from dfs_tui.logs.action_history import Activity
 from dfs_tui.logs.state import EventLog
 from dfs_tui.logs.timeline import Incident, Timeline
+from dfs_tui.nodes.metrics_history import Traffic
 from dfs_tui.nodes.state import UNRESPONSIVE, NodeState, node_rows
-from dfs_tui.nodes.traffic import Traffic
 from dfs_tui.transfers.state import Transfers
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Glyphs

@@ -18,10 +18,10 @@ from textual.timer import Timer
 from dfs_core.client import KeyDetail, KeyEntry
 from dfs_core.client.filenames import is_folder_key
 from dfs_core.util.format import shell_word
-from dfs_tui.cluster.controller import Controller
+from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.state import node_names
 from dfs_tui.cluster.types import Level, with_defaults
-from dfs_tui.files.folders import PARENT
+from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.files.state import LOOKUPS_MAX, leaf_of, parent_of
 from dfs_tui.files.versions import comparison_lines
 from dfs_tui.files.view import KeysPane

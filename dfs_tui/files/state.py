@@ -10,7 +10,7 @@ import msgspec
 
 from dfs_core.client import KeyEntry
 from dfs_tui.cluster.events import KeyEvent, KeyRemoved, KeysListed, KeysRestarted, KeyStored
-from dfs_tui.files.key_table import KeySequence, KeyTable
+from dfs_tui.files.key_index import KeySequence, KeyTable
 from dfs_tui.widgets.filter import Filter, Ordering
 
 COLUMNS = ("key", "size", "copies", "age")

@@ -211,7 +211,7 @@ async def _revert_key(client: Client, key: str, before: KeyEntry | None, now: in
     Raises VersionChanged unless the key's current version is `now` (0 if the key must not exist).
     """
     if before is None:
-        from dfs_core.client.folders.remove import Remover  # imported here for a faster start
+        from dfs_core.client.folders.delete_propagation import Remover  # imported here for a faster start
 
         await Remover(client).remove(key, now)
         return removed(now)
@@ -361,7 +361,7 @@ async def run_for_each(
     All items are attempted even if some fail. Afterwards, raises NoResponse if the outcome of any is unknown, or else
     SourceError if any has failed.
     """
-    from dfs_core.client.folders.common import as_async, run_concurrently  # imported here for a faster start
+    from dfs_core.client.folders.bulk_helpers import as_async, run_concurrently  # imported here for a faster start
 
     failed: list[str] = []
     done, kind = 0, SourceError

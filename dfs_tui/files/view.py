@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING, ClassVar
 
 from textual.binding import Binding, BindingType
 
-from dfs_tui.cluster.pane import Pane
+from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.state import Connection
-from dfs_tui.files.folders import FOLDER_COLUMNS, PARENT, folder_cells, folder_detail
+from dfs_tui.files.folder_listing import FOLDER_COLUMNS, PARENT, folder_cells, folder_detail
 from dfs_tui.files.render import KEY_COLUMNS, key_cells, key_detail, keys_empty
 from dfs_tui.files.state import KeyIndex
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Row, cell
-from dfs_tui.widgets.messages import ActionRequested
+from dfs_tui.widgets.input_events import ActionRequested
 from dfs_tui.widgets.row_marks import Marks
 from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import Lines

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dfs_tui.cluster.controller import Controller
+from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import AccessListed
 from dfs_tui.nodes.actions import list_operators
 

@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dfs_core.client.filenames import key_part
-from dfs_tui.cluster.controller import Controller
+from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.types import Level
-from dfs_tui.files.folders import PARENT
+from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.files.state import Order
 from dfs_tui.keymap import MACHINE
 from dfs_tui.local_pane import tasks

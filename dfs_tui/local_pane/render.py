@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from dfs_tui.files.folders import PARENT
+from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.files.state import KeyIndex
 from dfs_tui.local_pane.state import CompareResult, Comparison
 from dfs_tui.widgets import format as fmt

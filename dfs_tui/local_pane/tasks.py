@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client import KeyEntry
+from dfs_core.client.effect_summaries import SYNC_ACTION_WORDS
 from dfs_core.client.filenames import key_part
-from dfs_core.client.summary_text import SYNC_ACTION_WORDS
 from dfs_core.util.format import shell_word
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.events import KeysListed, TransferAdvanced, TransferEnded, TransferQueued
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from dfs_core.client.folders.check import Mismatch
     from dfs_core.client.folders.plan import Step
     from dfs_core.client.folders.sync import Synchroniser, Unconfirmed
-    from dfs_core.client.folders.sync_run import SyncOutcome
+    from dfs_core.client.folders.sync_pass_state import SyncOutcome
     from dfs_tui.app.event_bridge import Bridge
     from dfs_tui.files.preview import FilePreview, PieceMissing
     from dfs_tui.widgets.filter import Filter
@@ -255,7 +255,7 @@ def _synchroniser(
     dry_run: bool = False,
     confirmed: int = 0,
 ) -> Synchroniser:
-    from dfs_core.client.folders.command_policy import Direction, sync_policy
+    from dfs_core.client.folders.comparison_policy import Direction, sync_policy
     from dfs_core.client.folders.plan import SyncOptions
     from dfs_core.client.folders.sync import Synchroniser
 

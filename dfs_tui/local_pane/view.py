@@ -8,7 +8,7 @@ from dfs_tui.files.view import KeysTable
 from dfs_tui.local_pane.render import LOCAL_COLUMNS, comparison_cell, local_cells, with_comparison_column
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Row, cell
-from dfs_tui.widgets.messages import ActionRequested, CursorMoved
+from dfs_tui.widgets.input_events import ActionRequested, CursorMoved
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from dfs_tui.cluster.pane import Pane
+from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.render import why_empty
 from dfs_tui.cluster.state import ClusterView, node_names
 from dfs_tui.cluster.types import Level
-from dfs_tui.logs.activity import ACTIVITY_COLUMNS, activity_cells, activity_empty
+from dfs_tui.logs.action_history import ACTIVITY_COLUMNS, activity_cells, activity_empty
 from dfs_tui.logs.render import LogOptions, LogRows, line_of, log_empty
 from dfs_tui.logs.state import WINDOWS, EventLog
 from dfs_tui.logs.timeline import TIMELINE_LONG_COLUMNS, incident_step_cells, timeline_empty

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from dfs_core.client import LayoutPreviewed, MemberChange, OperatorStatus
 from dfs_tui.cluster import local_fs
-from dfs_tui.cluster.controller import TASK_ORIGIN, Controller
+from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller
 from dfs_tui.cluster.events import OperatorsListed
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import SAFE, node_names

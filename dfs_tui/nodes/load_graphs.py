@@ -13,8 +13,8 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs_core.client import Load
+from dfs_tui.nodes.metrics_history import LoadHistory
 from dfs_tui.nodes.state import GONE, NodeRow
-from dfs_tui.nodes.traffic import LoadHistory
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Span, Tone, cell
 from dfs_tui.widgets.charts import graph_rows

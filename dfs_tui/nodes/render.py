@@ -9,11 +9,11 @@ import msgspec
 from rich.cells import cell_len
 
 from dfs_core.client import LayoutPreviewed, NodeStatus, OperatorStatus
-from dfs_core.client.summary_text import Effect, changed_shares, effects_of
+from dfs_core.client.effect_summaries import Effect, changed_shares, effects_of
 from dfs_tui.cluster.render import why_empty
 from dfs_tui.cluster.state import ClusterView, Connection
+from dfs_tui.nodes.metrics_history import NodeRates
 from dfs_tui.nodes.state import EDIT_HINT, GONE, NodeRow, NodeState
-from dfs_tui.nodes.traffic import NodeRates
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, MenuItem, Row, Span, Tone, cell

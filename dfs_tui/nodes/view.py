@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 from textual.app import ComposeResult
 from textual.containers import Container
 
-from dfs_tui.cluster.pane import Pane
+from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.nodes.load_graphs import load_summary, node_load_lines, overload_summary, running
+from dfs_tui.nodes.metrics_history import NodeRates
 from dfs_tui.nodes.render import NODE_COLUMNS_WIDE, node_cells, node_detail, nodes_empty, operator_lines
 from dfs_tui.nodes.state import NAME_MAX, NodeRow, node_rows
-from dfs_tui.nodes.traffic import NodeRates
 from dfs_tui.widgets.cells import Cell, Column, Row, cell, widen_column
 from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import Lines

@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from dfs_tui.cluster.controller import Controller
+from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.types import Level
 from dfs_tui.peers.render import ban_lines, disconnect_lines
 from dfs_tui.peers.state import PeerLink, peer_links

@@ -8,9 +8,9 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.client import Freeable, WorkerStatus
-from dfs_core.client.summary_text import FREEABLE, HARMLESS
+from dfs_core.client.effect_summaries import FREEABLE, HARMLESS
 from dfs_tui.cluster.connect import is_remote
-from dfs_tui.cluster.controller import Controller
+from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import RepairLimitAsked
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.types import Level, Sheet
@@ -261,7 +261,11 @@ async def recovery_sheet(bridge: Bridge, location: str) -> Sheet | str:
     """Return the recovery sheet of the cluster at `location`, or an error message if it is not available."""
     if is_remote(location):
         return "the recovery sheet is not available remotely: view it on the machine of a full node"
-    from dfs_core.local.recovery_sheet import BYTES_MAX, qr_matrix, read_recovery_sheet  # imported late: rarely needed
+    from dfs_core.local.recovery_sheet_builder import (  # imported late: rarely needed
+        BYTES_MAX,
+        qr_matrix,
+        read_recovery_sheet,
+    )
 
     activity_id = bridge.begin("dfs-core recovery show", ":recovery")
     found = await bridge.result_or_error(bridge.source.call(read_recovery_sheet))

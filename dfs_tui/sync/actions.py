@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from dfs_core.util.format import shell_word, tilde
 from dfs_tui.cluster.connect import DEMO
-from dfs_tui.cluster.controller import Answer, Controller
+from dfs_tui.cluster.controller_base import Answer, Controller
 from dfs_tui.cluster.local_fs import list_directory
 from dfs_tui.cluster.types import Level
 from dfs_tui.sync import tasks

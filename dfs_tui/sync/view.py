@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, ClassVar
 from textual.binding import Binding, BindingType
 
 from dfs_core.util.format import tilde
-from dfs_tui.cluster.pane import Pane
+from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.sync.render import (
     FOLDER_COLUMNS,
     ISSUE_COLUMNS,

@@ -20,7 +20,7 @@ from textual.worker import Worker
 from dfs_core.client import IfExists, KeyEntry
 from dfs_core.client.excludes import Excluded
 from dfs_tui.cluster import local_fs
-from dfs_tui.cluster.controller import TASK_ORIGIN, Controller, TaskOrigin
+from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller, TaskOrigin
 from dfs_tui.cluster.events import FinishedCleared
 from dfs_tui.cluster.state import Connection, node_names
 from dfs_tui.cluster.types import Level, TransferState

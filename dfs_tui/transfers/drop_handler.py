@@ -19,7 +19,7 @@ from textual.widgets import Input
 from textual.worker import Worker
 
 from dfs_tui.cluster import local_fs
-from dfs_tui.cluster.controller import Controller
+from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.state import Connection
 from dfs_tui.cluster.types import Level
 from dfs_tui.transfers import scan as scanning

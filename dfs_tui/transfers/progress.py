@@ -112,7 +112,7 @@ class UploadTracker:
         unchanged. An error that affects one file is recorded in `failures`; one that affects all remaining files is
         raised.
         """
-        from dfs_core.client.folders.store_list import store_named  # imported here for a faster start
+        from dfs_core.client.folders.file_list_upload import store_named  # imported here for a faster start
 
         await store_named(client, self.begin(), self, compare=self.compare, turn=self.turn)
 

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from dfs_core.client import IfExists
 from dfs_core.client import Transfer as NodeTransfer
 from dfs_core.client.excludes import Excluded
-from dfs_core.util.rate import Rate
+from dfs_core.util.rate_estimator import Rate
 from dfs_tui.cluster import events
 from dfs_tui.cluster.types import ENDED, Direction, TransferState
 from dfs_tui.files.state import leaf_of

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from textual.app import ComposeResult
 
-from dfs_tui.cluster.pane import Pane
+from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.state import node_names
 from dfs_tui.transfers.render import (
     TRANSFER_COLUMNS,

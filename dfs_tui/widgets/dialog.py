@@ -26,7 +26,7 @@ from textual.widgets import Static
 
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Span, cell, wrap_cell
-from dfs_tui.widgets.screen import VisibleCompositor
+from dfs_tui.widgets.main_screen import VisibleCompositor
 from dfs_tui.widgets.text_lines import Lines
 
 

@@ -12,7 +12,7 @@ from textual.binding import Binding, BindingType
 from textual.message import Message
 from textual.widgets import Input
 
-from dfs_tui.widgets.messages import FilterTyped
+from dfs_tui.widgets.input_events import FilterTyped
 from dfs_tui.widgets.path_completion import complete, split_path
 from dfs_tui.widgets.text_lines import LazyStyles
 

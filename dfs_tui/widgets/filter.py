@@ -19,7 +19,7 @@ from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import EMPTY_CELL, Cell, Column, Row, cell, text_of
 
 if TYPE_CHECKING:
-    from dfs_tui.files.key_table import KeyTable
+    from dfs_tui.files.key_index import KeyTable
 
 
 _COMPARISON = re.compile(r"(size|copies|age)(<=|>=|<|>|=)(\d+(?:\.\d+)?)([a-z]*)")

@@ -9,7 +9,7 @@ from textual.widget import Widget
 
 from dfs_tui.widgets.cells import Glyphs
 from dfs_tui.widgets.dialog import Dialog, Result
-from dfs_tui.widgets.messages import RowChosen
+from dfs_tui.widgets.input_events import RowChosen
 from dfs_tui.widgets.table import VirtualTable
 
 

@@ -39,7 +39,7 @@ from dfs_tui.widgets.cells import (
 )
 from dfs_tui.widgets.filter import Ordering, RowFilter, nothing_found
 from dfs_tui.widgets.format import clip, printable
-from dfs_tui.widgets.messages import CursorMoved, HeadingClicked, RowChosen
+from dfs_tui.widgets.input_events import CursorMoved, HeadingClicked, RowChosen
 from dfs_tui.widgets.text_lines import BoxTitles, LazyStyles, base_style, blanks, line, tone_style
 
 Cells = Callable[[str], Row]

@@ -18,7 +18,7 @@ from textual.widget import Widget
 
 from dfs_tui.keymap import Action, fit_hints, key_name
 from dfs_tui.widgets.cells import UNICODE, Cell, Glyphs, Span, SpanStyle, Tone, clip_cell
-from dfs_tui.widgets.messages import ActionRequested
+from dfs_tui.widgets.input_events import ActionRequested
 
 
 class LazyStyles:

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from dfs_tui.app.saved_state import SavedState, state_to_json
+from dfs_tui.app.saved_state_format import SavedState, state_to_json
 from dfs_tui.web.access import ListenAddress
 from tests.tui.web.test_server import serve
 

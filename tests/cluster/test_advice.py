@@ -38,13 +38,13 @@ from dfs_core.local.service import ServiceState
 from dfs_core.local.state import ClusterRecord, NodeRecord
 from dfs_core.model.health import STATES
 from dfs_core.model.ids import Address
-from dfs_core.replication.chunks import manager
-from dfs_core.replication.log import start_counter
+from dfs_core.replication.chunks import chunk_transfer
+from dfs_core.replication.log import rollback_detection
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.server import Node, db_repair
 from dfs_core.server.api import status
 from dfs_core.server.config import IDENTITY_NAME
-from dfs_core.server.members.return_grace import ReturnGrace
+from dfs_core.server.members.surplus_copy_grace import ReturnGrace
 from dfs_core.store.base import Usage
 from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_tui.cluster import events
@@ -365,7 +365,7 @@ async def test_one_of_three_voters_that_is_often_offline_is_replaced_by_a_witnes
 
 @covers(advice.ALLOW, advice.FOLLOW_HEALTH)
 async def test_an_upload_succeeds_when_the_other_node_is_back(own_world, monkeypatch):
-    monkeypatch.setattr(manager, "RECONNECT_WAIT_S", 0.5)
+    monkeypatch.setattr(chunk_transfer, "RECONNECT_WAIT_S", 0.5)
     vault = await own_world.join("vault")
     await run_command(own_world, "dfs-core settings copies 2")
     await run_command(own_world, f"dfs-core peers ban {vault.node_id.short} --for 1h")
@@ -498,7 +498,7 @@ def roll_back(world: World, folder: str) -> None:
 
 async def refused(world: World, monkeypatch: pytest.MonkeyPatch) -> Node:
     """Roll back the disk of the second node, so that the others refuse it. Return the restarted node."""
-    monkeypatch.setattr(start_counter, "stamp_of", lambda _: None)  # a disk image cannot be recognized as a copy
+    monkeypatch.setattr(rollback_detection, "stamp_of", lambda _: None)  # a disk image cannot be recognized as a copy
     other = next(node for node in world.nodes.values() if node is not world.node)
     folder = world.folders[other.node_id]
     await world.end(other)

@@ -97,7 +97,8 @@ def test_uploads_keep_their_write_quorum_under_random_faults(seed):
     """Files with one copy and files with two share their contents, while nodes crash and chunks are deleted.
 
     Each seed takes a second of CPU time. The first fails if a deletion is not approved by all full nodes. The second
-    fails if the log accepts outdated responses from holders (`had_smaller_quorum` in `catalog/folder_copies.py`).
+    fails if the log accepts outdated responses from holders (`had_smaller_quorum` in
+    `catalog/folder_target_copies.py`).
     """
     run(seed, single=3)
 

@@ -13,8 +13,8 @@ from dfs_core.errors import ChunkNotFound, NotEnoughCopies
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import Address
 from dfs_core.model.placement import holders
-from dfs_core.replication.chunks.budget import WindowSizes
 from dfs_core.replication.chunks.deferred_fsync import DeferredFsyncQueue
+from dfs_core.replication.chunks.transfer_limits import WindowSizes
 from tests.cluster.gc_scenarios import RaceSteps
 from tests.simulation.cluster import SimCluster
 from tests.simulation.scenarios import run_scenario

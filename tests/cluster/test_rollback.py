@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from dfs_core.errors import KeyNotFound, NoMajority
-from dfs_core.replication.log import start_counter
+from dfs_core.replication.log import rollback_detection
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.simulation.rollback import restore_files
 from tests.simulation.scenarios import run_scenario, store
@@ -64,7 +64,7 @@ async def refused_by(cluster: SimCluster, node: SimNode, others: list[SimNode], 
 
 
 def test_a_node_with_a_rolled_back_disk_is_refused_and_does_not_vote(tmp_path, monkeypatch):
-    monkeypatch.setattr(start_counter, "stamp_of", lambda _: None)  # a disk image cannot be recognized as a copy
+    monkeypatch.setattr(rollback_detection, "stamp_of", lambda _: None)  # a disk image cannot be recognized as a copy
 
     async def scenario(cluster: SimCluster) -> None:
         first, second, rolled_back = cluster.nodes
@@ -202,7 +202,7 @@ def test_a_moved_data_directory_does_not_wait_for_removed_or_intermittent_nodes(
 )
 def test_without_each_rollback_check_a_majority_loses_an_acknowledged_write(tmp_path, monkeypatch, rule, names):
     """This also happens with a disk image, which no rule detects. The up-to-date node then keeps its own data."""
-    monkeypatch.setattr(f"{start_counter.__name__}.{rule}", lambda *_: None)
+    monkeypatch.setattr(f"{rollback_detection.__name__}.{rule}", lambda *_: None)
 
     async def scenario(cluster: SimCluster) -> None:
         assert await commits_after_rollback(cluster, tmp_path / "copy", names)

@@ -18,7 +18,7 @@ from dfs_core.replication.files.batch_writer import NewFile, write_batch
 from dfs_core.replication.files.reader import OpenVersion
 from dfs_core.replication.files.version_operations import FileCopier, KeyRemover
 from dfs_core.replication.files.writer import BytesSource, UploadRequest
-from dfs_core.server.full_node import FullParts
+from dfs_core.server.full_node_parts import FullParts
 from tests.simulation.cluster import NodeDied, SimCluster, SimNode
 
 OPEN, DONE, VOID = "open", "done", "void"

@@ -22,7 +22,7 @@ from dfs_core.errors import ChunkNotFound, Refused
 from dfs_core.limits import ASSUMED_CHUNK_BYTES, CHUNK_BYTES_MIN, KIB, LOG_KEPT_BYTES, SEAL_OVERHEAD_BYTES
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.placement import holders
-from dfs_core.replication.chunks.budget import WindowSizes
+from dfs_core.replication.chunks.transfer_limits import WindowSizes
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.server.db_repair import POLL_INTERVAL_S as DAMAGE_POLL_S
 from dfs_core.server.recovery.restore import check_file, lost_versions, rescue_catalog

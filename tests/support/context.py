@@ -5,8 +5,8 @@ from typing import Any
 
 from dfs_core.clock import SystemClock
 from dfs_core.model.ids import ClusterId, NodeId
-from dfs_core.replication.events import EventBus
-from dfs_core.replication.log.context import FullContext, NodeContext
+from dfs_core.replication.event_bus import EventBus
+from dfs_core.replication.log.node_context import FullContext, NodeContext
 
 
 class Heard(EventBus):

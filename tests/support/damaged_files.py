@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from dfs_core.disk import errors
+from dfs_core.disk import io_error_classification
 
 UNREADABLE = errno.EUCLEAN if hasattr(errno, "EUCLEAN") else errno.EIO  # "Structure needs cleaning"
 
@@ -66,7 +66,7 @@ def _check(monkeypatch: pytest.MonkeyPatch, calls: tuple[str, ...], check: Calla
 def damage(monkeypatch: pytest.MonkeyPatch, *paths: Path, number: int = UNREADABLE) -> None:
     """Make every attempt to open, stat, rename, replace or delete these files fail with errno `number`."""
     damaged = {str(path) for path in paths}
-    monkeypatch.setattr(errors, "skipped_files", set())  # earlier tests may have used the same paths
+    monkeypatch.setattr(io_error_classification, "skipped_files", set())  # earlier tests may have used the same paths
 
     def check(*named: Any) -> None:
         for path in named:

@@ -17,7 +17,7 @@ from textual.pilot import Pilot
 from textual.widgets import Input
 
 import dfs_tui.app.dashboard as app_module
-import dfs_tui.cluster.controller as controller_module
+import dfs_tui.cluster.controller_base as controller_module
 from dfs_tui.app.dashboard import DfsApp
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.widgets.cells import UNICODE

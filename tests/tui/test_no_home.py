@@ -8,7 +8,7 @@ import pytest
 
 from dfs_core.client import ConfigError, IfExists
 from dfs_tui.__main__ import clusters_of, options_of
-from dfs_tui.app import state_file
+from dfs_tui.app import preference_files
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.transfers.actions import default_download_dir
@@ -32,7 +32,7 @@ async def test_without_a_home_directory_the_current_directory_is_offered(drive):
 async def test_without_a_home_directory_a_tilde_is_refused(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     assert default_download_dir() == f"{tmp_path}/"
-    assert state_file.state_path() is None
+    assert preference_files.state_path() is None
     with pytest.raises(SourceError, match="give the full path"):
         await local_fs.prepare_target("~/x/", "a", IfExists.NUMBER)
     with pytest.raises(ConfigError, match="set DFS_HOME"):

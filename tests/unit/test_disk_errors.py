@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from dfs_core.disk.errors import translate_os_errors
+from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import StoreError, StoreFull
 
 

@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from dfs_core.crypto import identity, invitation, recovery, seal, secrets, signed_names
+from dfs_core.crypto import identity, invitation, recovery, seal, secrets, signed_node_names
 from dfs_core.model import manifest
 
 ROOT = Path(__file__).parents[2]
@@ -100,13 +100,13 @@ def test_the_document_prints_the_markers_contexts_and_purposes_of_the_code():
         manifest.MARKER_2,
         secrets.MARKER,
         identity.RECORD_MARKER,
-        signed_names.MARKER,
+        signed_node_names.MARKER,
     )
     for marker in markers:
         assert marker.decode() in TEXT
     written = {
         text
-        for module in (secrets, identity, invitation, signed_names, recovery)
+        for module in (secrets, identity, invitation, signed_node_names, recovery)
         for text in vars(module).values()
         if isinstance(text, str) and text.startswith("dfs v1 ")
     }

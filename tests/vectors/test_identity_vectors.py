@@ -8,7 +8,7 @@ import pytest
 
 from dfs_core.crypto.identity import AddressRecord, Identity, node_id_of_certificate
 from dfs_core.crypto.invitation import Invitation, redeem_proof, verify_redeem_proof
-from dfs_core.crypto.signed_names import NameRecord
+from dfs_core.crypto.signed_node_names import NameRecord
 from dfs_core.errors import InvalidInput
 from dfs_core.model.ids import NodeId
 

@@ -12,7 +12,7 @@ from dfs_core.encoding.messages import ALL_MESSAGES, senders_of, tag_of
 from dfs_core.errors import RemoteProtocolError
 from dfs_core.transport.hello import Hello
 from dfs_core.transport.protocol import TRANSITIONS, Input, State
-from dfs_core.transport.roles import RECOVERY
+from dfs_core.transport.sender_authorization import RECOVERY
 from tests.architecture.source_tree import ROOT, maker
 
 DOCUMENT = (ROOT / "docs/protocol.md").read_text(encoding="utf-8")

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import click
 
-from dfs_core.cli.advice import empty_at_time_error, report_no_keys, warn_if_expired
+from dfs_core.cli.missing_key_hints import empty_at_time_error, report_no_keys, warn_if_expired
 from dfs_core.cli.options import KEY, POINT_IN_TIME, WholeNumber, at_option, json_option, node_options, with_node
 from dfs_core.cli.output import STALE, out_json, out_table
 from dfs_core.cli.run import NodeSelector, with_client

@@ -14,7 +14,7 @@ import click
 from dfs_core.cli.options import POINT_IN_TIME, json_option, with_local_node, yes_option
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.terminal import confirm_with_yes, out
-from dfs_core.client.history import wall_ms
+from dfs_core.client.version_history import wall_ms
 from dfs_core.util.format import counted, format_duration, format_size
 
 if TYPE_CHECKING:

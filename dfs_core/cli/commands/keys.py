@@ -10,7 +10,13 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
-from dfs_core.cli.advice import empty_at_time_error, refuse_folders, report_no_keys, warn_if_expired, with_advice
+from dfs_core.cli.missing_key_hints import (
+    empty_at_time_error,
+    refuse_folders,
+    report_no_keys,
+    warn_if_expired,
+    with_advice,
+)
 from dfs_core.cli.options import KEY, POINT_IN_TIME, WholeNumber, at_option, json_option, node_options
 from dfs_core.cli.output import STALE, names_of, out_fields, out_json, out_table
 from dfs_core.cli.progress import Report, with_wait_notice

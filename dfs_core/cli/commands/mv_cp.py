@@ -8,14 +8,14 @@ from typing import Any
 
 import click
 
-from dfs_core.cli.advice import refuse_folders
+from dfs_core.cli.missing_key_hints import refuse_folders
 from dfs_core.cli.options import KEY, WholeNumber, node_options
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client import Client, DfsError, FileStored, Problem
 from dfs_core.client.filenames import is_folder_key
-from dfs_core.client.folders.common import PER_FILE_ERRORS, as_async, pages, run_concurrently
+from dfs_core.client.folders.bulk_helpers import PER_FILE_ERRORS, as_async, pages, run_concurrently
 from dfs_core.client.folders.delete_guard import stale_listing_error
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT

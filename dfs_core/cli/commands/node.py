@@ -289,7 +289,7 @@ def _run(data_dir: Path | None, **overrides: object) -> int:
     from dfs_core.cli.commands.queue import resume
     from dfs_core.server.config import NodeConfig
     from dfs_core.server.process import run_node
-    from dfs_core.util.startup import end_imports
+    from dfs_core.util.process_setup import end_imports
 
     end_imports()
     try:

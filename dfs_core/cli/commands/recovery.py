@@ -31,11 +31,11 @@ from dfs_core.cli.options import (
 )
 from dfs_core.cli.output import STALE, names_of, out_json
 from dfs_core.cli.progress import PeriodicProgress, with_wait_notice
-from dfs_core.cli.recovery_sheet import read_sheet
+from dfs_core.cli.recovery_sheet_input import read_sheet
 from dfs_core.cli.run import EXIT_CODES, NodeSelector, with_client
 from dfs_core.cli.terminal import confirm_with_yes, out, printable, read_answer, say
 from dfs_core.errors import FileUnusable, InvalidInput, NotAllowed, NotFound
-from dfs_core.local.recovery_sheet import BYTES_MAX, QUIET_ZONE, qr_code, qr_matrix, read_recovery_sheet
+from dfs_core.local.recovery_sheet_builder import BYTES_MAX, QUIET_ZONE, qr_code, qr_matrix, read_recovery_sheet
 from dfs_core.paths import node_data_dir
 from dfs_core.util.format import counted, format_duration, format_size, short_id
 

@@ -21,7 +21,7 @@ import click
 from dfs_core.cli.options import KEY, PATH, at_option, json_option
 from dfs_core.cli.output import out_table
 from dfs_core.cli.progress import PeriodicProgress, ProgressBar
-from dfs_core.cli.recovery_sheet import read_sheet
+from dfs_core.cli.recovery_sheet_input import read_sheet
 from dfs_core.cli.run import exit_code_of_all, run_async
 from dfs_core.cli.terminal import StatusLine, out, printable, say
 from dfs_core.errors import ChunkNotFound, DfsError, FileThere, InvalidInput, KeyNotFound
@@ -214,7 +214,7 @@ async def _read_snapshot(
     from dfs_core.cli.commands.du_diff import list_folder
     from dfs_core.cli.commands.retrieve import RetrieveReport
     from dfs_core.client import Client
-    from dfs_core.server.recovery.snapshot_server import serve_snapshot
+    from dfs_core.server.recovery.offline_file_server import serve_snapshot
 
     socket = temp_dir / "past.sock"
     async with (

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from dfs_core.cli.advice import empty_at_time_error, refuse_folders, warn_if_expired
+from dfs_core.cli.missing_key_hints import empty_at_time_error, refuse_folders, warn_if_expired
 from dfs_core.cli.options import KEY, PLACE, RANGE, ByteRange, WholeNumber, at_option, node_options
 from dfs_core.cli.output import STALE
 from dfs_core.cli.progress import ProgressBar, Report

@@ -9,11 +9,11 @@ import msgspec
 
 from dfs_core.client.client import Client
 from dfs_core.client.filenames import is_folder_key
+from dfs_core.client.folders.bulk_helpers import PER_FILE_ERRORS, has_stored_content, run_concurrently
 from dfs_core.client.folders.change_detection import ContentMatch, compare, newer_side
-from dfs_core.client.folders.command_policy import CHECK, SymlinkPolicy
-from dfs_core.client.folders.common import PER_FILE_ERRORS, has_stored_content, run_concurrently
+from dfs_core.client.folders.comparison_policy import CHECK, SymlinkPolicy
+from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.name_mapping import find_folder
-from dfs_core.client.folders.scan import Pair
 from dfs_core.client.folders.tree_diff import TreeDiff, merge_remapped
 from dfs_core.client.tree import Found, Problem, Root, Walked
 

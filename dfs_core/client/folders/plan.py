@@ -28,9 +28,7 @@ from dfs_core.client.filenames import (
     is_folder_key,
     to_nfc,
 )
-from dfs_core.client.folders.change_detection import ContentMatch, compare, has_attributes
-from dfs_core.client.folders.command_policy import SYNC, Direction, FolderPolicy, ReadPolicy, SymlinkPolicy
-from dfs_core.client.folders.common import (
+from dfs_core.client.folders.bulk_helpers import (
     PER_FILE_ERRORS,
     PageRetry,
     as_async,
@@ -40,8 +38,10 @@ from dfs_core.client.folders.common import (
     run_concurrently,
     stored_hash,
 )
+from dfs_core.client.folders.change_detection import ContentMatch, compare, has_attributes
+from dfs_core.client.folders.comparison_policy import SYNC, Direction, FolderPolicy, ReadPolicy, SymlinkPolicy
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
-from dfs_core.client.folders.scan import Pair, unreadable_below
+from dfs_core.client.folders.merge_join import Pair, unreadable_below
 from dfs_core.client.folders.state_db import (
     EXCLUDED_NS,
     NEVER_SHARED_NS,

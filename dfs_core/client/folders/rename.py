@@ -17,10 +17,10 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from dfs_core.client.filenames import is_below, key_part
+from dfs_core.client.folders.bulk_helpers import PER_FILE_ERRORS, as_async, local_hash, run_concurrently, stored_hash
 from dfs_core.client.folders.change_detection import attributes_match
-from dfs_core.client.folders.common import PER_FILE_ERRORS, as_async, local_hash, run_concurrently, stored_hash
 from dfs_core.client.folders.plan import Step, SyncAction
-from dfs_core.client.folders.sync_run import SyncRun
+from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.local_writer import SameContent, substitute_name
 from dfs_core.client.tree import Found
 from dfs_core.encoding.control_messages import KeyEntry

@@ -28,7 +28,6 @@ import msgspec
 
 from dfs_core.client.client import Client
 from dfs_core.client.connection import is_node_unreachable, with_reconnect
-from dfs_core.client.destination import IfExists
 from dfs_core.client.download import (
     PlannedSymlink,
     Retrieved,
@@ -37,8 +36,9 @@ from dfs_core.client.download import (
     read_symlink_target,
     symlink_result,
 )
+from dfs_core.client.download_destination import IfExists
 from dfs_core.client.filenames import FOLDER_PART, is_folder_key
-from dfs_core.client.folders.common import (
+from dfs_core.client.folders.bulk_helpers import (
     BATCHES_IN_FLIGHT,
     BATCHING_RELEASE,
     PER_FILE_ERRORS,

@@ -19,13 +19,13 @@ from functools import partial
 from pathlib import Path
 
 from dfs_core.client.filenames import CONFLICT_MARK, folders_above, key_part
+from dfs_core.client.folders.bulk_helpers import PER_FILE_ERRORS, as_async, local_hash, run_concurrently, stored_hash
 from dfs_core.client.folders.change_detection import attributes_match
-from dfs_core.client.folders.command_policy import SymlinkPolicy
-from dfs_core.client.folders.common import PER_FILE_ERRORS, as_async, local_hash, run_concurrently, stored_hash
+from dfs_core.client.folders.comparison_policy import SymlinkPolicy
+from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.plan import Step, SyncAction
-from dfs_core.client.folders.scan import Pair
 from dfs_core.client.folders.state_db import SyncBaseEntry
-from dfs_core.client.folders.sync_run import SyncRun
+from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.local_writer import numbered, rename_no_replace, set_metadata, substitute_name, where_supported
 from dfs_core.client.tree import Found, Problem, Walked, is_folder, stat_path
 from dfs_core.encoding.control_messages import KeyEntry

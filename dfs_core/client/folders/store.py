@@ -19,9 +19,7 @@ from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.excludes import Excluded
 from dfs_core.client.filenames import is_folder_key
-from dfs_core.client.folders.change_detection import ContentMatch, compare, has_attributes
-from dfs_core.client.folders.command_policy import STORE, FolderPolicy, VanishedPolicy
-from dfs_core.client.folders.common import (
+from dfs_core.client.folders.bulk_helpers import (
     BATCH_FILES,
     BATCHES_IN_FLIGHT,
     BATCHING_RELEASE,
@@ -37,8 +35,10 @@ from dfs_core.client.folders.common import (
     release_of,
     run_concurrently,
 )
+from dfs_core.client.folders.change_detection import ContentMatch, compare, has_attributes
+from dfs_core.client.folders.comparison_policy import STORE, FolderPolicy, VanishedPolicy
+from dfs_core.client.folders.merge_join import FolderScan, Pair, unreadable_below
 from dfs_core.client.folders.name_mapping import NameMapper, fetch_listing, resolve_root
-from dfs_core.client.folders.scan import FolderScan, Pair, unreadable_below
 from dfs_core.client.tree import Found, Problem, Root, Walked, mtime_of, needs_entry, walk
 from dfs_core.client.upload import FileSource, new_upload_id, open_file_blocking, open_found
 from dfs_core.encoding.control_messages import FileStored, KeyEntry, SmallFile

@@ -21,19 +21,19 @@ from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.download import Retrieved
 from dfs_core.client.filenames import file_name, folder_key, folders_above, is_below, is_folder_key
-from dfs_core.client.folders.command_policy import Direction
-from dfs_core.client.folders.common import BATCHING_RELEASE, as_async, release_of
+from dfs_core.client.folders.bulk_helpers import BATCHING_RELEASE, as_async, release_of
+from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.delete_guard import DeleteGuard, first_removal_time, stale_listing_error
+from dfs_core.client.folders.delete_propagation import delete_files, remove_empty, remove_keys
 from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.folders.plan import ComparisonSummary, Step, SyncAction, SyncOptions
 from dfs_core.client.folders.readonly_dirs import ReadOnlyDirs
-from dfs_core.client.folders.remove import delete_files, remove_empty, remove_keys
 from dfs_core.client.folders.rename import find_on_disk, rename_keys
 from dfs_core.client.folders.retrieve import folder_of, retrieve_entries
 from dfs_core.client.folders.safe_replace import prepare_overwrites, resolve_name_clashes
 from dfs_core.client.folders.state_db import StatCache, SyncBase
 from dfs_core.client.folders.store import FolderUploader, UploadCandidate
-from dfs_core.client.folders.sync_run import SyncRun, SyncWatcher
+from dfs_core.client.folders.sync_pass_state import SyncRun, SyncWatcher
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.local_writer import SupportedNames
 from dfs_core.client.tree import Found, Problem, Root, identity_of, root_of

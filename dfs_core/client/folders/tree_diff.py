@@ -17,10 +17,10 @@ from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.excludes import Rules
 from dfs_core.client.filenames import file_name, folders_above, is_folder_key
-from dfs_core.client.folders.command_policy import SymlinkPolicy
-from dfs_core.client.folders.common import PageRetry
+from dfs_core.client.folders.bulk_helpers import PageRetry
+from dfs_core.client.folders.comparison_policy import SymlinkPolicy
+from dfs_core.client.folders.merge_join import FolderScan, Pair, Result
 from dfs_core.client.folders.name_mapping import FolderListing, NameMapper, listings_from_keys
-from dfs_core.client.folders.scan import FolderScan, Pair, Result
 from dfs_core.client.local_writer import BAD_NAME_ERRNOS
 from dfs_core.client.tree import Found, Problem, Root, Walked, belongs_to_dfs, stat_path, walk
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage

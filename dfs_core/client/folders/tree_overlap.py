@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Collection
 
 from dfs_core.client.filenames import folders_above, is_folder_key
-from dfs_core.client.folders.scan import Pair
+from dfs_core.client.folders.merge_join import Pair
 
 MASS_DELETION_MIN = 10  # removing fewer files is an ordinary deletion, unless no file is left
 _GONE_FRACTION = 0.75

@@ -1,4 +1,4 @@
-"""Look up a chunk's target number of copies, which folders can override (`catalog/folder_copies.py`)."""
+"""Look up a chunk's target number of copies, which folders can override (`catalog/folder_target_copies.py`)."""
 
 from __future__ import annotations
 

@@ -28,7 +28,7 @@ from dfs_core.limits import BATCH_BYTES_MAX, INLINE_BYTES_MAX, MIB, SMALL_FILES_
 from dfs_core.model.chunking import chunk_count, chunk_length
 from dfs_core.model.ids import Address
 from dfs_core.model.manifest import ChunkRef, Head
-from dfs_core.replication.chunks.budget import lazy_buffer
+from dfs_core.replication.chunks.transfer_limits import lazy_buffer
 from dfs_core.replication.files.chunk_batch import ChunkBatch, Progress, SendStats, sealed_size
 from dfs_core.replication.files.writer import ByteSource, FileWriter, UploadRequest, check_size, refusal_error
 from dfs_core.store.blocking_io import finish_in_thread

@@ -18,8 +18,8 @@ from dfs_core.limits import SEAL_OVERHEAD_BYTES
 from dfs_core.model.chunking import padded_size
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.manifest import ChunkRef
-from dfs_core.replication.chunks.budget import BufferPool
-from dfs_core.replication.chunks.manager import ChunkManager, ChunkPlacement, OutgoingChunk
+from dfs_core.replication.chunks.chunk_transfer import ChunkManager, ChunkPlacement, OutgoingChunk
+from dfs_core.replication.chunks.transfer_limits import BufferPool
 
 # A progress callback. Each call reports what is new since the last one: the bytes that reached their write quorum, the
 # nodes that stored a chunk (once per chunk), and the bytes that reached their target number of copies.

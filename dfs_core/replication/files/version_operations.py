@@ -28,11 +28,11 @@ from dfs_core.errors import NotFound, Refused
 from dfs_core.limits import ENTRY_COMMANDS_MAX, EXPIRE_VERSIONS_MAX, INLINE_BYTES_MAX, LIST_PAGE_MAX
 from dfs_core.model.ids import Address, VersionId, is_hidden
 from dfs_core.model.manifest import ChunkRef, Head, Part, check_parts, encode_page
-from dfs_core.replication.chunks.copy_recount import recount_copies
+from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.files.chunk_batch import Progress
 from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.replication.files.writer import ByteSource, FileWriter, UploadRequest, refusal_error
-from dfs_core.replication.log.context import FullContext
+from dfs_core.replication.log.node_context import FullContext
 
 REFER_BATCH_PAGES = 32  # manifest pages per log entry, which then has at most 6 MB
 

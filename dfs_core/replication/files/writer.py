@@ -58,11 +58,11 @@ from dfs_core.limits import (
 from dfs_core.model.chunking import pad
 from dfs_core.model.ids import Address, VersionId, split_addresses
 from dfs_core.model.manifest import Attributes, ChunkRef, Head, Page, encode_head, encode_page
-from dfs_core.replication.chunks.budget import Budget, BudgetShare, BufferPool, WindowSizes, lazy_buffer
-from dfs_core.replication.chunks.copy_recount import recount_copies
-from dfs_core.replication.chunks.manager import ChunkManager
+from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.gc_race_recovery import recount_copies
+from dfs_core.replication.chunks.transfer_limits import Budget, BudgetShare, BufferPool, WindowSizes, lazy_buffer
 from dfs_core.replication.files.chunk_batch import ChunkBatch, Progress, SendStats, sealed_size
-from dfs_core.replication.log.context import FullContext
+from dfs_core.replication.log.node_context import FullContext
 from dfs_core.store.blocking_io import finish_future, finish_in_thread
 
 _DISCARD = "discard"  # the name of the background tasks that delete the chunks of a failed upload

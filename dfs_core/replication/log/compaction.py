@@ -8,7 +8,7 @@ import logging
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.errors import StoreError
-from dfs_core.replication.log.context import FullContext
+from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.log.snapshots import SnapshotSource
 
 _log = logging.getLogger(__name__)

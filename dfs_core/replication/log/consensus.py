@@ -75,11 +75,11 @@ from dfs_core.model.raft_types import (
 )
 from dfs_core.model.raft_witness import committed_here, shared_position
 from dfs_core.model.round_trips import FAR_S
-from dfs_core.replication.log.forwarding import EntryCipher, EntryForwarder
+from dfs_core.replication.log.entry_forwarding import EntryCipher, EntryForwarder
 from dfs_core.replication.log.outbox import RaftOutbox
 from dfs_core.replication.log.proposals import EXTRA_SUBMITTERS, Proposals
 from dfs_core.replication.log.read_index import ReadConfirmer
-from dfs_core.replication.log.start_counter import awaited_voters_message
+from dfs_core.replication.log.rollback_detection import awaited_voters_message
 from dfs_core.store.blocking_io import InlineRunner
 from dfs_core.transport.mesh import Mesh
 from dfs_core.util.batcher import Batcher

@@ -12,7 +12,7 @@ from dfs_core.encoding.commands import RaiseLevel
 from dfs_core.errors import Refused
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import FEATURE_LEVEL, Layout, members_below
-from dfs_core.replication.log.context import FullContext
+from dfs_core.replication.log.node_context import FullContext
 
 REPORT_WAIT_S = 3.0  # for members that have just started; they report once a second
 

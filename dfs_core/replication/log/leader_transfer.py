@@ -10,7 +10,7 @@ import logging
 
 from dfs_core.errors import DfsError
 from dfs_core.model.ids import NodeId
-from dfs_core.replication.log.context import FullContext
+from dfs_core.replication.log.node_context import FullContext
 
 BETTER_FOR_S = 20.0  # a link that was just lost may return soon, and every leader change delays uploads
 CHECK_INTERVAL_S = 1.0

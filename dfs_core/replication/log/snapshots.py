@@ -24,8 +24,8 @@ from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.snapshot import check_snapshot, snapshot_place, write_snapshot
 from dfs_core.clock import Clock
 from dfs_core.db.connection import fsync_directory
-from dfs_core.disk.errors import translate_os_errors
 from dfs_core.disk.fsync import fsync_file
+from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.peer_messages import FetchSnapshot, SnapshotPage
 from dfs_core.errors import DfsError, InvalidInput, RemoteProtocolError, StoreError, StoreFull
 from dfs_core.limits import MIB, SNAPSHOT_PAGE_BYTES

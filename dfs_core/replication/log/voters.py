@@ -11,7 +11,7 @@ from dfs_core.limits import VOTERS_MAX
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
 from dfs_core.model.raft_types import Configuration
-from dfs_core.replication.log.context import FullContext
+from dfs_core.replication.log.node_context import FullContext
 
 _log = logging.getLogger(__name__)
 

@@ -43,8 +43,8 @@ from dfs_core.model.raft_types import (
 )
 from dfs_core.model.raft_witness import WitnessCompaction
 from dfs_core.replication.log.consensus import Consensus
-from dfs_core.replication.log.context import NodeContext
-from dfs_core.replication.log.start_counter import StartCounter, awaited_voters_message
+from dfs_core.replication.log.node_context import NodeContext
+from dfs_core.replication.log.rollback_detection import StartCounter, awaited_voters_message
 from dfs_core.store.node_state import NodeState
 
 LOG_NAME = "witness.sqlite"

@@ -41,10 +41,10 @@ from dfs_core.model.health import (
 from dfs_core.model.ids import PARTITION_COUNT, Address, NodeId, partition_bounds, partition_of
 from dfs_core.model.layout import Layout
 from dfs_core.replication.chunks.inventory import InventoryReports
-from dfs_core.replication.log.context import FullContext, NodeContext
+from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.util.format import escaped
-from dfs_core.util.rate import Rate
+from dfs_core.util.rate_estimator import Rate
 
 AGAIN_S = 8.0  # the delay before a notice is first repeated; it doubles each time
 

@@ -41,9 +41,9 @@ from dfs_core.limits import CHUNK_BYTES_MAX, KIB, PAGE_CHUNKS_MAX, SNAPSHOT_CHUN
 from dfs_core.model.health import LatestSnapshot
 from dfs_core.model.ids import Address, ClusterId, NodeId, VersionId, split_addresses
 from dfs_core.model.manifest import ChunkRef, Page, decode_page
-from dfs_core.replication.chunks.copy_recount import recount_copies
+from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.files.writer import FileWriter, Upload, UploadRequest
-from dfs_core.replication.log.context import FullContext
+from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.replication.workers.worker import WorkerStats
 

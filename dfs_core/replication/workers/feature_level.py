@@ -1,6 +1,7 @@
 """The leader's worker that raises the cluster's feature level and sets how many copies belong on vaults.
 
-It also drives the recount of chunk references after a folder's number of copies changes (`catalog/folder_copies.py`).
+It also drives the recount of chunk references after a folder's number of copies changes
+(`catalog/folder_target_copies.py`).
 """
 
 from __future__ import annotations
@@ -13,8 +14,8 @@ from dfs_core.advice import UPGRADE, it, with_advice
 from dfs_core.encoding.commands import PlaceOnVaults, RaiseLevel, Recount
 from dfs_core.model.capacity import capacities, estimate_capacity
 from dfs_core.model.layout import LEVEL_FOLDER_COPIES, LEVEL_VAULT_COPIES, Layout, members_below, needed_level
-from dfs_core.replication.log.context import FullContext
 from dfs_core.replication.log.feature_level import FeatureLevels
+from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.worker import WorkerStats
 
 _log = logging.getLogger(__name__)

@@ -30,7 +30,7 @@ from dfs_core.limits import CONDEMN_CHUNKS_MAX, EXPIRE_VERSIONS_MAX, PARTS_KEPT_
 from dfs_core.model.ids import Address
 from dfs_core.model.version_retention import Policy, VersionAge, deletable
 from dfs_core.replication.files.reader import FileReader
-from dfs_core.replication.log.context import FullContext
+from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.orphans import OrphanTracker
 from dfs_core.replication.workers.s3_version_retention import BucketVersions
 from dfs_core.replication.workers.worker import WorkerStats

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from dfs_core.encoding.commands import SetMember
 from dfs_core.model.ids import NodeId
 from dfs_core.model.liveness import OutDecision, decide_out
-from dfs_core.replication.log.context import FullContext
+from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.worker import WorkerStats
 
 _log = logging.getLogger(__name__)

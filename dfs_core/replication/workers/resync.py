@@ -44,12 +44,17 @@ from dfs_core.limits import (
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.placement import holders
-from dfs_core.replication.chunks.budget import Bandwidth, Budget
-from dfs_core.replication.chunks.manager import ASK_TIMEOUT_S, PROTOCOL_CHUNK_BATCHES, SEND_TIMEOUT_S, ChunkManager
+from dfs_core.replication.chunks.chunk_transfer import (
+    ASK_TIMEOUT_S,
+    PROTOCOL_CHUNK_BATCHES,
+    SEND_TIMEOUT_S,
+    ChunkManager,
+)
 from dfs_core.replication.chunks.pins import DELETION_WAIT_S, approve_on_all_nodes
+from dfs_core.replication.chunks.transfer_limits import Bandwidth, Budget
 from dfs_core.replication.chunks.verify import AddressLocks
-from dfs_core.replication.log.context import NodeContext
 from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.store.base import ChunkStore, intact
 from dfs_core.store.node_state import COPIES_UNKNOWN, Item, ResyncQueue

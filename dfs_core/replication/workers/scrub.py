@@ -31,7 +31,7 @@ from dfs_core.encoding.admin_messages import ScrubStatus
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError
 from dfs_core.limits import MIB
 from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, PartitionSum
-from dfs_core.replication.log.context import NodeContext
+from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.store.base import ChunkStore, intact
 from dfs_core.store.node_state import NodeState

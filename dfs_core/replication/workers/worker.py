@@ -22,9 +22,9 @@ import msgspec
 from dfs_core.clock import Clock
 from dfs_core.encoding.admin_messages import WorkerReported, WorkerStatus
 from dfs_core.errors import DfsError, InvalidInput, NotFound
-from dfs_core.replication.log.context import NodeContext
+from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.store.node_state import NodeState
-from dfs_core.util.rate import Rate
+from dfs_core.util.rate_estimator import Rate
 
 _log = logging.getLogger(__name__)
 

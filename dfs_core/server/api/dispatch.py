@@ -1,9 +1,9 @@
 """Route each request, from a peer or a client, to its handler.
 
-The connection has already checked that the sender's role may send the request (`transport/roles.py`). One more rule
-applies here. If the sender has a newer member list than this node, a member may have been removed without this node
-knowing it. Until this node has caught up, it therefore serves that sender only requests about the log, the member list
-and encrypted chunks. Other requests wait for up to CATCH_UP_TIMEOUT_S and are then refused as stale.
+The connection has already checked that the sender's role may send the request (`transport/sender_authorization.py`).
+One more rule applies here. If the sender has a newer member list than this node, a member may have been removed without
+this node knowing it. Until this node has caught up, it therefore serves that sender only requests about the log, the
+member list and encrypted chunks. Other requests wait for up to CATCH_UP_TIMEOUT_S and are then refused as stale.
 
 The rule compares revisions of the member list, which are the same on all nodes. It cannot compare applied log indexes:
 a vault does not follow the log, so full nodes would reject all its requests.

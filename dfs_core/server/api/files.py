@@ -13,6 +13,7 @@ from itertools import accumulate
 import msgspec
 
 from dfs_core.clock import Clock
+from dfs_core.encoding.batch_lookup_messages import FilesFound, FindFiles, FoundFile
 from dfs_core.encoding.control_messages import (
     DescribeStore,
     FileFollows,
@@ -33,7 +34,6 @@ from dfs_core.encoding.control_messages import (
     Transfer,
     TransferReported,
 )
-from dfs_core.encoding.lookup_messages import FilesFound, FindFiles, FoundFile
 from dfs_core.encoding.message import Done
 from dfs_core.errors import (
     Cancelled,
@@ -61,21 +61,21 @@ from dfs_core.model.ids import NodeId, VersionId, check_key
 from dfs_core.model.layout import LEVEL_S3
 from dfs_core.model.manifest import Attributes, attributes_of
 from dfs_core.model.version import stored_mode
-from dfs_core.replication.chunks.budget import BufferPool
-from dfs_core.replication.events import EventBus
+from dfs_core.replication.chunks.transfer_limits import BufferPool
+from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.files.batch_reader import WholeFile, read_batch, read_opened_batch
 from dfs_core.replication.files.batch_writer import NewFile, UploadBatcher, write_batch
 from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.replication.files.writer import ByteSource, Confirm, FileWriter, UploadRequest
-from dfs_core.replication.log.context import FullContext
 from dfs_core.replication.log.feature_level import FeatureLevels
+from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.keys import KeyDescriber, Lookup
 from dfs_core.server.api.object_lock import ObjectLockApi
 from dfs_core.server.api.reservations import SpaceReservations
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.fd_passing import OFFSET_BYTES, TOKEN_BYTES, PassedFile, PassedFiles
-from dfs_core.util.rate import Rate
+from dfs_core.util.rate_estimator import Rate
 
 REPORT_INTERVAL_S = 0.25  # between two progress reports of a transfer
 

@@ -58,8 +58,8 @@ from dfs_core.model.placement import holders
 from dfs_core.model.version import Version
 from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.replication.files.version_operations import FileCopier, KeyRemover
-from dfs_core.replication.log.context import FullContext
 from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.store.blocking_io import InlineRunner
 from dfs_core.transport.exchange import Exchange

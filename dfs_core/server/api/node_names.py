@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 
 from dfs_core.crypto.identity import Identity
-from dfs_core.crypto.signed_names import NameRecord
+from dfs_core.crypto.signed_node_names import NameRecord
 from dfs_core.encoding.admin_messages import RenameNode
 from dfs_core.encoding.peer_messages import MembersKnown, TakeName
 from dfs_core.errors import InvalidInput, PeerUnreachable, Refused
@@ -32,8 +32,8 @@ from dfs_core.model.node_names import (
     resolve_node,
     with_labels,
 )
-from dfs_core.replication.log.context import NodeContext
 from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.config import NodeConfig
 from dfs_core.store.node_state import NodeState

@@ -18,8 +18,8 @@ from dfs_core.model.ids import FOLDER_PART, check_key
 from dfs_core.model.layout import LEVEL_OBJECT_LOCK, LEVEL_S3
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.writer import FileWriter
-from dfs_core.replication.log.context import FullContext
 from dfs_core.replication.log.feature_level import FeatureLevels
+from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.s3_version_retention import BucketVersions
 from dfs_core.store.blocking_io import InlineRunner
 

@@ -28,7 +28,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
 from dfs_core.replication.files.chunk_batch import Progress
 from dfs_core.replication.files.writer import ByteSource
-from dfs_core.replication.log.context import FullContext
+from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.cluster_space import free_spaces, spaces_if_empty
 from dfs_core.transport.exchange import Exchange

@@ -41,8 +41,8 @@ from dfs_core.model.manifest import attributes_of
 from dfs_core.model.version import stored_mode
 from dfs_core.replication.files.version_operations import FileCopier
 from dfs_core.replication.files.writer import FileWriter, UploadRequest
-from dfs_core.replication.log.context import FullContext
 from dfs_core.replication.log.feature_level import FeatureLevels
+from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.files import Transfers
 from dfs_core.server.api.keys import Lookup, catch_up_or_fail

@@ -11,7 +11,7 @@ from dfs_core.encoding.control_messages import ChangeSetting, GetSettings, Setti
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import InvalidInput
 from dfs_core.replication.files.writer import FileWriter
-from dfs_core.replication.log.context import FullContext
+from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.transport.exchange import Exchange
 

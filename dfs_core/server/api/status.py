@@ -43,9 +43,9 @@ from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.liveness import BrokenLink, broken_links
 from dfs_core.model.member import Member
-from dfs_core.replication.events import EventBus
-from dfs_core.replication.log.context import FullContext, NodeContext
+from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.files import Transfers
 from dfs_core.server.api.node_names import NameRegistry

@@ -27,9 +27,9 @@ from dfs_core.encoding.message import Done
 from dfs_core.encoding.space_messages import AskRelied, MakeRoom, ReliedTold
 from dfs_core.errors import DfsError, RemoteProtocolError
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.replication.chunks.manager import ChunkManager
+from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.pins import approve_locally, approve_on_all_nodes
-from dfs_core.replication.log.context import FullContext
+from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.gc import CONDEMN_BATCH_CHUNKS, ID_BYTES
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.peer_api import addresses_in

@@ -43,7 +43,7 @@ from dfs_core.limits import DOWN_AFTER_S
 from dfs_core.model.alerts import AlertEvaluator, Problem, ReportedProblem
 from dfs_core.model.health import STATES
 from dfs_core.model.ids import NodeId
-from dfs_core.replication.log.context import FullContext
+from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.maintenance.alert_delivery import TEXT_CHARS_MAX, checked_address, send, without_secrets

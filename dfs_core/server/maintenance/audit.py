@@ -17,7 +17,7 @@ from dfs_core.model.health import LatestSnapshot
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.chunks.inventory import InventoryReports
 from dfs_core.replication.files.under_replicated import under_replicated_versions
-from dfs_core.replication.log.context import FullContext
+from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.audit import Audit, RepairNotices
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.maintenance.chunk_service import ChunkService

@@ -21,7 +21,7 @@ from dfs_core.db.connection import record_damage
 from dfs_core.encoding.peer_messages import CatalogDigest
 from dfs_core.errors import FileDamaged, StoreError
 from dfs_core.model.ids import NodeId
-from dfs_core.replication.log.context import FullContext
+from dfs_core.replication.log.node_context import FullContext
 
 _log = logging.getLogger(__name__)
 

@@ -17,13 +17,13 @@ from dfs_core.errors import StoreError
 from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.placement import holders
-from dfs_core.replication.chunks.budget import Bandwidth
+from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.gc_fence import CatalogRecordSource, GcFence, VoterRecordSource
 from dfs_core.replication.chunks.inventory import Inventory
-from dfs_core.replication.chunks.manager import ChunkManager
+from dfs_core.replication.chunks.transfer_limits import Bandwidth
 from dfs_core.replication.chunks.verify import AddressLocks, Verifier, reread
-from dfs_core.replication.log.context import NodeContext
 from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.resync import ChunkMover, PendingCopies, Rebalance, Resync, SurplusCopies
 from dfs_core.replication.workers.scrub import Scrub
 from dfs_core.replication.workers.worker import WorkerPool

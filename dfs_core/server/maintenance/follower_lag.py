@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dfs_core.model.ids import NodeId
-from dfs_core.replication.log.context import FullContext
+from dfs_core.replication.log.node_context import FullContext
 
 STUCK_S = 15.0  # longer than a node needs to start, or to receive the most recent entries
 

@@ -9,7 +9,7 @@ from dfs_core.encoding.control_messages import CollectNow, CollectReported, Pend
 from dfs_core.encoding.peer_messages import AskVerdicts, VerdictTold
 from dfs_core.model.ids import Address
 from dfs_core.replication.chunks.gc_fence import GcFence
-from dfs_core.replication.log.context import FullContext
+from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.gc import GcWorker
 from dfs_core.replication.workers.orphans import OrphanTracker
 from dfs_core.server.api.dispatch import answers

@@ -25,7 +25,7 @@ from dfs_core.model.health import (
     restorable,
 )
 from dfs_core.model.ids import NodeId
-from dfs_core.replication.log.context import FullContext, NodeContext
+from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.replication.workers.audit import Audit, RepairProgress
 from dfs_core.server.api.dispatch import answers
 from dfs_core.transport.exchange import Exchange

@@ -18,13 +18,13 @@ from dfs_core.limits import ENTRY_COMMANDS_MAX
 from dfs_core.model.ids import is_hidden
 from dfs_core.model.layout import LEVEL_S3
 from dfs_core.replication.files.reader import FileReader
-from dfs_core.replication.log.context import FullContext
 from dfs_core.replication.log.feature_level import FeatureLevels
+from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.gc import ID_BYTES, without_kept
 from dfs_core.replication.workers.s3_version_retention import BucketVersions
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.maintenance.aborted_uploads import AbortedUploads
-from dfs_core.server.members.return_grace import ReturnGrace
+from dfs_core.server.members.surplus_copy_grace import ReturnGrace
 from dfs_core.transport.exchange import Exchange
 
 DELETED, UNFINISHED, COPIES, REMOVED, VERSIONS = "deleted", "unfinished", "copies", "removed", "versions"

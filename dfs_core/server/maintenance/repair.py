@@ -27,7 +27,7 @@ from dfs_core.limits import LIST_PAGE_MAX
 from dfs_core.model.ids import NodeId, check_key
 from dfs_core.replication.chunks.verify import Verifier
 from dfs_core.replication.files.version_operations import FileRepairer
-from dfs_core.replication.log.context import FullContext, NodeContext
+from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.replication.workers.scrub import Scrub
 from dfs_core.replication.workers.worker import WorkerPool
 from dfs_core.server.api.dispatch import answers

@@ -18,8 +18,8 @@ from dfs_core.encoding.peer_messages import Arrival, ArrivalsTold, AskArrivals
 from dfs_core.errors import ConfigError, DfsError, NotAllowed, StoreError
 from dfs_core.limits import ARRIVALS_MAX
 from dfs_core.model.ids import Address
-from dfs_core.replication.events import EventBus
-from dfs_core.replication.log.context import NodeContext
+from dfs_core.replication.event_bus import EventBus
+from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.catalog_snapshots import BYTES_S
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.status import NodeInfo

@@ -24,7 +24,7 @@ from dfs_core.encoding.peer_messages import AskMembers, MembersKnown, NodeReport
 from dfs_core.errors import DfsError
 from dfs_core.limits import COPIES_DEFAULT, DOWN_AFTER_S, PING_INTERVAL_S
 from dfs_core.model.ids import NodeId
-from dfs_core.replication.log.context import NodeContext
+from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.node_names import NAMES_NAME, NameRegistry
 from dfs_core.server.config import MEMBERS_NAME
 from dfs_core.server.members.addresses import AddressBook

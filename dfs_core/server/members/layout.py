@@ -23,8 +23,8 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES, Layout
 from dfs_core.model.layout_preview import SAMPLE_CHUNKS, MemberEdit, Preview, edited_layout, preview
 from dfs_core.model.member import Member, check_state
-from dfs_core.replication.log.context import FullContext
 from dfs_core.replication.log.feature_level import FeatureLevels
+from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.cluster_space import cluster_capacity, spaces_if_empty

@@ -13,9 +13,9 @@ from dfs_core.errors import InvalidInput, NotAllowed, NotLeader, PeerError, Refu
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES, LEVEL_PERMISSIONS
 from dfs_core.model.member import Member, split_host_port
-from dfs_core.replication.log.admission import WITNESS, Admission
-from dfs_core.replication.log.context import FullContext
 from dfs_core.replication.log.feature_level import FeatureLevels
+from dfs_core.replication.log.member_admission import WITNESS, Admission
+from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.node_names import NameRegistry
 from dfs_core.server.api.status import NodeInfo

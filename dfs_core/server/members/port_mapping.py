@@ -190,7 +190,7 @@ class UpnpRouter:
         from async_upnp_client.client_factory import UpnpFactory
         from async_upnp_client.exceptions import UpnpError
 
-        from dfs_core.server.members.router_requests import RouterRequester
+        from dfs_core.server.members.upnp_http_client import RouterRequester
 
         host = urlsplit(location).hostname or ""
         try:

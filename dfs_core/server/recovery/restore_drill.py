@@ -22,7 +22,7 @@ from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.encoding.control_messages import Drilled, VaultCover
 from dfs_core.errors import DfsError, StoreError
 from dfs_core.model.ids import NodeId
-from dfs_core.replication.log.context import FullContext
+from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.recovery.restore import drill_in

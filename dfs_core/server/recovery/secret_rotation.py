@@ -22,7 +22,7 @@ from dfs_core.encoding.peer_messages import AskSecret, HoldSecret, SecretTold
 from dfs_core.errors import DfsError, NoMajority, Refused
 from dfs_core.model.ids import NodeId
 from dfs_core.model.manifest import SECRET_BYTES
-from dfs_core.replication.log.context import FullContext
+from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.recovery.keyring import Keyring
 
 _log = logging.getLogger(__name__)

@@ -1,7 +1,7 @@
 """Filtering, sorting, marking and copying in tables and in the log."""
 
 from dfs_core.client import KeyDetail
-from dfs_tui.app.headline import NOTICE_S
+from dfs_tui.app.cluster_status_text import NOTICE_S
 from dfs_tui.cluster.events import Noted, TransferQueued
 from dfs_tui.cluster.types import Direction, Level, ProcessState
 from dfs_tui.files.state import Order

@@ -9,11 +9,11 @@ import pytest
 from textual.color import Color
 from textual.drivers.headless_driver import HeadlessDriver
 
-from dfs_tui.app import state_file
+from dfs_tui.app import preference_files
 from dfs_tui.app.dashboard import DfsApp
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.app.preferences import THEME_ROUND, THEMES
-from dfs_tui.app.saved_state import SavedState, state_to_json
+from dfs_tui.app.saved_state_format import SavedState, state_to_json
 from dfs_tui.files.state import Order
 from dfs_tui.transfers import sample_files
 from dfs_tui.widgets.cells import UNICODE
@@ -40,7 +40,7 @@ async def test_view_order_theme_and_sizes_are_restored(tmp_path):
 
 
 async def test_a_slow_write_does_not_replace_a_newer_one(tmp_path, monkeypatch):
-    path, write = tmp_path / "state.json", state_file.write
+    path, write = tmp_path / "state.json", preference_files.write
     begun: list[str] = []
     ended: list[str] = []
     may_end = threading.Event()
@@ -51,7 +51,7 @@ async def test_a_slow_write_does_not_replace_a_newer_one(tmp_path, monkeypatch):
         write(path, text)
         ended.append(text)
 
-    monkeypatch.setattr(state_file, "write", slow_at_first)
+    monkeypatch.setattr(preference_files, "write", slow_at_first)
     async with dashboard(state=path) as drive:
         await drive.until(lambda: bool(begun))
         await drive.press("T")

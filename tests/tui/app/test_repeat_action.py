@@ -8,7 +8,7 @@ from dfs_core.client import IfExists
 from dfs_core.client.excludes import Excluded
 from dfs_tui.app.command_parser import parse_command
 from dfs_tui.app.event_bridge import Bridge
-from dfs_tui.logs.activity import CannotRepeat, repeating_command
+from dfs_tui.logs.action_history import CannotRepeat, repeating_command
 from dfs_tui.nodes import actions as nodes
 from dfs_tui.peers import actions as links
 from dfs_tui.peers.state import peer_links

@@ -7,7 +7,7 @@ from unittest import mock
 
 import pytest
 
-import dfs_tui.cluster.controller as controller_module
+import dfs_tui.cluster.controller_base as controller_module
 from dfs_tui.transfers import open_with
 from dfs_tui.widgets import format as fmt
 from tests.tui.app_driver import dashboard

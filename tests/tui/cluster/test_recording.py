@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from dfs_core.local.recovery_sheet import read_recovery_sheet
+from dfs_core.local.recovery_sheet_builder import read_recovery_sheet
 from dfs_tui.cluster import events
 from dfs_tui.cluster.events import SourceEvent
 from dfs_tui.cluster.read_only_source import READ_METHODS, ReadOnlySource

@@ -15,8 +15,8 @@ from dfs_tui.nodes.load_graphs import (
     node_load_lines,
     overload_summary,
 )
+from dfs_tui.nodes.metrics_history import LoadHistory
 from dfs_tui.nodes.state import NodeRow, NodeState
-from dfs_tui.nodes.traffic import LoadHistory
 from dfs_tui.widgets.cells import UNICODE, text_of
 
 IDLE = Load(processor=5, memory=30, disk=0)

@@ -3,10 +3,11 @@
 import pytest
 
 from dfs_core.client import LayoutPreviewed, Load, NodeBytes
-from dfs_core.util.rate import Rate
+from dfs_core.util.rate_estimator import Rate
 from dfs_tui.cluster import events
 from dfs_tui.cluster.state import SAFE, ClusterView, drains_after, reduce
 from dfs_tui.cluster.types import DrainReport, LocalNode, NewNode, ProcessState
+from dfs_tui.nodes.metrics_history import ROUND_TRIPS_MAX, NodeRates, Traffic
 from dfs_tui.nodes.render import (
     NODE_COLUMNS,
     SHARES_MAX,
@@ -18,7 +19,6 @@ from dfs_tui.nodes.render import (
     preview_lines,
 )
 from dfs_tui.nodes.state import NodeRow, NodeState, node_rows, row_id
-from dfs_tui.nodes.traffic import ROUND_TRIPS_MAX, NodeRates, Traffic
 from dfs_tui.widgets.cells import ASCII, Cell, fit, text_of
 from dfs_tui.widgets.filter import parse_rows
 from dfs_tui.widgets.table import GUTTER

@@ -10,7 +10,7 @@ import pytest
 from dfs_core.client.operator_connection import IDENTITY_PATH
 from dfs_core.crypto.identity import Identity
 from dfs_core.encoding.frame import Kind, encode_frame
-from dfs_core.encoding.operator_record import OPERATOR_NAME, OperatorRecord, encode_operator
+from dfs_core.encoding.operator_file_format import OPERATOR_NAME, OperatorRecord, encode_operator
 from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown
 from dfs_core.transport.hello import Hello, encode_hello
 from dfs_core.transport.tls import server_context

@@ -3,7 +3,7 @@
 import pytest
 
 from dfs_core.client import Transfer as NodeTransfer
-from dfs_core.util.rate import Rate
+from dfs_core.util.rate_estimator import Rate
 from dfs_tui.cluster.events import TransferAdvanced, TransferEnded, TransferHeld, TransferPrioritised, TransferQueued
 from dfs_tui.cluster.types import Direction, TransferState
 from dfs_tui.transfers import state

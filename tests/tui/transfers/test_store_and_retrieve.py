@@ -4,7 +4,7 @@ import shutil
 import threading
 from pathlib import Path
 
-from dfs_tui.app.saved_state import SavedState, state_to_json
+from dfs_tui.app.saved_state_format import SavedState, state_to_json
 from dfs_tui.transfers.actions import default_download_dir
 from tests.tui.app_driver import dashboard, make_tree
 

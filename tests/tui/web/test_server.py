@@ -16,8 +16,8 @@ import pytest
 
 from dfs_tui.web import page
 from dfs_tui.web.access import AccessControl, ListenAddress
-from dfs_tui.web.serve import bind_socket
 from dfs_tui.web.server import BROWSERS_MAX, WebServer, listening
+from dfs_tui.web.web_command import bind_socket
 
 PASSWORD = "correct horse battery"
 

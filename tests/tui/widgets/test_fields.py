@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from textual import events
 
 from dfs_tui.widgets.fields import DropInput, FilterLine, PathInput
-from dfs_tui.widgets.messages import FilterTyped
+from dfs_tui.widgets.input_events import FilterTyped
 from tests.tui.widget_host import hosted
 
 

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dfs_tui.files.key_table import KeyTable
+from dfs_tui.files.key_index import KeyTable
 from dfs_tui.widgets.cells import Column, Row, cell
 from dfs_tui.widgets.filter import Ordering, example, parse, parse_rows, parse_size, rank
 from tests.tui.values import entry_of, matches

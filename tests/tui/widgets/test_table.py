@@ -8,7 +8,7 @@ from textual.scrollbar import ScrollTo
 
 from dfs_tui.widgets.cells import Column, cell
 from dfs_tui.widgets.filter import parse_rows
-from dfs_tui.widgets.messages import CursorMoved, HeadingClicked, RowChosen
+from dfs_tui.widgets.input_events import CursorMoved, HeadingClicked, RowChosen
 from dfs_tui.widgets.table import VirtualTable
 from tests.tui.widget_host import hosted
 

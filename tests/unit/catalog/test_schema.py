@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from dfs_core.catalog import schema as rows_module
-from dfs_core.catalog.content_index import FIND
-from dfs_core.catalog.folder_copies import NEXT, NUMBERS
+from dfs_core.catalog.content_token_index import FIND
+from dfs_core.catalog.folder_target_copies import NEXT, NUMBERS
 from dfs_core.catalog.schema import (
     COUNTERS,
     EVERY_TABLE,

@@ -102,7 +102,7 @@ def test_a_client_command_imports_only_necessary_modules(name):
     assert "dfs_core.transport.link" in loaded, "the command reached the dial"
     unwanted = {"cryptography", "rich", "textual", "sqlite3", "apsw", "dfs_core.server", "dfs_core.replication"}
     unwanted |= {"dataclasses", "json", "shutil", "platformdirs"}
-    unwanted |= {"dfs_core.encoding.messages", "dfs_core.transport.roles"}  # all messages
+    unwanted |= {"dfs_core.encoding.messages", "dfs_core.transport.sender_authorization"}  # all messages
     assert loaded & unwanted == set()
 
 

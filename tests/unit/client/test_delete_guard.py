@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from dfs_core.client.folders import delete_guard as guarding
-from dfs_core.client.folders.command_policy import Direction
+from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.disk.mounts import Mount
 from dfs_core.errors import Unconfirmed

@@ -20,15 +20,16 @@ from hypothesis import strategies as st
 
 from dfs_core.client import Client, FileUnusable, KeyNotFound, NoMajority, local_writer, tree, upload
 from dfs_core.client.filenames import FOLDER_PART
-from dfs_core.client.folders import common, remove, store, sync
+from dfs_core.client.folders import bulk_helpers, store, sync
 from dfs_core.client.folders import delete_guard as guarding
+from dfs_core.client.folders import delete_propagation as remove
 from dfs_core.client.folders import state_db as records
-from dfs_core.client.folders.command_policy import Direction, sync_policy
+from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.plan import Planner, SyncOptions
 from dfs_core.client.folders.readonly_dirs import ReadOnlyDirs
 from dfs_core.client.folders.state_db import StatCache, SyncBase, SyncBaseEntry
 from dfs_core.client.folders.sync import Synchroniser
-from dfs_core.client.folders.sync_run import SyncRun
+from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.folders.tree_diff import IgnoredKeys
 from dfs_core.client.local_writer import substitute_name
 from dfs_core.client.tree import Walked, root_of
@@ -771,7 +772,7 @@ async def test_a_file_that_another_computer_edits_while_its_key_is_removed_stays
 
 async def test_nothing_is_decided_without_a_leader(world, folder, monkeypatch):
     """Keys that were changed wait for it only once, however many they are."""
-    monkeypatch.setattr(common, "LEADER_WAIT_S", 0.0)
+    monkeypatch.setattr(bulk_helpers, "LEADER_WAIT_S", 0.0)
     await put(world, "a", b"a")
     write(folder / "b", "b")
     with world.without_leader():

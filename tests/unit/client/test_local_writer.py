@@ -15,7 +15,7 @@ from blake3 import blake3
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dfs_core.client.destination import Place
+from dfs_core.client.download_destination import Place
 from dfs_core.client.local_writer import (
     FinalName,
     PartialFile,

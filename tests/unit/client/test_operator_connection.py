@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from dfs_core.client import Client, ConfigError, InvalidInput, NotAdmitted, PeerUnreachable
 from dfs_core.client.operator_connection import IDENTITY_PATH, Operator
 from dfs_core.crypto.identity import Identity
-from dfs_core.encoding.operator_record import OPERATOR_NAME, decode_operator, encode_operator
+from dfs_core.encoding.operator_file_format import OPERATOR_NAME, decode_operator, encode_operator
 from dfs_core.model.ids import NodeId
 from dfs_core.server import Node, NodeConfig
 from dfs_core.server.cluster_init import init

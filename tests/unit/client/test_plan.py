@@ -6,9 +6,9 @@ import pytest
 
 from dfs_core.client import KeyEntry
 from dfs_core.client.folders.change_detection import ContentMatch, compare
-from dfs_core.client.folders.command_policy import Direction, sync_policy
+from dfs_core.client.folders.comparison_policy import Direction, sync_policy
+from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.plan import SyncAction, decide
-from dfs_core.client.folders.scan import Pair
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.tree import Found
 from dfs_core.model.version import VersionsLost

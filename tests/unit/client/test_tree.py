@@ -21,7 +21,7 @@ from dfs_core.client.filenames import FOLDER_PART, file_name, is_folder_key, key
 from dfs_core.client.folders.state_db import StatCache
 from dfs_core.client.local_writer import partial_name
 from dfs_core.client.tree import STAT_CACHE_NAME, Walked, mtime_of
-from dfs_core.encoding.operator_record import OPERATOR_NAME, OperatorRecord, encode_operator
+from dfs_core.encoding.operator_file_format import OPERATOR_NAME, OperatorRecord, encode_operator
 from dfs_core.encoding.peer_messages import MembersKnown
 from dfs_core.errors import FileUnusable, InvalidInput
 from dfs_core.local.state import ClusterRecord, save

@@ -13,7 +13,7 @@ from aiohttp import web
 from dfs_core.client.filenames import to_nfc
 from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.operations import ACTIONS, BUCKET, OBJECT
+from dfs_core.gateway.operation_table import ACTIONS, BUCKET, OBJECT
 from dfs_core.gateway.request import GrantedAccess, S3Request
 from dfs_core.gateway.server import S3Gateway
 from tests.support.rights_model import FOLDERS, Ask, Requests, Rights, Who, may_itself, policy_of, request_of

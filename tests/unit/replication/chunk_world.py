@@ -27,8 +27,8 @@ from dfs_core.limits import ASK_CHUNKS_MAX, GIB
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
+from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.gc_fence import GcFence
-from dfs_core.replication.chunks.manager import ChunkManager
 from dfs_core.server.peer_api import addresses_in
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.transport.hello import PROTOCOL_MAX

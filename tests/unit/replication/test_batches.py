@@ -14,7 +14,7 @@ from dfs_core.encoding.peer_messages import FetchChunk, FetchChunks, StoreChunk,
 from dfs_core.errors import DfsError, NoMajority, NotEnoughCopies, StoreFull, VersionChanged
 from dfs_core.limits import BATCH_BYTES_MAX, CHUNK_BYTES_MIN, INLINE_BYTES_MAX, TAIL_BYTES_MIN
 from dfs_core.model.ids import NodeId, VersionId
-from dfs_core.replication.chunks.manager import PROTOCOL_CHUNK_BATCHES
+from dfs_core.replication.chunks.chunk_transfer import PROTOCOL_CHUNK_BATCHES
 from dfs_core.replication.files.batch_reader import read_batch
 from dfs_core.replication.files.batch_writer import NewFile, UploadBatcher, write_batch
 from dfs_core.replication.files.writer import BytesSource, UploadRequest
@@ -22,7 +22,7 @@ from tests.world import until
 
 from .chunk_world import World, cancel, node_id
 from .file_world import Files
-from .test_manager import Meddler
+from .test_chunk_transfer import Meddler
 
 SIZES = [0, 1, INLINE_BYTES_MAX, INLINE_BYTES_MAX + 1, 10_000, CHUNK_BYTES_MIN, CHUNK_BYTES_MIN + 1, 200_000]
 OTHERS = {node_id(2), node_id(3)}

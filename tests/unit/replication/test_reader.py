@@ -11,7 +11,7 @@ from blake3 import blake3
 from dfs_core.errors import InvalidInput, KeyNotFound, NotFound, VersionNotFound
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import split_addresses
-from dfs_core.replication.chunks.budget import Budget
+from dfs_core.replication.chunks.transfer_limits import Budget
 from dfs_core.replication.files import reader as retrieving
 from dfs_core.replication.files import under_replicated as short_module
 from dfs_core.replication.files.under_replicated import under_replicated_versions

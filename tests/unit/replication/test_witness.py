@@ -27,7 +27,7 @@ from dfs_core.model.raft_types import (
 )
 from dfs_core.replication.log import witness as witness_module
 from dfs_core.replication.log.members import MemberList
-from dfs_core.replication.log.start_counter import StartCounter
+from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.replication.log.witness import EntrySealer, Witness
 from dfs_core.store.node_state import NodeState
 from tests.support.clock import ManualClock

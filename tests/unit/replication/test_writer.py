@@ -11,7 +11,7 @@ from dfs_core.errors import DfsError, FileChanged, NotEnoughCopies, Refused
 from dfs_core.limits import CHUNK_BYTES_MIN, FILE_BYTES_MAX, INLINE_BYTES_MAX, MIB
 from dfs_core.model.ids import VersionId
 from dfs_core.replication.chunks import deferred_fsync
-from dfs_core.replication.chunks.budget import Budget, WindowSizes
+from dfs_core.replication.chunks.transfer_limits import Budget, WindowSizes
 from dfs_core.replication.files.writer import BytesSource, UploadRequest, check_size
 from tests.world import until
 

@@ -16,7 +16,7 @@ from dfs_core.encoding.peer_messages import CatalogDigest, MemberRecord
 from dfs_core.errors import FileDamaged, StoreError
 from dfs_core.model.ids import NodeId
 from dfs_core.model.raft_types import COMMAND, CONFIGURATION, NOOP, TERM_JUMP_MAX, Configuration, HardState, LogEntry
-from dfs_core.replication.log.start_counter import StartCounter
+from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.server.db_repair import (
     NEXT_LOG_NAME,
     REPAIRS_MAX,

@@ -12,7 +12,7 @@ from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.encoding.commands import Outcome
 from dfs_core.encoding.control_messages import EventRecorded, EventsDropped, KeyChanged, PeerConnected
 from dfs_core.limits import EVENTS_PENDING_MAX
-from dfs_core.replication.events import EventBus
+from dfs_core.replication.event_bus import EventBus
 from tests.support.clock import ManualClock
 
 

@@ -24,7 +24,7 @@ from dfs_core.encoding.control_messages import (
 from dfs_core.errors import Cancelled, FileChanged, FileUnusable, InvalidInput, KeyNotFound, PeerUnreachable
 from dfs_core.limits import BATCH_BYTES_MAX, COPIES_MAX, FILE_BYTES_MAX, INLINE_BYTES_MAX, MIB
 from dfs_core.model.ids import NodeId
-from dfs_core.replication.events import EventBus
+from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.files import batch_writer
 from dfs_core.server.api.files import ENDED_KEPT, REPORT_INTERVAL_S, Transfers
 from tests.world import CHUNK, answer_when, until

@@ -14,7 +14,7 @@ from dfs_core.limits import LIST_PAGE_MAX
 from dfs_core.model.health import Totals
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
-from dfs_core.replication.events import EventBus
+from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.members import MemberList, known_members
 from dfs_core.server.maintenance.health import CHECK_INTERVAL_S, REPEAT_S, SHARE_S, SILENT_S, HealthBoard, HealthSharer
 from tests.support.clock import ManualClock

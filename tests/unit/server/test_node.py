@@ -15,7 +15,7 @@ from dfs_core.limits import GIB
 from dfs_core.server import Node, NodeConfig
 from dfs_core.server.cluster_init import init
 from dfs_core.server.config import OBJECTS_NAME
-from dfs_core.server.environment import Environment
+from dfs_core.server.node_dependencies import Environment
 from dfs_core.store.object_backend import OWNER_NAME
 from dfs_core.transport.exchange import Handler
 from tests.vectors.make_messages import PLACE as MESSAGES

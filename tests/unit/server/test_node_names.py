@@ -3,7 +3,7 @@
 import pytest
 
 from dfs_core.crypto.identity import Identity
-from dfs_core.crypto.signed_names import NameRecord
+from dfs_core.crypto.signed_node_names import NameRecord
 from dfs_core.errors import InvalidInput, Refused
 from dfs_core.model.member import Member
 from dfs_core.replication.log.members import MemberList, known_members

@@ -25,7 +25,7 @@ from dfs_core.server.members.port_mapping import (
     check_mapping,
     check_router,
 )
-from dfs_core.server.members.router_requests import RouterRequester
+from dfs_core.server.members.upnp_http_client import RouterRequester
 from tests.support.clock import ManualClock
 from tests.world import World, answer_when
 

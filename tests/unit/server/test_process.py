@@ -36,7 +36,7 @@ def test_a_repeated_warning_is_logged_every_ten_minutes_and_each_event():
         return passes(logging.LogRecord(name, level, "", 0, "the disk: %s", (text,), None))
 
     assert [logged("full"), logged("full"), logged("broken"), logged("full")] == [True, False, True, False]
-    assert all(logged("full", name="dfs_core.replication.events") for _ in range(2))
+    assert all(logged("full", name="dfs_core.replication.event_bus") for _ in range(2))
     assert all(logged("full", logging.INFO) for _ in range(2))
     now = 599.0
     assert not logged("full")

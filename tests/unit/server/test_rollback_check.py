@@ -12,8 +12,8 @@ from dfs_core.errors import StoreFull
 from dfs_core.model.ids import NodeId
 from dfs_core.model.incarnation import REMOVED, is_permanent_refusal
 from dfs_core.replication.log.members import MemberList
-from dfs_core.server.members.return_grace import OFTEN_RETURNS, ReturnGrace
 from dfs_core.server.members.rollback_check import CHECK_INTERVAL_S, EXPELLED_CHECKS, SAVE_PERIOD_S, RollbackCheck
+from dfs_core.server.members.surplus_copy_grace import OFTEN_RETURNS, ReturnGrace
 from dfs_core.transport.hello import Hello
 from tests.support.clock import ManualClock
 from tests.support.context import context

@@ -14,7 +14,7 @@ from dfs_core.errors import ChunkCorrupt, ChunkNotFound, ConfigError, StoreError
 from dfs_core.limits import GIB, RESERVE_BYTES_MIN, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
 from dfs_core.store.object_backend import OWNER_NAME, ObjectChunkStore, claim, release_claim
-from dfs_core.store.object_directory import DirectoryClient
+from dfs_core.store.object_directory_client import DirectoryClient
 from dfs_core.store.object_url import CONCURRENCY, ObjectUrl
 from dfs_core.store.open import claimed_objects, open_objects
 from tests.support.crash_disk import RecordingDisk, make_tree, read_tree, states_after
@@ -146,7 +146,7 @@ async def test_a_node_starts_without_the_service_and_knows_its_chunks_later(left
 async def test_a_hanging_service_delays_only_its_own_requests(left, tmp_path, monkeypatch):
     """It takes two seconds: one until the start gives up, one until the requests do."""
     monkeypatch.setattr("dfs_core.store.object_url.RETRIES", 0)
-    monkeypatch.setattr("dfs_core.store.object_service.REQUEST_S", 1)
+    monkeypatch.setattr("dfs_core.store.object_storage_client.REQUEST_S", 1)
     monkeypatch.setattr(ObjectUrl, "location", f"file://{left}")  # the index is that of the service
     with socket.create_server(("127.0.0.1", 0), backlog=100) as silent:  # accepts connections and says nothing
         address = f"s3://bucket/a?credentials=none&endpoint=http://127.0.0.1:{silent.getsockname()[1]}"

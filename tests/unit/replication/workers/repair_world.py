@@ -17,10 +17,10 @@ from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
 from dfs_core.model.placement import holders
-from dfs_core.replication.chunks.budget import Bandwidth
+from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.inventory import Inventory
-from dfs_core.replication.chunks.manager import ChunkManager
 from dfs_core.replication.chunks.pins import approve_locally
+from dfs_core.replication.chunks.transfer_limits import Bandwidth
 from dfs_core.replication.chunks.verify import AddressLocks, reread
 from dfs_core.replication.log.members import MemberList, known_members
 from dfs_core.replication.workers.resync import ChunkMover, PendingCopies, Rebalance, Resync, SurplusCopies

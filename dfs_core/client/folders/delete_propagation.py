@@ -1,0 +1,206 @@
+"""Propagate deletions during a sync without losing content.
+
+A local file is deleted only if its content is in the history of its key. A two-way sync removes a key only if its
+current version is still the one that was compared.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import secrets
+from collections.abc import Sequence
+from pathlib import Path
+
+from dfs_core.client.atomic_swap import seems_unchanged
+from dfs_core.client.client import Client
+from dfs_core.client.filenames import file_name, folder_key, is_folder_key, key_part
+from dfs_core.client.folders.bulk_helpers import PER_FILE_ERRORS, as_async, run_concurrently
+from dfs_core.client.folders.plan import Step, SyncAction
+from dfs_core.client.folders.safe_replace import conflict_name, is_in_history, restat, unchanged_since_sync
+from dfs_core.client.folders.sync_pass_state import SyncRun
+from dfs_core.client.local_writer import BAD_NAME_ERRNOS, is_untouched, random_partial_name, rename_no_replace
+from dfs_core.client.tree import Problem
+from dfs_core.encoding.control_messages import KeyEntry
+from dfs_core.errors import DfsError, FileUnusable, NotFound, Refused, VersionChanged
+from dfs_core.limits import METADATA_OPS_IN_FLIGHT
+from dfs_core.model.ids import UPLOADS
+
+_REMOVE_BATCH_SIZE = 512
+_TOO_OLD = ("level", "version")
+_NOT_CURRENT = ("changed", "moved", "source")
+
+
+class Remover:
+    """Removes a key with a tombstone, like `Client.remove`, but only if a given version is still the current one."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._can_mark_removed = (
+            True  # False once the node refuses: a member runs an older dfs, or has not been reached yet
+        )
+
+    async def remove(self, key: str, version: int) -> None:
+        """Remove `key`. Raises VersionChanged if `version` is no longer its current version."""
+        if self._can_mark_removed:
+            try:
+                await self._client.mark_removed(key, version)
+                return
+            except Refused as error:
+                if error.reason not in _TOO_OLD:
+                    raise
+                self._can_mark_removed = False
+        # Older nodes have a conditional move but no conditional remove, so move the version to a hidden key first.
+        hidden = f"{UPLOADS}sync~{secrets.token_hex(16)}/removed"
+        try:
+            await self._client.move(key, hidden, version)
+        except (NotFound, Refused) as error:
+            if isinstance(error, Refused) and error.reason not in _NOT_CURRENT:
+                raise
+            raise VersionChanged(f"version {version} of {key!r} is no longer the current one") from error
+        with contextlib.suppress(DfsError):  # a leftover hidden key is purged after a week
+            await self._client.remove(hidden, purge=True)
+
+
+async def delete_files(run: SyncRun, steps: list[Step]) -> list[Step]:
+    """Carry out the DELETE steps of a sync: delete the local files, then the directories that became empty.
+
+    A file is deleted only if the cluster still has its content in the key's history. In a two-way sync, a file that
+    turns out to have local changes is uploaded instead. Returns `steps` with those uploads added.
+    """
+    changed: list[Step] = []
+    deleted = [step for step in steps if step.action is SyncAction.DELETE]
+
+    async def delete(step: Step) -> None:
+        found = step.pair.found
+        assert found is not None
+        with run.per_file_errors(found.path):
+            pair, file_stat = await asyncio.to_thread(restat, step.pair)
+            if not await is_in_history(run, pair, step.base):
+                if run.is_two_way and not unchanged_since_sync(pair, step.base):
+                    changed.append(Step(pair, SyncAction.STORE))
+                    return
+                text = "was not deleted: its content is not in the cluster. Store it, or delete it yourself"
+                raise FileUnusable(found.path, text)
+            if run.dry_run or await asyncio.to_thread(_unlink, Path(found.path), file_stat):
+                run.obsolete_keys.append(step.pair.key)
+                run.report("delete", step.pair.key, found.path, found.facts.st_size)
+            else:
+                run.needs_repeat = True
+
+    await run_concurrently(as_async(step for step in deleted if not step.is_folder), delete)
+    run.removed_locally += [step.pair.found for step in deleted if step.pair.found]
+    await remove_empty(run)
+    run.obsolete_keys += [step.pair.key for step in deleted if step.is_folder]
+    return [*steps, *changed]
+
+
+async def remove_empty(run: SyncRun) -> None:
+    """Remove the local directories that deletions and renames have left empty.
+
+    A directory is kept if the cluster has a folder entry (a key that represents the directory) for it.
+    """
+    if run.removed_locally and not run.dry_run:
+        await asyncio.to_thread(_remove_folders, run)
+
+
+def _remove_folders(run: SyncRun) -> None:
+    for found in sorted(run.removed_locally, key=lambda one: one.key.count("/"), reverse=True):
+        folder, key = Path(found.path), found.key.rpartition("/")[0]
+        if not is_folder_key(found.key):
+            folder = folder.parent
+        while key != run.root.key and _has_no_entry(run, key):
+            try:
+                folder.rmdir()
+            except OSError:  # usually because the directory is not empty
+                break
+            folder, key = folder.parent, key.rpartition("/")[0]
+
+
+def _has_no_entry(run: SyncRun, folder: str) -> bool:
+    """Return whether the cluster is known to have no folder entry (a key that represents a directory) for `folder`.
+
+    Returns False if this sync pass did not compare `folder`.
+    """
+    entry = folder_key(folder)
+    was_compared = any(entry == part or entry.startswith(f"{part}/") for part in run.planner.compared_keys)
+    return was_compared and entry not in run.planner.stored_folders
+
+
+async def remove_keys(run: SyncRun, steps: Sequence[Step]) -> None:
+    entries = [step.pair.entry for step in steps if step.pair.entry is not None]
+    for start in range(0, len(entries), _REMOVE_BATCH_SIZE):
+        part, problems = await asyncio.to_thread(still_gone, run, entries[start : start + _REMOVE_BATCH_SIZE])
+        for problem in problems:
+            run.failed(problem)
+        if part and not run.dry_run:
+            if run.is_two_way:
+                part = await _remove_compared(run, part)
+            else:
+                await run.client.remove([entry.key for entry in part])
+        for entry in part:
+            run.obsolete_keys.append(entry.key)
+            if not is_folder_key(entry.key):
+                run.report("remove", entry.key, "", entry.size)
+
+
+def still_gone(run: SyncRun, entries: Sequence[KeyEntry]) -> tuple[list[KeyEntry], list[Problem]]:
+    """Just before keys are removed from the cluster, check that their local files are still missing.
+
+    A file may have been created, or its disk mounted, since the comparison. Returns the entries that still have no
+    file, and a Problem for each directory that could not be listed. Does blocking I/O.
+    """
+    files: dict[str, set[str]] = {}  # names by directory; listed because the file system may be case-insensitive
+    unknown: dict[str, Problem] = {}
+    for folder in {entry.key.rpartition("/")[0] for entry in entries}:
+        files[folder] = set()
+        parts = run.planner.key_on_disk(folder).split("/")
+        below = [file_name(part) for part in parts[run.root.key.count("/") + 1 :]]
+        path = run.folder.joinpath(*below)
+        try:
+            with os.scandir(path) as inside:
+                files[folder] = {key_part(one.name) for one in inside if not one.is_dir(follow_symlinks=False)}
+        except NotADirectoryError:
+            continue
+        except OSError as error:
+            if error.errno not in BAD_NAME_ERRNOS:
+                unknown[folder] = Problem(str(path), FileUnusable(str(path), error.strerror or str(error)), folder)
+    run.check_root()  # checked last, since a directory that was moved in the meantime also looks empty
+    known = [entry for entry in entries if entry.key.rpartition("/")[0] not in unknown]
+    gone = [entry for entry in known if entry.key.rpartition("/")[2] not in files[entry.key.rpartition("/")[0]]]
+    run.needs_repeat |= len(gone) < len(known)
+    return gone, list(unknown.values())
+
+
+async def _remove_compared(run: SyncRun, entries: Sequence[KeyEntry]) -> list[KeyEntry]:
+    """Remove each key unless a newer version was stored since the comparison. Return the entries that were removed."""
+    removed: list[KeyEntry] = []
+    remover = Remover(run.client)
+
+    async def remove(entry: KeyEntry) -> None:
+        try:
+            await remover.remove(entry.key, entry.version)
+            removed.append(entry)
+        except PER_FILE_ERRORS as error:
+            run.failed(Problem(entry.key, error, entry.key))
+
+    await run_concurrently(as_async(entries), remove, METADATA_OPS_IN_FLIGHT)
+    return removed
+
+
+def _unlink(path: Path, before: os.stat_result) -> bool:
+    """Delete a file unless it has changed since the `stat` result `before`. Return whether it was deleted.
+
+    Does blocking I/O.
+    """
+    if not is_untouched(path, before):
+        return False
+    taken = path.with_name(random_partial_name(path.name))
+    path.rename(taken)
+    if seems_unchanged(taken, before):
+        taken.unlink()
+        return True
+    while not rename_no_replace(taken, path):  # it was saved just before the rename; if saved again since, keep both
+        path = path.with_name(conflict_name(path.name))
+    return False

@@ -1,0 +1,68 @@
+"""Upload an explicit list of (path, key) pairs. The dashboard uses this."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncIterator, Sequence
+from itertools import groupby
+from pathlib import Path
+
+from dfs_core.client.client import Client
+from dfs_core.client.folders.comparison_policy import STORE
+from dfs_core.client.folders.store import (
+    ChangeScanner,
+    FolderUploader,
+    StoreWatcher,
+    Turn,
+    UploadCandidate,
+    no_turn,
+    open_stat_cache,
+)
+from dfs_core.client.tree import Found, Problem
+from dfs_core.errors import FileUnusable
+
+SINGLE_LOOKUPS_MAX = 100  # up to this many top-level files are looked up one by one; more share one listing
+
+
+async def store_named(
+    client: Client,
+    files: Sequence[tuple[str, str]],
+    watcher: StoreWatcher,
+    *,
+    compare: bool = True,
+    turn: Turn = no_turn,
+) -> None:
+    """Upload files and directory entries, given as (path, key) pairs, in the same way as `store_roots`.
+
+    If `compare` is false, unchanged files get a new version too.
+    """
+    async with open_stat_cache(client, is_needed=len(files) > 1) as stat_cache:
+        scanner = ChangeScanner(client, watcher, stat_cache)
+        candidates = _compare_files(scanner, files) if compare else scanner.without_comparing(map(_stat_file, files))
+        await FolderUploader(client, watcher, STORE, turn=turn, stat_cache=stat_cache).run(candidates)
+
+
+async def _compare_files(scanner: ChangeScanner, files: Sequence[tuple[str, str]]) -> AsyncIterator[UploadCandidate]:
+    """Compare the files with their stored versions, and yield upload candidates.
+
+    The keys of each top-level folder are listed only once.
+    """
+    loose = sum("/" not in key for _, key in files)
+
+    def top(named: tuple[str, str]) -> str:
+        name, slash, _ = named[1].partition("/")
+        return name + slash if slash or loose <= SINGLE_LOOKUPS_MAX else ""
+
+    for _, group in groupby(sorted(files, key=lambda named: (top(named), named[1].encode())), top):
+        ordered = list(group)
+        prefix = os.path.commonprefix([key for _, key in ordered])  # noqa: RUF071 - keys below a prefix are listed
+        async for candidate in scanner.compare_below(prefix, map(_stat_file, ordered)):
+            yield candidate
+
+
+def _stat_file(named: tuple[str, str]) -> Found | Problem:
+    path, key = named
+    try:
+        return Found(path, key, Path(path).stat())
+    except OSError as error:
+        return Problem(path, FileUnusable(path, error.strerror or str(error)), key)

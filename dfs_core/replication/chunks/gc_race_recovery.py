@@ -1,0 +1,53 @@
+"""Recount and restore the copies of an upload's chunks after it lost a race with garbage collection."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+
+from dfs_core.errors import ChunkCorrupt, ChunkNotFound, ChunksCondemned, PeerError
+from dfs_core.model.ids import Address, NodeId
+from dfs_core.replication.chunks.chunk_transfer import ChunkManager, OutgoingChunk
+from dfs_core.replication.chunks.transfer_limits import Budget
+
+
+async def recount_copies(addresses: Sequence[Address], needed: int, *, chunks: ChunkManager, window: Budget) -> int:
+    """Make sure that each chunk in `addresses` has `needed` copies again, so that a rejected commit can be retried.
+
+    The catalog rejects a commit if garbage collection marked one of its chunks for deletion during the upload. This
+    counts the copies on all reachable nodes, and replicates each chunk that has too few from any node that still has
+    it. Returns the log index as of which the count is valid. `addresses` must be distinct.
+
+    Does not wait for memory in `window`, because the calling upload may hold all of it, and exceeds it by at most one
+    chunk instead. Raises ChunksCondemned if a chunk has no copy left, so that the file must be uploaded again, and
+    NotEnoughCopies if a chunk cannot get `needed` copies.
+    """
+    as_of = chunks.fence.newest
+    known = await chunks.held_by(addresses, chunks.reachable(), as_of)
+    for address in addresses:
+        if sum(address in held for held in known.values()) < needed:
+            await _restore_quorum(address, known, needed, as_of, chunks=chunks, window=window)
+    return as_of
+
+
+async def _restore_quorum(
+    address: Address,
+    known: Mapping[NodeId, set[Address]],
+    needed: int,
+    as_of: int,
+    *,
+    chunks: ChunkManager,
+    window: Budget,
+) -> None:
+    try:
+        data = await chunks.fetch(address)
+    except (ChunkNotFound, ChunkCorrupt, PeerError):
+        text = "garbage collection deleted a chunk during the upload; nothing was stored, store it again"
+        raise ChunksCondemned("condemned", text, [str(address)]) from None
+    window.overdraw(len(data))
+    chunk = OutgoingChunk(address, memoryview(data), asyncio.get_running_loop().create_future())
+    try:
+        await chunks.replicate([chunk], known, needed, as_of)
+        await chunk.durable
+    finally:
+        window.release(len(data))

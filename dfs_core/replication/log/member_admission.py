@@ -1,0 +1,269 @@
+"""Cluster membership changes: create invitations, admit the nodes that redeem them, and remove members."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import threading
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple, Self
+
+from dfs_core.advice import GET_NEW_INVITATION, with_advice
+from dfs_core.clock import Clock
+from dfs_core.crypto.identity import Identity, node_id_of_certificate
+from dfs_core.crypto.invitation import INVITATION_SECRET_BYTES, Invitation, secret_hash, verify_redeem_proof
+from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.encoding.commands import Admit, SetMember, SetPresence
+from dfs_core.encoding.peer_messages import Admitted, MemberRecord, Redeem
+from dfs_core.errors import InvalidInput, NotAllowed, Refused, StoreFull
+from dfs_core.limits import INVITATION_EXPIRES_S_MAX, UPTIME_LOST_PART, UPTIME_SAVE_PERIOD_S
+from dfs_core.model.ids import NodeId
+from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES
+from dfs_core.model.member import Member, Role, check_permission, check_role
+from dfs_core.replication.log.feature_level import FeatureLevels
+from dfs_core.replication.log.members import members_in, record_of
+from dfs_core.replication.log.node_context import FullContext
+from dfs_core.store.node_state import NodeState
+
+_log = logging.getLogger(__name__)
+
+
+class TimedInvitations:
+    """The open invitations of this node, which expire by the node's running time instead of the wall clock.
+
+    Setting the clock therefore cannot revive an invitation. The running time is saved periodically, but only while
+    there are unused invitations. The synchronous methods, except `tick` and `mark_used`, do blocking I/O and may be
+    called from any thread.
+    """
+
+    def __init__(self, state: NodeState, clock: Clock) -> None:
+        self._state, self._clock = state, clock
+        self._started_at = self._saved_at = self._now = clock.now()
+        self._saving = threading.Lock()
+        self._open: frozenset[bytes] | None = None  # secret hashes as of the last save; None if not known yet
+        self._used: set[bytes] = set()  # the log rejects these, even if they have not expired
+
+    def _elapsed(self) -> float:
+        return max(0.0, self._now - self._saved_at)
+
+    def tick(self) -> None:
+        """Update the cached current time. Call it in the event loop, because other threads cannot read the loop's
+        clock.
+        """
+        self._now = self._clock.now()
+
+    def issue_invitation(self, secret_hash: bytes, role: str, expires_s: float) -> None:
+        """Record a new invitation that expires after this node has run for another `expires_s` seconds."""
+        with self._saving:
+            if not self._needs_time():
+                self._add_running_time()  # save the idle time now, or a crash would extend this invitation by it
+            self._state.issue_invitation(secret_hash, role, expires_s, self._elapsed())
+            self._open = None
+
+    def invitation_role(self, secret_hash: bytes) -> str | None:
+        """Return the role that the invitation with this secret grants, or None if it is unknown or expired."""
+        return self._state.invitation_role(secret_hash, self._elapsed())
+
+    def mark_used(self, secret_hash: bytes) -> None:
+        """Record that an invitation was redeemed, so that its expiry no longer needs to be tracked."""
+        self._used.add(secret_hash)
+
+    def _needs_time(self) -> bool:
+        return self._open is None or not self._open <= self._used
+
+    async def run(self) -> None:
+        """Save the node's running time periodically while there are unused invitations. Runs until cancelled."""
+        while True:
+            await self._clock.sleep(UPTIME_SAVE_PERIOD_S)
+            self.tick()
+            interval_s = max(UPTIME_SAVE_PERIOD_S, (self._now - self._started_at) / UPTIME_LOST_PART)
+            if not self._needs_time() or self._elapsed() < interval_s:
+                continue
+            try:
+                await asyncio.to_thread(self._save)
+            except StoreFull as error:  # the next save includes this interval
+                _log.warning("cannot save this node's running time, by which invitations expire: %s", error)
+
+    def _save(self) -> None:
+        with self._saving:
+            self._add_running_time()
+
+    def _add_running_time(self) -> None:
+        now = self._now  # `tick` may be called during the write
+        self._state.add_running_time(max(0.0, now - self._saved_at))
+        self._saved_at, self._open = now, self._state.invitations()
+
+
+WITNESS = "witness"  # the invitation role of a witness: a vault that votes and stores no chunks
+
+
+def _node_role(invited: str) -> Role:
+    return "vault" if invited == WITNESS else check_role(invited)
+
+
+class _InvitationTerms(NamedTuple):
+    """What an invitation grants, as stored by the inviting node.
+
+    `can` is the permission of an invited operator, and `asked_by` is the operator that requested the invitation.
+    """
+
+    role: str
+    can: str
+    asked_by: NodeId | None
+
+    def encode(self) -> str:
+        """Return the terms as one string. Without a permission or requester it is just the role, as in older
+        releases.
+        """
+        return f"{self.role} {self.can} {self.asked_by or ''}" if self.can or self.asked_by else self.role
+
+    @classmethod
+    def decode(cls, text: str) -> Self:
+        role, can, asked_by = (*text.split(" "), "", "")[:3]
+        return cls(role, can, NodeId.parse(asked_by) if asked_by else None)
+
+
+class Admission:
+    """Creates invitations, and admits and removes members.
+
+    A joining node connects to the inviter and verifies its key. It then sends the invitation's secret, with a signature
+    that binds the joiner's own key to that secret. The log entry that admits the node marks the hash of the secret as
+    spent, so an invitation works only once. Removing a member changes no secret; it only takes the member's certificate
+    off the member list.
+    """
+
+    def __init__(
+        self,
+        context: FullContext,
+        *,
+        identity: Identity,
+        secrets: Callable[[], ClusterSecrets],
+        issued: TimedInvitations,
+        addresses: Callable[[], tuple[str, ...]],
+        reload: Callable[[], Awaitable[None]],
+        levels: FeatureLevels,
+    ) -> None:
+        """`reload` refreshes this node's member list. It is awaited after each change, so that callers see the
+        change.
+        """
+        self._levels = levels
+        self._cluster, self._consensus, self._catalog = context.cluster, context.consensus, context.catalog
+        self._token, self._identity, self._secrets = context.token, identity, secrets
+        self._issued, self._addresses, self._reload = issued, addresses, reload
+
+    def tick(self) -> None:
+        """Update the time by which invitations expire. Call it in the event loop before `invite` or `check`."""
+        self._issued.tick()
+
+    def invite(
+        self, role: str, expires_s: float, *, addresses: bool = True, can: str = "", asked_by: NodeId | None = None
+    ) -> str:
+        """Create an invitation and return its text. It stays valid across restarts. Does blocking I/O.
+
+        If `addresses` is false, the text is shorter, and the joining node must find this node by multicast. `can` is
+        the permission of an invited operator. `asked_by` is the operator that requested the invitation; removing that
+        operator revokes it.
+        """
+        if not 1 <= expires_s <= INVITATION_EXPIRES_S_MAX:
+            raise InvalidInput(
+                f"an invitation must be valid for 1 second to {INVITATION_EXPIRES_S_MAX / 86400:.0f} days"
+            )
+        invitation = Invitation(
+            addresses=self._addresses() if addresses else (),
+            inviter=self._identity.node_id,
+            role=_node_role(role),
+            secret=self._token(INVITATION_SECRET_BYTES),
+        )
+        issued = _InvitationTerms(role, "" if can == "manage" else check_permission(can) if can else "", asked_by)
+        self._issued.issue_invitation(invitation.secret_hash, issued.encode(), expires_s)
+        return invitation.to_line()
+
+    def check(self, request: Redeem) -> tuple[MemberRecord, bytes]:
+        """Validate a join request. Return the member to admit and the hash of the invitation secret. Does blocking I/O.
+
+        Raises NotAllowed if the secret does not belong to an open invitation of this node, or if the signature is
+        wrong. The error is the same for unknown secrets, expired secrets and secrets that another node issued.
+        """
+        spent = secret_hash(request.secret)
+        text = self._issued.invitation_role(spent)
+        issued = _InvitationTerms.decode(text) if text is not None else None
+        if issued is None or (issued.asked_by is not None and not self._is_listed(issued.asked_by)):
+            raise NotAllowed(with_advice("this invitation is not valid (any more)", GET_NEW_INVITATION()))
+        checked_role = _node_role(issued.role)
+        try:
+            node = verify_redeem_proof(
+                request.proof,
+                certificate=request.certificate,
+                secret_hash=spent,
+                inviter=self._identity.node_id,
+                role=checked_role,
+            )
+        except InvalidInput as error:
+            raise NotAllowed(f"the joining node's signature for the invitation is invalid: {error}") from error
+        assert node == node_id_of_certificate(request.certificate)
+        member = Member(
+            node=node,
+            certificate=request.certificate,
+            role=checked_role,
+            zone=request.zone,
+            capacity=0 if issued.role in ("operator", WITNESS) else request.capacity,
+            state="joined",
+            addresses=tuple(request.addresses),
+            joined_at=0,
+            can=check_permission(issued.can or "manage"),
+            invited_by=issued.asked_by,
+            away_ms=0 if checked_role == "operator" else request.away_ms,
+            witness=issued.role == WITNESS,
+        )
+        return record_of(member), spent
+
+    def _is_listed(self, node: NodeId) -> bool:
+        return any(each.node == node.digest and each.state != "removed" for each in members_in(self._catalog).members)
+
+    async def admit(self, record: MemberRecord, spent: bytes, level: int) -> None:
+        """Commit the new member to the log and refresh this node's member list. Idempotent.
+
+        `spent` is the hash of the invitation secret, and `level` is the highest feature level that the new node
+        supports. Raises NotAllowed if the invitation was already used, or if the new node or a member runs too old a
+        release.
+        """
+        has_presence = record.away_ms > 0 or record.witness
+        if has_presence:
+            try:
+                await self._levels.require(LEVEL_INTERMITTENT_NODES)
+            except Refused as error:
+                raise NotAllowed(f"{error}{'' if record.witness else '. Or join without --away'}") from None
+        outcome = await self._consensus.propose(
+            Admit(self._token(16), spent, record, self._identity.node_id.digest, level)
+        )
+        if outcome.reason:
+            raise NotAllowed(outcome.text)
+        if has_presence:
+            await self._consensus.propose(SetPresence(self._token(16), record.node, record.away_ms, record.witness))
+        self._issued.mark_used(spent)
+        await self._reload()
+
+    def welcome(self, record: MemberRecord) -> Admitted:
+        """Build the reply to a newly admitted member: the member list and, for a full node, the secrets.
+
+        Does blocking I/O.
+        """
+        known = members_in(self._catalog)
+        return Admitted(
+            cluster=self._cluster.digest,
+            role=record.role,
+            revision=known.revision,
+            copies=known.copies,
+            members=known.members,
+            generation=known.generation,
+            generation_id=known.generation_id,
+            vault_copies=known.vault_copies,
+            secrets=self._secrets().encode() if record.role == "full" else b"",
+        )
+
+    async def remove(self, node: NodeId) -> None:
+        """Remove a member from the cluster permanently. Raises Refused if there is no such member."""
+        outcome = await self._consensus.propose(SetMember(self._token(16), node.digest, state="removed"))
+        if outcome.reason:
+            raise Refused(outcome.reason, outcome.text)
+        await self._reload()

@@ -1,0 +1,97 @@
+"""Handlers for `dfs-core copies`, which shows and sets the target number of copies per folder."""
+
+from __future__ import annotations
+
+import asyncio
+
+from dfs_core.encoding.commands import SetCopies
+from dfs_core.encoding.message import Done
+from dfs_core.encoding.space_messages import ChooseCopies, CopiesListed, FolderCopies, ListCopies
+from dfs_core.errors import InvalidInput, Refused
+from dfs_core.limits import COPIES_MAX
+from dfs_core.model.ids import check_key, known_normal_form
+from dfs_core.model.layout import LEVEL_FOLDER_COPIES
+from dfs_core.replication.log.feature_level import FeatureLevels
+from dfs_core.replication.log.node_context import FullContext
+from dfs_core.server.api.dispatch import answers
+from dfs_core.transport.exchange import Exchange
+
+ID_BYTES = 16
+
+
+class FolderCopiesApi:
+    """Handles the requests to list and set the number of copies per folder. Each full node has one instance."""
+
+    def __init__(self, context: FullContext, levels: FeatureLevels) -> None:
+        self._context, self._catalog, self._levels = context, context.catalog, levels
+
+    @answers(ListCopies)
+    async def _list(self, exchange: Exchange, request: ListCopies) -> None:
+        stale = not await self._context.consensus.catch_up()
+        path = await asyncio.to_thread(self._normal_form, request.path) if request.path else ""
+        folders = await asyncio.to_thread(self._folders, path, sizes=request.sizes)
+        counting = await asyncio.to_thread(self._catalog.is_recounting)
+        await exchange.respond(CopiesListed(folders, counting, stale))
+
+    @answers(ChooseCopies)
+    async def _choose(self, exchange: Exchange, request: ChooseCopies) -> None:
+        if not 0 <= request.copies <= COPIES_MAX:
+            raise InvalidInput(f"a folder can have 1 to {COPIES_MAX} copies, not {request.copies}")
+        path = await asyncio.to_thread(self._normal_form, request.path)
+        chosen = await asyncio.to_thread(self._catalog.folder_copies)
+        if request.copies or path in chosen:
+            await self._levels.require(LEVEL_FOLDER_COPIES)
+            command = SetCopies(self._context.token(ID_BYTES), path, request.copies)
+            outcome = await self._context.consensus.propose(command)
+            if outcome.reason:
+                raise Refused(outcome.reason, outcome.text)
+        await exchange.respond(Done())
+
+    def _normal_form(self, path: str) -> str:
+        """Return `path` spelled as the cluster stores it, in Unicode NFC or NFD. Does blocking I/O.
+
+        Raises InvalidInput if `path` is not a valid key.
+        """
+
+        def is_known(one: str) -> bool:
+            return self._catalog.current(one) is not None or bool(self._catalog.names(f"{one}/", "", 1))
+
+        return known_normal_form(check_key(path.rstrip("/")), is_known)
+
+    def _folders(self, path: str, *, sizes: bool) -> list[FolderCopies]:
+        """Return the target number of copies of the folder `path`, as a list with one item. Does blocking I/O.
+
+        If `path` is empty, the list has the cluster's default first, and then every folder that has its own setting.
+        With `sizes`, each item also counts its files and bytes, which requires reading the size of every file.
+        """
+        layout, chosen = self._catalog.layout(), self._catalog.folder_copies()
+        counts = self._catalog.counts()
+        found = {"": (counts.files, counts.logical_bytes - counts.hidden_bytes) if sizes else (0, 0)}
+        for each in dict.fromkeys((*filter(None, [path]), *chosen)):
+            if not path or each == path or each.startswith(f"{path}/"):
+                found[each] = self._size(each) if sizes else (0, 0)
+        own = dict(found)
+        for each, (files, size) in found.items():
+            if each:  # subtract its files from the enclosing folder
+                parent = each.rpartition("/")[0]
+                while parent not in found:
+                    parent = parent.rpartition("/")[0]
+                own[parent] = own[parent][0] - files, own[parent][1] - size
+        shown = [path] if path else [*own]
+        numbers = [copies or layout.copies for copies in self._catalog.copies_for(shown)]
+        return [
+            FolderCopies(each, copies, each in chosen, *own[each], own[each][1] * layout.target_copies(copies))
+            for each, copies in zip(shown, numbers, strict=True)
+        ]
+
+    def _size(self, path: str) -> tuple[int, int]:
+        """Return the number and total size of the files in the folder `path`, including a file with exactly that
+        key.
+        """
+        file, after = self._catalog.current(path), ""
+        files, size = (1, file.size) if file else (0, 0)
+        while True:
+            sums, after = self._catalog.folder_sums(f"{path}/", after)
+            files, size = files + sum(one.files for one in sums), size + sum(one.bytes for one in sums)
+            if not after:
+                return files, size

@@ -1,0 +1,292 @@
+"""Builds the parts that a full node has and a vault lacks: file access, membership, audit, GC and recovery.
+
+All of them depend on the node's `LogReplica`. Each part receives what it needs through its constructor, from local
+variables, so the linter and the type checker reject a part that is used before it is built.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any
+
+from dfs_core.catalog.apply import Applier
+from dfs_core.catalog.log import LogStore
+from dfs_core.catalog.query import CatalogReader
+from dfs_core.catalog.settings import SETTINGS
+from dfs_core.encoding.control_messages import Drilled
+from dfs_core.encoding.peer_messages import CatalogDigest
+from dfs_core.limits import CHUNK_BYTES_DEFAULT
+from dfs_core.model.health import LatestSnapshot
+from dfs_core.model.ids import NodeId
+from dfs_core.replication.files.reader import FileReader
+from dfs_core.replication.files.version_operations import FileCopier
+from dfs_core.replication.files.writer import FileWriter
+from dfs_core.replication.log.consensus import Consensus
+from dfs_core.replication.log.feature_level import FeatureLevels
+from dfs_core.replication.log.leader_transfer import LeaderTransfer
+from dfs_core.replication.log.member_admission import Admission
+from dfs_core.replication.log.node_context import FullContext
+from dfs_core.replication.log.voters import VoterManager
+from dfs_core.replication.snapshot_pointers import PointerRegistry
+from dfs_core.replication.workers.feature_level import FeatureLevelWorker
+from dfs_core.replication.workers.gc import ExpiryWorker
+from dfs_core.replication.workers.mark_out import MarkOutWorker
+from dfs_core.replication.workers.worker import Worker
+from dfs_core.server.api.bucket_config_guard import BucketGuard
+from dfs_core.server.api.files import Transfers
+from dfs_core.server.api.keys import KeyDescriber, Lookup
+from dfs_core.server.api.reservations import SpaceReservations
+from dfs_core.server.api.settings import SharedSettings
+from dfs_core.server.log_replica import LogReplica
+from dfs_core.server.maintenance.aborted_uploads import AbortedUploads
+from dfs_core.server.maintenance.alerts import Alerts
+from dfs_core.server.maintenance.audit import AuditService
+from dfs_core.server.maintenance.catalog_check import CatalogComparison, own_digests
+from dfs_core.server.maintenance.chunk_service import ChunkService
+from dfs_core.server.maintenance.gc import GcService
+from dfs_core.server.members.apply_listener import ApplyListener
+from dfs_core.server.members.membership import RemovalCheck, current_addresses
+from dfs_core.server.members.surplus_copy_grace import ReturnGrace
+from dfs_core.server.node_dependencies import Environment
+from dfs_core.server.open_data_dir import LocalState
+from dfs_core.server.recovery.recovery_readiness import RecoveryService
+from dfs_core.server.recovery.restore_drill import DrillWorker
+
+
+@dataclass(frozen=True, kw_only=True)
+class FullParts:
+    """The parts of a full node. `build_full_parts` creates them."""
+
+    replica: LogReplica
+    writer: FileWriter
+    reader: FileReader
+    copier: FileCopier
+    lookup: Lookup
+    describer: KeyDescriber
+    levels: FeatureLevels
+    bucket_guard: BucketGuard
+    aborted_uploads: AbortedUploads
+    reservations: SpaceReservations
+    apply_listener: ApplyListener
+    admission: Admission
+    removal: RemovalCheck
+    returns: ReturnGrace
+    audit: AuditService
+    gc: GcService
+    recovery: RecoveryService
+    catalog_check: CatalogComparison
+    drill: DrillWorker | None  # None in a simulation
+    alerts: Alerts | None  # None in a simulation
+
+    @property
+    def context(self) -> FullContext:
+        return self.replica.context
+
+    @property
+    def consensus(self) -> Consensus:
+        return self.replica.consensus
+
+    @property
+    def catalog(self) -> CatalogReader:
+        return self.replica.catalog
+
+    @property
+    def log(self) -> LogStore:
+        return self.replica.log
+
+    @property
+    def applier(self) -> Applier:
+        return self.replica.applier
+
+    def tasks(self) -> list[Coroutine[Any, Any, None]]:
+        """Return the tasks that run as long as the node does."""
+        return [
+            self.consensus.run(),
+            self.catalog_check.run(),
+            self.apply_listener.run(),
+            VoterManager(self.context, self.apply_listener.reload).run(),
+            LeaderTransfer(self.context).run(),
+            *([self.alerts.run()] if self.alerts else []),
+            *self.recovery.tasks(),
+            *self.replica.snapshot_tasks(),
+        ]
+
+    def alarms(self) -> list[str]:
+        return [
+            *self.catalog_check.alarms(),
+            *self.replica.fetcher.alarm(),
+            *filter(None, [self.recovery.gc_pause_reason]),
+        ]
+
+    def catalog_digests(self) -> list[CatalogDigest]:
+        return own_digests(self.applier)
+
+    def aborted_upload_bytes(self) -> int:
+        """Return the size of the chunks that failed uploads have left behind, or 1 if it is not known yet."""
+        return self.aborted_uploads.left_over_bytes() or int(self.writer.is_discarding)
+
+
+class _Settings:
+    """The cluster settings that a full node reads often, cached. They have their defaults until the first `update`."""
+
+    def __init__(self, agreed: SharedSettings) -> None:
+        self._agreed = agreed
+        self.chunk_bytes, self.out_s = CHUNK_BYTES_DEFAULT, SETTINGS["out_ms"].default / 1000
+
+    def update(self, settings: Mapping[str, int]) -> None:
+        self.chunk_bytes, self.out_s = settings["chunk_bytes"], settings["out_ms"] / 1000
+        self._agreed.read(settings)
+
+
+def build_full_parts(
+    replica: LogReplica,
+    *,
+    local: LocalState,
+    chunk_service: ChunkService,
+    pointers: PointerRegistry,
+    transfers: Transfers,
+    send_report: Callable[[NodeId], Awaitable[None]],
+    environment: Environment,
+) -> FullParts:
+    """Build the parts, and add their background workers to `chunk_service`. Does blocking I/O.
+
+    `send_report(node)` sends that node a fresh report of this one. Raises StoreError if the secrets in the data
+    directory belong to another cluster.
+    """
+    context, keyring, info, chunks = replica.context, replica.keyring, local.info, chunk_service.chunks
+    settings, levels = _Settings(chunk_service.agreed), FeatureLevels(context)
+    health = chunk_service.health_board.current
+    is_real = environment.network is None  # a simulated node has no TLS, sends no alerts and restores nothing
+
+    aborted_uploads = AbortedUploads(context, chunks, send_report)
+    writer = FileWriter(
+        context,
+        secrets=keyring.for_sealing,
+        chunks=chunks,
+        durable_copies=partial(_write_quorum, context),
+        chunk_bytes=lambda: settings.chunk_bytes,
+        windows=environment.windows,
+        discard_chunks=aborted_uploads.discard,
+    )
+    reader = FileReader(
+        cluster=context.cluster,
+        secrets=lambda: keyring.secrets,
+        chunks=chunks,
+        catalog=context.catalog,
+        windows=environment.windows,
+        fetch_many=chunks.fetch_many,
+    )
+    lookup = Lookup(context.consensus, reader)
+    reservations = SpaceReservations(context, info.all_reports, writer.is_stored, aborted_uploads.free_up_space)
+    describer = KeyDescriber(
+        catalog=context.catalog, chunks=chunks, members=context.members, full_nodes_up=partial(_full_nodes_up, context)
+    )
+    apply_listener = ApplyListener(context, describer, settings.update)
+    recovery = RecoveryService(
+        context,
+        data_dir=local.data_dir.path,
+        identity=local.identity,
+        keyring=keyring,
+        pointers=pointers,
+        writer=writer,
+        info=info,
+        introduces=is_real,
+    )
+    replica.observe(apply_listener)
+    replica.observe(recovery)
+
+    drill, alerts = None, None
+    if is_real:
+        drill = DrillWorker(
+            context,
+            data_dir=local.data_dir.path,
+            keyring=keyring,
+            addresses=context.peers.addresses,
+            state=local.state,
+            vault_cover=lambda: health().report.vaults,
+        )
+        alerts = Alerts(context, info=info, state=local.state, health=health, out_s=lambda: settings.out_s)
+    returns = ReturnGrace(context, local.state, kept_s=environment.spared_s)
+    level_worker = FeatureLevelWorker(context, levels)
+    audit = AuditService(
+        context,
+        chunk_service=chunk_service,
+        applier=replica.applier,
+        sealed=partial(_snapshot_on_vaults, context, recovery, level_worker),
+        drilled=lambda: drill.last if drill else Drilled(),
+        spares=lambda: returns.spares(chunk_service.reachable_reports),
+    )
+    gc = GcService(
+        context,
+        fence=chunks.fence,
+        state=local.state,
+        list_orphans=audit.audit.orphans,
+        forbidden=lambda: recovery.gc_pause_reason,
+    )
+    expiry = ExpiryWorker(context, reader, lambda: recovery.gc_pause_reason)
+    workers: list[Worker] = [audit.audit, expiry, MarkOutWorker(context), level_worker, gc.worker]
+    for worker in (*workers, recovery.snapshot_worker, *([drill] if drill else [])):
+        chunk_service.worker_pool.add(worker)
+    chunk_service.on_hurry(audit.audit.recheck_all)
+
+    return FullParts(
+        replica=replica,
+        writer=writer,
+        reader=reader,
+        copier=FileCopier(reader=reader, writer=writer),
+        lookup=lookup,
+        describer=describer,
+        levels=levels,
+        bucket_guard=BucketGuard(context.consensus, context.catalog, lookup),
+        aborted_uploads=aborted_uploads,
+        reservations=reservations,
+        apply_listener=apply_listener,
+        admission=Admission(
+            context,
+            identity=local.identity,
+            secrets=lambda: keyring.secrets,
+            issued=local.invitations,
+            addresses=partial(current_addresses, info),
+            reload=apply_listener.reload,
+            levels=levels,
+        ),
+        removal=RemovalCheck(context, info.names, audit.only_on),
+        returns=returns,
+        audit=audit,
+        gc=gc,
+        recovery=recovery,
+        catalog_check=CatalogComparison(context, replica.catalog_path, replica.applier),
+        drill=drill,
+        alerts=alerts,
+    )
+
+
+def _write_quorum(context: FullContext, copies: int) -> int:
+    """Return how many durable copies an upload needs if its target is `copies` (0 means the cluster's setting).
+
+    In a cluster with two storage nodes and a witness (a vault that votes), one copy is enough while the other storage
+    node is unreachable.
+    """
+    layout = context.members.layout
+    others = {member.node for member in layout.storing()} - {context.node}
+    voters = {NodeId(voter) for voter in context.consensus.configuration.voters}
+    if layout.expected_copies() == 2 and voters & layout.witnesses and not others & context.peers.alive():
+        return 1
+    return layout.durable_copies(copies)
+
+
+def _full_nodes_up(context: FullContext) -> int:
+    alive = context.peers.alive()
+    return 1 + sum(member.holds_secrets and member.node in alive for member in context.members.layout.members)
+
+
+def _snapshot_on_vaults(
+    context: FullContext, recovery: RecoveryService, level_worker: FeatureLevelWorker
+) -> LatestSnapshot:
+    """Describe the catalog snapshot that the vaults hold, for the health report."""
+    oldest_ms = [report.past_ms for report in context.reports.values() if report.past_ms]
+    return replace(
+        recovery.snapshot_worker.latest, held_up=level_worker.stats.detail, past_ms=min(oldest_ms, default=0)
+    )

@@ -1,0 +1,156 @@
+"""The third stage of starting a node: build the handlers of all requests from its parts, and register them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+
+from dfs_core.replication.files.version_operations import FileRepairer, KeyRemover
+from dfs_core.server.api.dispatch import Dispatcher
+from dfs_core.server.api.files import FilesApi
+from dfs_core.server.api.keys import KeysApi
+from dfs_core.server.api.node_names import NamesApi
+from dfs_core.server.api.object_lock import ObjectLockApi
+from dfs_core.server.api.s3 import AccessApi, S3Api
+from dfs_core.server.api.settings import SettingsApi
+from dfs_core.server.api.status import StatusApi, redirect_to_full_node
+from dfs_core.server.api.target_copies import FolderCopiesApi
+from dfs_core.server.db_repair import CatalogRenewal
+from dfs_core.server.full_node_parts import FullParts
+from dfs_core.server.maintenance.reclaim import ReclaimApi
+from dfs_core.server.maintenance.repair import VersionRepairApi
+from dfs_core.server.maintenance.vault_hold import HoldApi
+from dfs_core.server.members.connectivity_check import ConnectivityApi
+from dfs_core.server.members.layout import LayoutApi
+from dfs_core.server.members.membership import ClusterApi
+from dfs_core.server.members.operators import Operators
+from dfs_core.server.node_parts import NodeParts
+from dfs_core.server.open_data_dir import LocalState
+from dfs_core.server.recovery.recovery_readiness import PointersApi
+
+
+async def build_dispatcher(parts: NodeParts, forwarded: Callable[[], tuple[str, ...]]) -> Dispatcher:
+    """Return a dispatcher with every handler of this node. `forwarded` is as for `build_node_parts`."""
+    local, context, full, info = parts.local, parts.context, parts.full, parts.local.info
+    operators = await asyncio.to_thread(
+        Operators,
+        members=local.members,
+        info=info,
+        state=local.state,
+        clock=context.clock,
+        changes_rules=full.bucket_guard.changes_configuration if full else None,
+    )
+    dispatcher = Dispatcher(
+        applied=lambda: local.members.revision,
+        clock=context.clock,
+        redirection=partial(_redirection, local, parts.renewal),
+        with_names=info.names.in_text,
+        authorize=operators.check,
+    )
+    for handler in (
+        parts.links,
+        parts.peer_api,
+        PointersApi(context, parts.pointers, arrivals=parts.hold is not None),
+        StatusApi(
+            status=parts.status.status,
+            events=context.events,
+            transfers=parts.transfers,
+            info=info,
+            operators=operators.listing,
+            missed=full.apply_listener.missed if full else None,
+        ),
+        NamesApi(
+            context,
+            identity=local.identity,
+            names=info.names,
+            state=local.state,
+            config=info.config,
+            boot=info.boot,
+            broadcast=parts.peer_events.broadcast_name,
+        ),
+        ConnectivityApi(context, info.names, full.returns.is_often_offline if full else lambda node: False, forwarded),
+        HoldApi(local.backend, local.data_dir.path, context.events),
+        *parts.chunk_service.handlers,
+        *(_file_handlers(parts, full) + _cluster_handlers(parts, full) if full else ()),
+    ):
+        dispatcher.add(handler)
+    return dispatcher
+
+
+def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
+    """Return a full node's handlers for files, keys and versions."""
+    context, writer, reader, lookup, levels = full.context, full.writer, full.reader, full.lookup, full.levels
+    object_lock = ObjectLockApi(context, reader=reader, writer=writer, levels=levels)
+    return [
+        FilesApi(
+            context,
+            writer=writer,
+            reader=reader,
+            lookup=lookup,
+            describer=full.describer,
+            transfers=parts.transfers,
+            count_bytes=parts.local.info.count_bytes,
+            levels=levels,
+            reservations=full.reservations,
+            object_lock=object_lock,
+        ),
+        KeysApi(
+            context,
+            lookup=lookup,
+            copier=full.copier,
+            remover=KeyRemover(context, writer),
+            describer=full.describer,
+            lock_new=object_lock.lock_new,
+        ),
+        S3Api(
+            context,
+            lookup=lookup,
+            copier=full.copier,
+            writer=writer,
+            transfers=parts.transfers,
+            levels=levels,
+            object_lock=object_lock,
+        ),
+        VersionRepairApi(
+            context,
+            lookup=lookup,
+            describer=full.describer,
+            verifier=parts.chunk_service.verifier,
+            repairer=FileRepairer(context, reader, writer),
+        ),
+    ]
+
+
+def _cluster_handlers(parts: NodeParts, full: FullParts) -> list[object]:
+    """Return a full node's handlers for members, settings, space and recovery."""
+    context, levels = full.context, full.levels
+    return [
+        AccessApi(context, writer=full.writer, secrets=lambda: full.replica.keyring.secrets, levels=levels),
+        SettingsApi(context, full.writer, full.apply_listener.reload),
+        ClusterApi(context, admission=full.admission, removal=full.removal, levels=levels),
+        LayoutApi(context, parts.local.info, full.audit.audit.held_by, levels),
+        ReclaimApi(
+            context,
+            reader=full.reader,
+            levels=levels,
+            aborted_uploads=full.aborted_uploads,
+            return_grace=full.returns,
+            surplus=lambda: parts.chunk_service.health_board.current().report.surplus_copies,
+            forbidden=lambda: full.recovery.gc_pause_reason,
+            in_background=full.writer.finish_in_background,
+        ),
+        FolderCopiesApi(context, levels),
+        *(full.reservations, full.aborted_uploads, full.gc, full.recovery, full.audit, full.replica),
+        *([full.alerts] if full.alerts else []),
+    ]
+
+
+def _redirection(local: LocalState, renewal: CatalogRenewal | None) -> str:
+    """Return an error text that says why this node cannot serve requests about files, and which nodes can.
+
+    Returns "" if this node can serve them.
+    """
+    reasons = renewal.alarms() if renewal is not None else []
+    text = "; ".join(filter(None, [*reasons, redirect_to_full_node(local.info, local.members, bool(reasons))]))
+    return local.info.names.in_text(text)

@@ -1,0 +1,90 @@
+"""Keep surplus copies for a grace period after a node returns, so that a nightly absence causes little traffic.
+
+When a node has been unreachable for long, it is marked out and its copies are recreated on other nodes. When it
+returns, the recreated copies are surplus. If they were deleted at once, a laptop's share of the data would be copied
+again every night. They therefore stay for some days, on nodes with enough free space.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Mapping
+
+import msgspec
+
+from dfs_core.encoding.peer_messages import MembersKnown, NodeReport
+from dfs_core.errors import DfsError
+from dfs_core.model.ids import NodeId
+from dfs_core.replication.log.node_context import NodeContext
+from dfs_core.store.node_state import NodeState
+
+DOCUMENT = "returns"
+RETURNS_MAX = 10  # remembered for each node
+OFTEN_RETURNS, OFTEN_S = 3, 14 * 86_400.0  # this many returns within this time mean that a node is often offline
+FREE_FRACTION_MIN = 0.2  # a node keeps surplus copies only while this fraction of its capacity is free
+_log = logging.getLogger(__name__)
+
+
+class ReturnGrace:
+    """Record when nodes returned after being marked out, and decide which nodes keep their surplus copies.
+
+    Times come from this node's wall clock, so adjusting it only lengthens or shortens the grace period.
+    """
+
+    def __init__(self, context: NodeContext, state: NodeState, *, kept_s: float) -> None:
+        """Load the saved return times. Does blocking I/O.
+
+        `kept_s` is how long surplus copies stay after a return.
+        """
+        self._state, self._clock, self._kept_s = state, context.clock, kept_s
+        self._members, self._ended_at = context.members, 0.0
+        document = state.get(DOCUMENT)
+        self._times: dict[str, list[float]] = (
+            msgspec.msgpack.decode(document, type=dict[str, list[float]]) if document else {}
+        )
+        self._out = {member.node.digest for member in context.members.layout.members if member.state == "out"}
+        context.members.listen(self._changed)
+
+    def _changed(self, known: MembersKnown) -> None:
+        back = [each.node for each in known.members if each.node in self._out and each.state == "joined"]
+        self._out = {each.node for each in known.members if each.state == "out"}
+        if not back:
+            return
+        for node in back:
+            times = self._times.setdefault(node.hex(), [])
+            self._times[node.hex()] = [*times, self._clock.wall()][-RETURNS_MAX:]
+        document = msgspec.msgpack.encode(self._times)
+        asyncio.get_running_loop().run_in_executor(None, self._state.put, DOCUMENT, document).add_done_callback(
+            _log_failure
+        )
+
+    def is_often_offline(self, node: NodeId) -> bool:
+        """Return whether `node` has recently been marked out and come back several times."""
+        now = self._clock.wall()
+        return sum(0 <= now - at < OFTEN_S for at in self._times.get(str(node), ())) >= OFTEN_RETURNS
+
+    def end_grace_period(self) -> None:
+        """End the grace period because the space is needed. The next return of a node starts a new one."""
+        self._ended_at = self._clock.wall()
+
+    def spares(self, reports: Callable[[], Mapping[NodeId, NodeReport]]) -> frozenset[NodeId]:
+        """Return the nodes that keep their surplus copies for now. Nodes that are being emptied never do."""
+        now = self._clock.wall()
+        newest = (times[-1] for times in self._times.values())
+        if not any(0 <= now - at < self._kept_s and at > self._ended_at for at in newest):
+            return frozenset()
+        placed = {member.node for member in self._members.layout.storing()}
+        return frozenset(
+            node
+            for node, each in reports().items()
+            if node in placed and each.free >= FREE_FRACTION_MIN * each.capacity
+        )
+
+
+def _log_failure(done: asyncio.Future[None]) -> None:
+    error = None if done.cancelled() else done.exception()
+    if isinstance(error, DfsError):
+        _log.warning("cannot save the time at which a node returned: %s", error)
+    elif error is not None:
+        raise error

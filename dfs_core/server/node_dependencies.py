@@ -1,0 +1,44 @@
+"""A node's external dependencies: clock, random numbers, network and disk.
+
+The defaults use the real machine. Simulations replace them and run the same node code.
+"""
+
+from __future__ import annotations
+
+import secrets
+import socket
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from random import Random, SystemRandom
+
+from dfs_core.clock import Clock, SystemClock
+from dfs_core.crypto.identity import Identity
+from dfs_core.limits import LOG_KEPT_BYTES
+from dfs_core.model.raft_types import RaftSettings
+from dfs_core.replication.chunks.transfer_limits import WindowSizes
+from dfs_core.store.base import ChunkStore
+from dfs_core.store.durable_io import DiskReserve
+from dfs_core.store.open import open_store
+from dfs_core.transport.exchange import Handler
+from dfs_core.transport.listener import Network
+
+
+@dataclass(frozen=True, slots=True)
+class Environment:
+    """The clock, randomness, network, disk and tuning values that a `Node` uses. Each node has its own instance."""
+
+    clock: Clock = field(default_factory=SystemClock)
+    random: Random = field(default_factory=SystemRandom)  # for delays and elections
+    token: Callable[[int], bytes] = secrets.token_bytes  # for ids that must not be guessable
+    raft: RaftSettings = field(default_factory=RaftSettings)
+    log_kept_bytes: int = LOG_KEPT_BYTES  # how many bytes of applied entries stay in the log
+    spared_s: float = 3 * 86_400.0  # how long to keep the extra copies that were made while a node was out
+    windows: WindowSizes = field(default_factory=WindowSizes)  # limits on the bytes of chunks in memory
+    network: Callable[[Identity], Network] | None = None  # None means TCP with TLS
+    open_store: Callable[..., Awaitable[ChunkStore]] = open_store
+    # disk space in the data directory that is reserved for the log
+    reserve: Callable[[Path], DiskReserve | None] = DiskReserve
+    local_clients: bool = True  # whether to listen on the control socket in the data directory
+    local_requests: Callable[[Handler], Handler] = lambda handler: handler  # wraps the control socket's handler
+    host_name: Callable[[], str] = socket.gethostname

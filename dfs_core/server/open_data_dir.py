@@ -1,0 +1,184 @@
+"""The first stage of starting a node: open what it keeps in its data directory, except the log and the catalog.
+
+Nothing here uses the network. Everything that is opened is pushed onto the node's exit stack immediately, so a start
+that fails half way releases the directory's lock and closes its files.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+
+from dfs_core.advice import REJOIN_AS_NEW_NODE, with_advice
+from dfs_core.crypto.identity import Identity
+from dfs_core.errors import ConfigError, InvalidInput, StoreError
+from dfs_core.replication.chunks.inventory import InventoriedStore, Inventory
+from dfs_core.replication.log.member_admission import TimedInvitations
+from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.rollback_detection import StartCounter
+from dfs_core.server.api.node_names import NameRegistry, name_at_start, saved_name_records
+from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.config import (
+    CONFIG_BACKUP,
+    CONFIG_NAME,
+    IDENTITY_NAME,
+    LEGACY_BACKUP_NAME,
+    OBJECTS_NAME,
+    NodeConfig,
+    backup_if_config_lost,
+    read_config_and_backup,
+)
+from dfs_core.server.db_upgrade import upgrade_databases
+from dfs_core.server.maintenance.vault_hold import with_hold
+from dfs_core.server.members.heartbeat import load_members
+from dfs_core.server.node_dependencies import Environment
+from dfs_core.server.recovery.keyring import Keyring
+from dfs_core.store.base import ChunkStore
+from dfs_core.store.data_dir import DataDir
+from dfs_core.store.node_state import NodeState
+from dfs_core.store.open import open_objects
+
+_log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, kw_only=True)
+class LocalState:
+    """The open data directory of a node, and what was read from it."""
+
+    data_dir: DataDir
+    identity: Identity
+    keyring: Keyring | None  # None on a vault, which has no secrets
+    state: NodeState
+    start_counter: StartCounter
+    nonce: bytes  # distinguishes this process from another one with the same incarnation number
+    invitations: TimedInvitations
+    backend: ChunkStore  # the chunk store without its inventory; on a vault it includes the deletion hold
+    inventory: Inventory
+    chunk_store: InventoriedStore
+    members: MemberList
+    info: NodeInfo
+
+
+async def open_local_state(config: NodeConfig, environment: Environment, stack: AsyncExitStack) -> LocalState:
+    """Lock and open the data directory, and increment the node's incarnation number (its count of starts).
+
+    Raises StoreError or ConfigError, with advice in the text, if the directory cannot be used.
+    """
+    data_dir = await asyncio.to_thread(DataDir.open, config.data_dir)
+    stack.callback(data_dir.close)
+    identity, role = await asyncio.to_thread(_read_identity, data_dir), data_dir.marker.role
+    await asyncio.to_thread(_back_up_config, data_dir)
+    await asyncio.to_thread(upgrade_databases, data_dir.path)
+    keyring = await asyncio.to_thread(Keyring, data_dir) if role == "full" else None
+
+    state = await asyncio.to_thread(NodeState, data_dir.path / "state.sqlite")
+    stack.push_async_callback(asyncio.to_thread, state.close)
+    start_counter = await asyncio.to_thread(StartCounter, identity.node_id, state, data_dir.path)
+    boot = await asyncio.to_thread(start_counter.count)
+    invitations = TimedInvitations(state, environment.clock)
+
+    inventory = Inventory(environment.token(16))
+    backend = await _open_backend(data_dir, config, environment)
+    chunk_store = InventoriedStore(backend, inventory)
+    stack.push_async_callback(chunk_store.close)
+
+    members = MemberList(await asyncio.to_thread(load_members, state))
+    names = NameRegistry(members, await asyncio.to_thread(saved_name_records, state))
+    names.sign_own(identity, await asyncio.to_thread(name_at_start, state, config.name, environment.host_name()), boot)
+    return LocalState(
+        data_dir=data_dir,
+        identity=identity,
+        keyring=keyring,
+        state=state,
+        start_counter=start_counter,
+        nonce=environment.token(16),
+        invitations=invitations,
+        backend=backend,
+        inventory=inventory,
+        chunk_store=chunk_store,
+        members=members,
+        info=NodeInfo(
+            node=identity.node_id,
+            cluster=data_dir.marker.cluster,
+            role=role,
+            boot=boot,
+            config=config,
+            listen="",
+            advertise=(),
+            control="",
+            pid=os.getpid(),
+            names=names,
+        ),
+    )
+
+
+def _read_identity(data_dir: DataDir) -> Identity:
+    """Read the node's private key, and check that it belongs to this directory. Does blocking I/O."""
+    if data_dir.marker.role == "operator":
+        raise ConfigError(
+            f"{data_dir.path} is an operator directory and cannot run a node. Pass it to commands with --operator-dir"
+        )
+    pem = data_dir.read_secret("identity", IDENTITY_NAME)
+    try:
+        identity = Identity.from_pem(pem)
+    except InvalidInput as error:
+        problem = f"{data_dir.path}/identity/{IDENTITY_NAME}: {error}. Restore this file from a backup, if you have one"
+        raise StoreError(with_advice(problem, REJOIN_AS_NEW_NODE())) from None
+    if identity.node_id != data_dir.marker.node:
+        raise StoreError(
+            f"{data_dir.path}: the key in identity/{IDENTITY_NAME} belongs to a different node than this data"
+            " directory; restore the right key"
+        )
+    return identity
+
+
+async def _open_backend(data_dir: DataDir, config: NodeConfig, environment: Environment) -> ChunkStore:
+    """Open the chunk store, and wrap it in the deletion hold if this node has one."""
+    chunks = await _open_chunks(data_dir, config, environment)
+    try:
+        return await with_hold(chunks, data_dir, config, environment.clock)
+    except BaseException:
+        await chunks.close()
+        raise
+
+
+async def _open_chunks(data_dir: DataDir, config: NodeConfig, environment: Environment) -> ChunkStore:
+    """Open the chunk store, on the local disk or in object storage.
+
+    Raises ConfigError if the chunks are in object storage and the setting `chunks` is missing.
+    """
+    marker, index = data_dir.marker, data_dir.path / OBJECTS_NAME
+    if config.chunks:
+        return await open_objects(
+            config.chunks,
+            index=index,
+            node=str(marker.node),
+            capacity_bytes=marker.capacity,
+            durability=config.durability,
+            cluster=str(marker.cluster),
+        )
+    if await asyncio.to_thread(index.exists):  # an empty local chunk store would look as if all chunks were lost
+        raise ConfigError(
+            f"{data_dir.path}: the chunks of this node are in object storage, but the setting 'chunks' is missing"
+        )
+    return await environment.open_store(data_dir.path, capacity_bytes=marker.capacity, durability=config.durability)
+
+
+def _back_up_config(data_dir: DataDir) -> None:
+    """Restore node.toml from its backup copy if it was lost, and update the copy if it differs."""
+    path, copy = data_dir.path / CONFIG_NAME, data_dir.path / CONFIG_BACKUP
+    lost, (content, copied) = backup_if_config_lost(data_dir.path), read_config_and_backup(data_dir.path)
+    if lost is not None:
+        _log.warning("%s was missing or damaged; restoring the settings of the last start", path)
+    settings = lost or content
+    try:
+        if settings and (content != settings or path.stat().st_size != len(settings)):
+            data_dir.replace_document(CONFIG_NAME, settings)
+        if settings and (copied != settings or not copy.exists() or copy.stat().st_size != len(settings)):
+            data_dir.write_backup_copy(CONFIG_NAME, settings)
+        (data_dir.path / LEGACY_BACKUP_NAME).unlink(missing_ok=True)
+    except (OSError, StoreError) as error:  # a full disk: the next start tries again
+        _log.warning("could not update node.toml or its backup: %s", error)

@@ -1,0 +1,414 @@
+"""Keep a running cluster recoverable by managing its secrets, recovery sheets, and catalog snapshots on vaults.
+
+The catalog is the source of truth for all of these. When it changes, this module updates:
+
+- the keyring, which has one secret per epoch (each rotation starts a new epoch);
+- `status`, which shows a reminder until the user confirms that the recovery sheet is in a safe place;
+- the snapshot pointers, signed records that tell a recovery where each catalog snapshot starts;
+- the peers whose reports show that they lack the newest pointer or epoch.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import ssl
+from collections.abc import Coroutine, Sequence
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from dfs_core.advice import LIFT, with_advice
+from dfs_core.catalog.apply_context import ApplyResult, RecoveryChanged
+from dfs_core.catalog.query import GenerationRecord, SecretEpochRecord
+from dfs_core.crypto.identity import Identity
+from dfs_core.crypto.recovery import recovery_authority
+from dfs_core.encoding.admin_messages import (
+    GetSecretEpochs,
+    GetSnapshots,
+    LiftForcedHold,
+    RotateSecret,
+    SecretEpochEntry,
+    SecretEpochsListed,
+    SnapshotEntry,
+    SnapshotsListed,
+    TakeSnapshot,
+)
+from dfs_core.encoding.commands import ConfirmSheet, LiftHold
+from dfs_core.encoding.control_messages import ConfirmRecovery
+from dfs_core.encoding.peer_messages import (
+    AskRecovery,
+    AskSecret,
+    HoldSecret,
+    Introduce,
+    RecoveryKept,
+    SecretTold,
+)
+from dfs_core.errors import DfsError, InvalidInput, NotAllowed, Refused
+from dfs_core.model.ids import NodeId
+from dfs_core.model.member import split_host_port
+from dfs_core.replication.files.writer import FileWriter
+from dfs_core.replication.log.node_context import FullContext, NodeContext
+from dfs_core.replication.snapshot_pointers import PointerRegistry
+from dfs_core.replication.workers.catalog_snapshots import SnapshotMaker, SnapshotWorker
+from dfs_core.server.api.dispatch import answers
+from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.recovery.keyring import Keyring
+from dfs_core.server.recovery.secret_rotation import Rotation
+from dfs_core.transport.exchange import Exchange
+from dfs_core.transport.hello import Hello, HelloFields
+from dfs_core.transport.link import connect_tls
+from dfs_core.transport.tls import recovery_context
+
+
+class PointersApi:
+    """Handle requests from the owner of the recovery sheet: list pointers to catalog snapshots, or accept a member
+    list.
+
+    The TLS handshake has already proved that the sender has the key that is derived from the recovery sheet.
+    """
+
+    def __init__(self, context: NodeContext, pointers: PointerRegistry, *, arrivals: bool) -> None:
+        """`arrivals` is true on a vault with a deletion hold, which records when each snapshot arrived."""
+        self._members, self._events, self._pointers, self._arrivals = (
+            context.members,
+            context.events,
+            pointers,
+            arrivals,
+        )
+        self._follows_log = isinstance(context, FullContext)  # a full node takes members only from its catalog
+
+    @answers(AskRecovery)
+    async def _ask(self, exchange: Exchange, _: AskRecovery) -> None:
+        await exchange.respond(RecoveryKept([pointer.encode() for pointer in self._pointers.pointers], self._arrivals))
+
+    @answers(Introduce)
+    async def _introduce(self, exchange: Exchange, request: Introduce) -> None:
+        if self._follows_log:
+            raise NotAllowed("the member list was refused: a full node accepts member lists only from its log")
+        if request.members.revision < self._members.revision:
+            raise Refused("stale", f"this node has a newer member list, of revision {self._members.revision}")
+        if self._members.offer(request.members):
+            self._events.record(
+                "warning", ("this node accepted a new member list from a holder of the recovery sheet's key")
+            )
+        self._pointers.set_authority(request.epoch, request.authority)
+
+
+CHECK_INTERVAL_S = 3.0  # between attempts to reach disconnected vaults
+
+
+DIAL_TIMEOUT_S = 5.0
+
+
+AUTHORITIES_TRIED = 3  # a vault that was offline during rotations knows only an earlier authority
+
+
+class Introducer:
+    """Send the member list to vaults that know none of the current full nodes.
+
+    A vault accepts connections only from members on its list. If all full nodes on that list were lost or replaced
+    while the vault was offline, no member can send it the new list. But a vault also accepts the recovery authority, a
+    key pair derived from the cluster secret. A full node therefore connects with that key and sends the list.
+    """
+
+    def __init__(self, context: FullContext, keyring: Keyring, bootstrap: Sequence[str]) -> None:
+        """`bootstrap` lists further addresses at which to look for vaults, besides those known for each vault."""
+        self._context, self._members, self._peers = context, context.members, context.peers
+        self._keyring, self._bootstrap = keyring, tuple(bootstrap)
+        self._tls_contexts: dict[int, tuple[NodeId, ssl.SSLContext]] = {}  # by epoch; a vault may be offline for weeks
+
+    async def run(self) -> None:
+        """Try to reach disconnected vaults until cancelled. Sleep first, because most connect by themselves."""
+        while True:
+            await self._context.clock.sleep(CHECK_INTERVAL_S)
+            await self.step()
+
+    def unlinked_vaults(self) -> list[NodeId]:
+        """Return the vaults on the member list that are not connected to this node."""
+        alive = self._peers.alive()
+        return [
+            member.node
+            for member in self._members.layout.members
+            if member.role == "vault" and member.listed and member.node not in alive
+        ]
+
+    async def step(self) -> int:
+        """Offer the member list at every address where a disconnected vault may be. Return how many accepted it."""
+        vaults = self.unlinked_vaults()
+        if not vaults or not self._keyring.authority[1]:
+            return 0
+        members = {member.node: member for member in self._members.layout.members}
+        # Each vault's latest known addresses, and those that it had when it joined.
+        addresses = [each for node in vaults for each in (*self._peers.addresses(node), *members[node].addresses)]
+        accepted = await asyncio.gather(
+            *(self._introduce(address, vaults) for address in dict.fromkeys((*addresses, *self._bootstrap)))
+        )
+        return sum(accepted)
+
+    async def _introduce(self, address: str, vaults: Sequence[NodeId]) -> bool:
+        epoch, authority = self._keyring.authority
+        voters = list(self._context.consensus.configuration.voters)
+        known = msgspec.structs.replace(self._members.known, voters=voters)
+        for number in sorted(self._keyring.secrets.epochs, reverse=True)[:AUTHORITIES_TRIED]:
+            try:
+                await self._send(address, number, vaults, Introduce(known, epoch, authority))
+            except DfsError as error:
+                _log.debug("%s: the member list was not accepted: %s", address, error)
+                continue
+            _log.info("%s: the vault accepted the new member list", address)
+            return True
+        return False
+
+    async def _send(self, address: str, epoch: int, vaults: Sequence[NodeId], message: Introduce) -> None:
+        host, port = split_host_port(address)
+        authority, context = await self._credentials(epoch)
+        hello = Hello.of(HelloFields(), cluster=self._context.cluster.digest, node=authority.digest, purpose="control")
+        link = await connect_tls(
+            host,
+            port,
+            context=context,
+            expected=None,
+            hello=hello,
+            role=lambda node: "nobody" if node in vaults else None,
+            timeout_s=DIAL_TIMEOUT_S,
+        )
+        try:
+            await link.call(message, timeout_s=DIAL_TIMEOUT_S)
+        finally:
+            await link.close("introduced")
+
+    async def _credentials(self, epoch: int) -> tuple[NodeId, ssl.SSLContext]:
+        """Return the id and a TLS context for connecting as the holder of the recovery sheet of secret epoch
+        `epoch`.
+        """
+        if epoch not in self._tls_contexts:
+            identity = recovery_authority(self._keyring.secrets, epoch)
+            self._tls_contexts[epoch] = identity.node_id, await asyncio.to_thread(recovery_context, identity)
+        return self._tls_contexts[epoch]
+
+
+OPERATORS_PAUSE_S = 60.0  # between an operator's snapshots, because each one evicts an older snapshot pointer
+
+
+_log = logging.getLogger(__name__)
+
+
+GC_PAUSED = "after the forced recovery (generation {} of the log), garbage collection and expiry are paused"
+
+
+SHARE_PAUSE_S = 1.0  # matches the interval of the peers' reports
+
+
+class RecoveryService:
+    """Own a full node's recovery components, and handle requests about secrets, recovery sheets and snapshots.
+
+    `tasks` returns the coroutines that run the components. Before a secret is sent to a peer, the member list is
+    checked again, because the peer may have been removed since it connected.
+    """
+
+    def __init__(
+        self,
+        context: FullContext,
+        *,
+        data_dir: Path,
+        identity: Identity,
+        keyring: Keyring,
+        pointers: PointerRegistry,
+        writer: FileWriter,
+        info: NodeInfo,
+        introduces: bool,
+    ) -> None:
+        """Build the components and load the secret epochs from the catalog. Does blocking I/O.
+
+        If `introduces` is set, the member list is sent over TLS to vaults that know no current full node. Raises
+        StoreError if this node's secrets belong to another cluster.
+        """
+        self.keyring, self.pointers = keyring, pointers
+        self._context, self._catalog, self._info, self._writer = context, context.catalog, info, writer
+        self._members, self._peers = context.members, context.peers
+        self._introduces = introduces
+        self.rotation = Rotation(context, keyring, self.refresh)
+        maker = SnapshotMaker(context, data_dir=data_dir, secrets=keyring.for_sealing, writer=writer)
+        self.snapshot_worker = SnapshotWorker(
+            context, identity=identity, maker=maker, pointers=pointers, known=self.newest_snapshot_on
+        )
+        self.introducer = Introducer(context, keyring, info.config.bootstrap)
+        self._taken_at = -OPERATORS_PAUSE_S  # when an operator last took a snapshot
+        self._changed = asyncio.Event()
+        self.gc_pause_reason = ""  # why garbage collection is paused; empty if it is not
+        self._load()
+
+    def applied(self, results: Sequence[ApplyResult]) -> None:
+        """Schedule a refresh if the applied entries changed the recovery state. Runs in the event loop."""
+        if any(isinstance(change, RecoveryChanged) for result in results for change in result.changes):
+            self._changed.set()
+
+    def reload_soon(self) -> None:
+        """Schedule a refresh after a snapshot has replaced the catalog."""
+        self._changed.set()
+
+    def tasks(self) -> list[Coroutine[Any, Any, None]]:
+        """Return the coroutines that run as long as the node does."""
+        own = [self._run(), self._share(), self.rotation.run()]
+        return [*own, self.introducer.run()] if self._introduces else own
+
+    async def refresh(self) -> None:
+        """Reload the secret epochs and the GC pause from the catalog."""
+        epochs, log = await asyncio.to_thread(lambda: (self._catalog.secret_epochs(), self._catalog.generation()))
+        self._update(epochs, log)
+
+    def _load(self) -> None:
+        self._update(self._catalog.secret_epochs(), self._catalog.generation())
+
+    def _update(self, epochs: Sequence[SecretEpochRecord], log: GenerationRecord) -> None:
+        self.gc_pause_reason = with_advice(GC_PAUSED.format(log.number), LIFT()) if log.held else ""
+        before = self.keyring.current
+        self.keyring.follow(epochs)
+        if self.keyring.current != before:
+            _log.info("secret epoch %d is now active", self.keyring.current)
+        self._info.secret_epoch, self._info.recovery_confirmed = self.keyring.current, self.keyring.confirmed
+        epoch, authority = self.keyring.authority
+        if authority:
+            self.pointers.set_authority(epoch, authority)
+
+    async def _run(self) -> None:
+        while True:
+            await self._changed.wait()
+            self._changed.clear()
+            await self.refresh()
+
+    async def _share(self) -> None:
+        notified: set[tuple[NodeId, int]] = set()
+        while True:
+            message, newest = self.pointers.to_share(), self.pointers.newest
+            behind = {*self.behind()}
+            if self._members.known.generation:  # vaults of older releases still report an earlier generation's numbers
+                behind |= {node for node in self._peers.alive() if (node, newest) not in notified}
+                notified = {(node, newest) for node in self._peers.alive()}
+            for node in sorted(behind):
+                self._peers.notify(node, message)
+            await self.snapshot_worker.update_latest()
+            await self._context.clock.sleep(SHARE_PAUSE_S)
+
+    def newest_snapshot_on(self, node: NodeId) -> int:
+        """Return the number of the newest catalog snapshot that `node` knows of, according to its last report.
+
+        Returns 0 if it has saved no snapshot pointer or is unreachable.
+        """
+        if node == self._info.node:
+            return self._info.snapshot
+        report = self._info.reports.get(node)
+        return report.snapshot if report is not None and node in self._peers.alive() else 0
+
+    def behind(self) -> list[NodeId]:
+        """Return the reachable peers that report an older snapshot pointer or secret epoch than this node has."""
+        alive, reports = self._peers.alive(), self._info.reports
+        return [
+            node
+            for node in sorted(alive & reports.keys())
+            if reports[node].snapshot < self.pointers.newest or reports[node].secret_epoch < self.pointers.epoch
+        ]
+
+    # -- requests
+
+    @answers(ConfirmRecovery)
+    async def _confirm(self, exchange: Exchange, _: ConfirmRecovery) -> None:
+        """Record in the log that the current recovery sheet is in a safe place, which ends the reminder on all
+        nodes.
+        """
+        await self._context.consensus.catch_up()
+        await self.refresh()
+        await self._writer.propose(ConfirmSheet(self._writer.command_id(), self.keyring.current))
+        await self.refresh()
+        self._context.events.record("info", "the recovery sheet was confirmed to be in a safe place")
+
+    @answers(LiftForcedHold)
+    async def _lift(self, exchange: Exchange, _: LiftForcedHold) -> None:
+        """End the GC pause that follows a forced recovery."""
+        await self._context.consensus.catch_up()
+        log = await asyncio.to_thread(self._catalog.generation)
+        if not log.held:
+            raise InvalidInput("there is nothing to lift: garbage collection and expiry are not paused")
+        await self._writer.propose(LiftHold(self._writer.command_id(), log.number))
+        await self.refresh()
+        self._context.events.record("warning", "garbage collection and expiry were resumed after the forced recovery")
+
+    @answers(GetSecretEpochs)
+    async def _epochs(self, exchange: Exchange, _: GetSecretEpochs) -> None:
+        stale = not await self._context.consensus.catch_up()
+        epochs = await asyncio.to_thread(self._catalog.secret_epochs)
+        listed = [
+            SecretEpochEntry(
+                number=epoch.number,
+                hash=epoch.hash.hex(),
+                confirmed=epoch.confirmed,
+                held=self.keyring.get(epoch.number, epoch.hash) is not None,
+            )
+            for epoch in epochs
+        ]
+        await exchange.respond(SecretEpochsListed(listed, stale))
+
+    @answers(RotateSecret)
+    async def _rotate(self, exchange: Exchange, _: RotateSecret) -> None:
+        rotated = await self.rotation.rotate()
+        self._context.events.record("warning", f"secret epoch {rotated.epoch} began: print the new recovery sheet")
+        await exchange.respond(rotated)
+
+    @answers(TakeSnapshot)
+    async def _take(self, exchange: Exchange, _: TakeSnapshot) -> None:
+        await self._context.consensus.catch_up()
+        if exchange.link.role == "operator" and self._context.clock.now() < self._taken_at + OPERATORS_PAUSE_S:
+            raise Refused("soon", "an operator took a snapshot less than a minute ago: try again in a minute")
+        await self.snapshot_worker.take()
+        if exchange.link.role == "operator":
+            self._taken_at = self._context.clock.now()
+        self._context.events.record("info", "a catalog snapshot was encrypted and stored")
+        await exchange.respond(await self._snapshots())
+
+    @answers(GetSnapshots)
+    async def _get_snapshots(self, exchange: Exchange, _: GetSnapshots) -> None:
+        await exchange.respond(await self._snapshots())
+
+    async def _snapshots(self) -> SnapshotsListed:
+        stale = not await self._context.consensus.catch_up()
+        snapshots = await asyncio.to_thread(self._catalog.snapshots)
+        cluster = await asyncio.to_thread(self._catalog.cluster)
+        log_ms = cluster.log_ms if cluster is not None else 0
+        nodes = [member.node for member in self._members.layout.members if member.is_node]
+        listed = [
+            SnapshotEntry(
+                number=each.number,
+                taken_at=each.taken_at,
+                epoch=each.epoch,
+                size=each.size,
+                age_s=(log_ms - each.log_ms) / 1000,
+                known=sum(self.newest_snapshot_on(node) >= each.number for node in nodes),
+            )
+            for each in snapshots
+        ]
+        return SnapshotsListed(listed, len(nodes), stale)
+
+    @answers(HoldSecret)
+    async def _hold(self, exchange: Exchange, request: HoldSecret) -> None:
+        self._check_full(exchange)
+        if request.number <= self.keyring.current:
+            raise Refused(
+                "epoch", f"the new secret is outdated: epoch {self.keyring.current} has already begun on this node"
+            )
+        await asyncio.to_thread(self.keyring.save, request.number, request.secret)
+
+    @answers(AskSecret)
+    async def _ask(self, exchange: Exchange, request: AskSecret) -> None:
+        self._check_full(exchange)
+        secret = self.keyring.get(request.number, request.hash)
+        if secret is None:
+            raise Refused("epoch", f"this node does not have the secret of epoch {request.number}")
+        await exchange.respond(SecretTold(secret))
+
+    def _check_full(self, exchange: Exchange) -> None:
+        peer = exchange.link.peer
+        member = self._members.member(peer) if peer is not None else None
+        if member is None or not member.holds_secrets:
+            raise NotAllowed("secrets are exchanged only with full nodes on the member list")

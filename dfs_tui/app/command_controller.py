@@ -1,0 +1,314 @@
+"""The controller for the command line, the palette, and repeating an entry of the Activity view.
+
+A command behaves like the corresponding key binding and asks for the same confirmations.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
+
+from dfs_core.client import IfExists
+from dfs_tui.app import command_parser
+from dfs_tui.app.command_parser import Command, CompletionSources, InvalidCommand, is_pattern, matching_keys
+from dfs_tui.app.saved_state_format import COMMANDS_MAX
+from dfs_tui.cluster import local_fs
+from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller
+from dfs_tui.cluster.types import Level, NewNode, address_of
+from dfs_tui.files.state import COLUMNS, Order
+from dfs_tui.keymap import VIEW_NAMES, describe_scope, in_view, shown_keys
+from dfs_tui.logs.action_history import CannotRepeat, activity_lines, repeating_command
+from dfs_tui.nodes.new_node_form import parse_add_arguments
+from dfs_tui.nodes.state import node_rows
+from dfs_tui.repair.state import worker_rows
+from dfs_tui.transfers.state import TAB_NAMES
+from dfs_tui.widgets.path_completion import CommandCompletion, expand, path_completions, split_path, typed_path
+from dfs_tui.widgets.text_dialog import TextDialog
+
+if TYPE_CHECKING:
+    from dfs_tui.app.event_bridge import Bridge
+
+_ACTIONS = {"rm": "remove"}  # commands whose action has a different id in the keymap
+
+
+class Commands(Controller):
+    """Reads commands from the command line or the palette and dispatches them to the other controllers."""
+
+    def do_command(self) -> None:
+        self.begin()
+
+    def do_palette(self) -> None:
+        self.begin(palette=True)
+
+    def begin(self, line: str = "", *, palette: bool = False) -> None:
+        """Open the command line, or the palette if `palette` is true. `line` is the initial text of the input field."""
+        from dfs_tui.app.command_prompt import PromptDialog  # dialogs are imported when one is opened
+
+        dialog = PromptDialog(
+            "Find an action" if palette else "Command",
+            self._completer(palette=palette),
+            self.glyphs,
+            past=self.app.preferences.saved_state.commands,
+            palette=palette,
+            paths=self._paths,
+            line=line,
+        )
+        bridge = self.bridge
+        self.show_dialog(dialog, lambda line: self._after_prompt(line, bridge) if line is not None else None)
+
+    def _completer(self, *, palette: bool) -> Callable[[str], list[CommandCompletion]]:
+        """Return a function that completes a command line.
+
+        The function reads the current data on every call, because the cluster's keys may change while the user types.
+        """
+        return lambda text: [
+            *(self._actions(text) if palette else ()),
+            *command_parser.completions(text, self._completion_sources()),
+        ]
+
+    async def _paths(self, line: str) -> Sequence[CommandCompletion]:
+        """Return completions for the local path at the end of the line, if the line ends with a path."""
+        typed = typed_path(line)
+        if typed is None:
+            return ()
+        return path_completions(typed, await local_fs.list_directory(split_path(typed.text)[1]))
+
+    def _completion_sources(self) -> CompletionSources:
+        rows = node_rows(self.bridge.view)
+        return CompletionSources(
+            keys=self.bridge.keys.visible if self.app.view_name == "keys" else self.bridge.keys.entries,
+            nodes=[row.name for row in rows],
+            themes=sorted(self.app.available_themes),
+            clusters=list(self.app.clusters.known),
+            sorts=COLUMNS,
+            workers=sorted({worker.name for _, worker in worker_rows(self.bridge.view).values()}),
+            locations=self._locations(),
+        )
+
+    def _locations(self) -> list[str]:
+        """Return the completions for `attach`: known clusters, earlier locations, this cluster's nodes and "demo"."""
+        past = self.app.preferences.saved_state.commands
+        attached_before = [line.removeprefix("attach ") for line in past if line.startswith("attach ")]
+        newest = self.bridge.view.freshest
+        nodes = [address_of(peer) for peer in newest.report.peers] if newest is not None else []
+        found = dict.fromkeys([*self.app.clusters.known, *reversed(attached_before), *nodes, "demo"])
+        return [location for location in found if location and location != self.app.clusters.shown]
+
+    def _actions(self, text: str) -> list[CommandCompletion]:
+        """Return the available actions whose description contains every word of `text`, those of other views last."""
+        words, view = text.casefold().split(), self.app.key_context
+        here: list[CommandCompletion] = []
+        elsewhere: list[CommandCompletion] = []
+        for action in self.app.settings.table.actions:
+            searchable = f"{action.label} {action.text} {action.group}"
+            if self.app.is_available(action.id) and all(word in searchable.casefold() for word in words):
+                shown, possible = f"{shown_keys(action):<13} {action.label}", in_view(action, view)
+                does = action.text if possible else f"{describe_scope(action)}: {action.text}"
+                offer = CommandCompletion(f"!{action.id} {action.label}", does, shown)
+                (here if possible else elsewhere).append(offer)
+        return [*here, *elsewhere]
+
+    def _after_prompt(self, line: str, bridge: Bridge) -> None:
+        """Run the command or action that the user chose in the prompt, and add a command to the history.
+
+        `bridge` identifies the cluster that was on screen when the prompt opened. If the dashboard has switched
+        clusters since, nothing is run.
+        """
+        command = command_parser.parse_command(line) if not line.startswith("!") else None
+        if command is not None:
+            kept = [each for each in self.app.preferences.saved_state.commands if each != command.line]
+            self.app.preferences.change(commands=(*kept, command.line)[-COMMANDS_MAX:])
+        if bridge is not self.bridge:
+            self._report_cluster_changed()
+        elif command is not None:
+            self.run(self.execute(command), "command", "command")
+        else:
+            self.app.perform(line[1:])
+
+    async def execute(self, command: Command) -> None:
+        """Run a parsed command, after switching to its cluster if it names one."""
+        name, words = command.spec.name, command.words
+        if command.cluster:
+            if not await self.app.clusters.switch_by_name(command.cluster):
+                return
+            if origin := TASK_ORIGIN.get():
+                # The command itself requested the switch, so its dialogs may open
+                TASK_ORIGIN.set(origin._replace(bridge=self.bridge))
+        match name:
+            case "node":
+                self._run_node_command(words)
+            case "attach" | "demo":
+                await self.app.clusters.attach(" ".join(words) or name)
+            case "repair" if words:
+                await self.app.repair.set_repair_rate(words[-1])
+            case "retrieve":
+                self._run_retrieve_command(command)
+            case "mv" | "cp":
+                keys, target = command.split_at("to")
+                if target and self._choose_keys(" ".join(keys), keys):
+                    self.app.keys.move_or_copy(target, moves=name == "mv")
+            case "copies":
+                *path, number = words
+                copies = 0 if number == command_parser.INHERIT_COPIES else int(number)
+                if self.app.is_available("copies"):
+                    await self.app.keys.choose_copies(" ".join(path).rstrip("/"), copies)
+                else:
+                    self.app.perform("copies")
+            case "rm" | "history" | "verify":
+                if self._choose_keys(" ".join(words), words):
+                    self.app.perform(_ACTIONS.get(name, name))
+            case "cluster" if words:
+                await self.app.clusters.switch_by_name(" ".join(words))
+            case "at":
+                self._show_keys_at(" ".join(words))
+            case "trash":
+                self.app.enter("keys")
+                self.app.perform("trash")
+            case "peers" if words:
+                self.app.links.run_command(words)
+            case "workers" if not words:
+                self.app.enter("repair")
+            case _ if name in VIEW_NAMES:
+                self.app.enter(name)
+                self.app.lists.filter_by(command.filter)
+                if words:
+                    self._show_transfers_tab(words[0])
+            case "store":
+                command, excluded = command.without_exclusions()
+                paths, folder = command.split_at("as")
+                self.app.transfers.open_store([expand(path) for path in paths], folder, excluded)
+            case "open":
+                self.app.transfers.open_retrieved()
+            case "drop":
+                self.app.drops.set_mode(command.rest)
+            case "up":
+                self.app.nodes.bring_up(command.words)
+            case "sort":
+                self._sort_by(command.words[0])
+            case "theme":
+                self.app.preferences.set_theme(command.words[0])
+            case "chaos":
+                self.app.chaos.run_command(command.words)
+            case "workers" | "scrub" | "collect" | "free":
+                self.app.repair.run_worker_command(name, command.words)
+            case "guide":
+                self.app.preferences.begin_guide()
+            case _:
+                self.app.perform(_ACTIONS.get(name, name))
+
+    def _choose_keys(self, wanted: str, words: Sequence[str]) -> bool:
+        """Open the Keys view and select the key `wanted`, or mark all keys that match it as a pattern.
+
+        The selection is left unchanged if `words` is empty. Shows a warning and returns False if nothing matches.
+        """
+        self.app.enter("keys")
+        if not words:
+            return True
+        entries = self.bridge.keys.entries
+        found = matching_keys(wanted, entries)
+        if wanted.endswith("/") and found:
+            found = [wanted]  # the folder itself
+        if not found:
+            what = "No key matches" if is_pattern(wanted) else "There is no key"
+            self.show_message(f"{what} {wanted}", Level.WARNING)
+            return False
+        self.bridge.marks.reset()
+        self.app.lists.filter_by("")
+        if wanted not in entries:
+            self.bridge.marks.mark(found)
+        self.app.folders.show(found[0])
+        return True
+
+    def _run_retrieve_command(self, command: Command) -> None:
+        command, if_exists = command.without_if_exists()
+        words, destination = command.split_at("to")
+        if self._choose_keys(" ".join(words), words):
+            if destination or if_exists is not IfExists.NUMBER:
+                self.app.transfers.retrieve_to(destination, if_exists)
+            else:
+                self.app.perform("retrieve")
+
+    def _show_transfers_tab(self, tab: str) -> None:
+        if tab not in TAB_NAMES:
+            self.show_message(f"Transfers has no tab '{tab}': use one of {', '.join(TAB_NAMES)}.", Level.WARNING)
+            return
+        self.app.transfers.show_tab(tab)
+
+    def _show_keys_at(self, when: str) -> None:
+        at_s = local_fs.parse_point_in_time(when)
+        if isinstance(at_s, str):
+            self.show_message(at_s, Level.WARNING)
+            return
+        self.app.enter("keys")
+        self.app.folders.show_as_of(at_s)
+
+    def _run_node_command(self, words: tuple[str, ...]) -> None:
+        what, *names = words
+        action = command_parser.NODE_ACTIONS[what]
+        self.app.enter("nodes")
+        if what == "add":
+            new = parse_add_arguments(names)
+            assert isinstance(new, NewNode)  # checked by the parser
+            self.app.perform("add") if self.app.read_only else self.app.nodes.open_add(new)
+            return
+        if names and not self._choose_nodes(names):
+            return
+        if what in ("drain", "undrain") and self.app.is_available(action):
+            self.app.nodes.ask_drain(self.app.nodes.selected(), undo=what == "undrain")
+        elif self.app.is_available(action):
+            self.app.do(action)
+        else:
+            self.app.perform(action)
+
+    def _choose_nodes(self, names: Sequence[str]) -> bool:
+        """Move the cursor to the named node, or mark the nodes if there are several. Returns False if one is
+        unknown.
+        """
+        rows = {key: row.id for row in node_rows(self.bridge.view) for key in (row.id, row.name)}
+        marks, table = self.bridge.row_marks["nodes"], self.app.pane.main_table()
+        for name in names:
+            if name not in rows or not table.select(rows[name]):
+                self.show_message(f"There is no node {name}", Level.WARNING)
+                return False
+        marks.reset()
+        if len(names) > 1:
+            marks.mark(rows[name] for name in names)
+        self.app.draw()
+        return True
+
+    def _sort_by(self, column: str) -> None:
+        if column not in COLUMNS:
+            self.show_message(f"Keys can be sorted by {', '.join(COLUMNS)}.", Level.WARNING)
+            return
+        self.app.lists.sort_keys(Order(column))
+
+    # -- repeating an action
+
+    def show_activity_entry(self, row: str) -> None:
+        """Show the details of an Activity entry in a dialog, from which the user can repeat the action."""
+        if row not in self.bridge.activity.entries:
+            return
+        lines = activity_lines(self.bridge.activity.entries[row], self.app.size.width - 12)
+        dialog = TextDialog("Action", lines, self.glyphs, reload_hint="" if self.app.read_only else "r repeats it")
+        self.ask(dialog, lambda _: self._repeat(row))
+
+    def do_again(self) -> None:
+        self._repeat(self.app.pane.main_table().cursor_id)
+
+    def _repeat(self, row: str) -> None:
+        entry = self.bridge.activity.entries.get(row)
+        if entry is None:
+            self.show_message("No action is selected.", Level.WARNING)
+            return
+        if self.app.read_only:
+            self.show_message("Not allowed: this dashboard was opened with --read-only.", Level.WARNING)
+            return
+        try:
+            command = command_parser.parse_command(repeating_command(entry))
+        except (CannotRepeat, InvalidCommand) as error:
+            self.show_message(str(error), Level.WARNING)
+            return
+        if command.spec.name == "repair" and not command.words:
+            self.app.do("repair_now")
+            return
+        self.run(self.execute(command), "again", "command")

@@ -1,0 +1,56 @@
+"""The target number of copies of each file: the cluster's setting, unless the file or a folder above overrides it."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator, Mapping
+from itertools import pairwise
+
+import msgspec
+
+from dfs_tui.files.key_index import KeyTable
+
+
+class TargetCopies(msgspec.Struct, frozen=True):
+    """The target number of copies for any key or folder.
+
+    `usual` is the cluster-wide setting. `chosen` maps folders and keys (without a trailing slash) to their overrides.
+    The override nearest to a key applies.
+    """
+
+    usual: int = 3
+    chosen: Mapping[str, int] = {}
+
+    def source(self, path: str) -> str:
+        """Return the key or folder whose override applies to `path`, or "" if the cluster-wide setting applies."""
+        path = path.rstrip("/") if self.chosen else ""
+        while path and path not in self.chosen:
+            path = path.rpartition("/")[0]
+        return path
+
+    def of(self, path: str) -> int:
+        """Return the target number of copies of a key or folder."""
+        return self.chosen.get(self.source(path), self.usual)
+
+    def reason(self, path: str) -> str:
+        """Return a short phrase for the user that explains where the target number of copies of `path` comes from."""
+        source = self.source(path)
+        return "cluster setting" if not source else "set here" if source == path.rstrip("/") else f"from {source}/"
+
+    def borders(self, entries: KeyTable) -> list[int]:
+        """Return the sorted positions in `entries` at which the target number of copies may change."""
+        found = set[int]()
+        for path in self.chosen:
+            below, at = entries.below(f"{path}/"), entries.position(path)
+            found |= {below.start, below.stop, at, at + (path in entries)}
+        return sorted(found)
+
+    def parts(self, entries: KeyTable, keys: range, borders: list[int]) -> Iterator[tuple[range, int]]:
+        """Split the range of positions `keys` into runs whose keys have the same target number of copies.
+
+        Yields each run with its target. `borders` is the result of the `borders` method for the same `entries`.
+        """
+        inside = borders[bisect_right(borders, keys.start) : bisect_left(borders, keys.stop)]
+        for start, end in pairwise((keys.start, *inside, keys.stop)):
+            if start < end:
+                yield range(start, end), self.of(entries.name(start))

@@ -1,0 +1,102 @@
+"""History derived from successive node reports: transfer rates, round-trip times, and machine load."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+from statistics import fmean
+
+import msgspec
+from msgspec.structs import replace
+
+from dfs_core.client import Load
+from dfs_core.util.rate_estimator import Rate
+from dfs_tui.cluster.state import ClusterView, ReceivedReport
+
+SAMPLE_S = 2.0  # the interval at which nodes measure their load
+SHOWN_S = 600.0  # no graph shows a longer history
+ROUND_TRIPS_MAX = 120
+
+
+class NodeRates(msgspec.Struct, frozen=True):
+    """A node's receive and send rates, and the mean round-trip time from other nodes to it (-1 if unknown)."""
+
+    received: Rate
+    sent: Rate
+    rtt_ms: float = -1.0
+
+
+class LoadHistory:
+    """The recent load of every node, stored as a list of changes. A value holds until a different one is reported."""
+
+    def __init__(self) -> None:
+        self._changes: dict[str, deque[tuple[float, Load]]] = {}
+
+    def record(self, node: str, at: float, load: Load) -> None:
+        """Record the load that `node` had at time `at`, and drop history older than `SHOWN_S`."""
+        changes = self._changes.setdefault(node, deque())
+        if not changes or (changes[-1][1] != load and changes[-1][0] <= at):
+            changes.append((at, load))
+            while len(changes) > 1 and changes[1][0] < at - SHOWN_S:
+                changes.popleft()
+
+    def samples(self, node: str, now: float, count: int) -> list[Load]:
+        """Return the last `count` load samples of `node`, oldest first, or fewer if its history is shorter."""
+        changes = self._changes.get(node, ())
+        found: list[Load] = []
+        at = now // SAMPLE_S * SAMPLE_S + SAMPLE_S  # aligned, so that a graph moves only once per sample
+        for since, load in reversed(changes):
+            while at >= since and len(found) < count:
+                found.append(load)
+                at -= SAMPLE_S
+        return found[::-1]
+
+
+class Traffic:
+    """Tracks round-trip times, transfer rates and load across successive node reports.
+
+    A report has only the latest round-trip times and the byte counters since the node started, so `observe` keeps their
+    history. For a node that has not reported yet, the values are missing rather than zero.
+    """
+
+    def __init__(self) -> None:
+        self._last: dict[str, ReceivedReport] = {}
+        self._round_trips: dict[tuple[str, str], deque[float]] = {}
+        self._rates: dict[str, NodeRates] = {}
+        self.load = LoadHistory()
+
+    def observe(self, view: ClusterView) -> None:
+        """Record the reports in `view` that are new since the last call."""
+        for link, received in view.reports.items():
+            if self._last.get(link) is not received:
+                self._last[link] = received
+                self._record_report(received)
+
+    def _record_report(self, received: ReceivedReport) -> None:
+        report = received.report
+        for peer in report.peers:
+            # A node's own report is fresher than its peers'
+            if peer.liveness == "self" or peer.node not in self._rates:
+                self.load.record(peer.node, received.at, peer.load)
+            if peer.rtt_ms >= 0 and peer.liveness == "up":
+                history = self._round_trips.setdefault((report.node, peer.node), deque(maxlen=ROUND_TRIPS_MAX))
+                history.append(peer.rtt_ms)
+        before = self._rates.get(report.node)
+        if before is None:
+            taken = Rate.begin(received.at, report.stored_bytes)
+            self._rates[report.node] = NodeRates(taken, Rate.begin(received.at, report.served_bytes))
+        else:
+            taken = before.received.observe(received.at, report.stored_bytes)
+            self._rates[report.node] = NodeRates(taken, before.sent.observe(received.at, report.served_bytes))
+
+    def round_trips(self, node: str, peer: str) -> Sequence[float]:
+        """Return the recent round-trip times in ms that `node` reported to `peer` (both node ids), oldest first."""
+        return self._round_trips.get((node, peer), ())
+
+    def rates(self, node: str) -> NodeRates | None:
+        """Return the transfer rates and round-trip time of the node with this id. Returns None if it has not reported
+        yet.
+        """
+        found = self._rates.get(node)
+        last = [history[-1] for (_, peer), history in self._round_trips.items() if peer == node]
+        return replace(found, rtt_ms=fmean(last)) if found is not None and last else found

@@ -1,0 +1,197 @@
+"""The cluster's status as text: headline, Health panel and message line."""
+
+import pytest
+from rich.cells import cell_len
+
+from dfs_core.encoding.control_messages import VaultCover
+from dfs_tui.app.cluster_status_text import (
+    GUIDE_STEPS,
+    NOTICE_EACH_S,
+    NOTICE_MIN_S,
+    NOTICE_S,
+    WAITING_LONG,
+    Notices,
+    headline,
+    idle_text,
+    status_lines,
+)
+from dfs_tui.app.view_model import Sample
+from dfs_tui.cluster import events
+from dfs_tui.cluster.events import Noted
+from dfs_tui.cluster.state import ClusterView, Connection, reduce
+from dfs_tui.cluster.types import Level, LocalNode, ProcessState
+from dfs_tui.files.render import keys_empty
+from dfs_tui.files.state import KeyIndex
+from dfs_tui.nodes.render import nodes_empty
+from dfs_tui.widgets import filter as filters
+from dfs_tui.widgets.cells import text_of
+from tests.tui.values import entry_of, replace
+from tests.tui.worlds import IDS, WALL_S, healthy, index_of, local, picture_of, report, view_of
+
+
+def entry(key, copies):
+    return entry_of(key, 1, 10, WALL_S, copies)
+
+
+def said(lines):
+    return "\n".join(text_of(line) for line in lines)
+
+
+def test_copies_are_shown_as_a_histogram():
+    keys = index_of(entry("a", 3), entry("b", 3), entry("c", 4), entry("d", 1), entry("e", -1))
+    lines = said(status_lines(picture_of(healthy(), keys), 44))
+    assert "3 copies  ########------ 3" in lines
+    assert "2 copies  -              0" in lines
+    assert "1 copy    ###----------- 1" in lines
+    assert "no copy   -              0" in lines
+    assert "unknown   -              1" in lines
+
+
+def test_a_long_reason_ends_with_an_ellipsis():
+    reason = "no majority can be reached: start n2. Until then nothing can be stored, but files can be read"
+    view = reduce(healthy(), events.NodeReported("n1", report("n1", health="AT RISK", reasons=(reason,))), 1.0)
+    lines = said(status_lines(picture_of(view), 30))
+    assert lines.startswith("no majority can be reached:\nstart n2. Until then nothing\ncan be stored, but files can..")
+
+
+def test_the_throughput_graph_uses_the_samples():
+    picture = picture_of(healthy(), samples=(Sample(0, 0), Sample(2 << 20, 1 << 20)))
+    lines = said(status_lines(picture, 44))
+    assert "2.00 MiB/s" in lines
+    assert "1.00 MiB/s" in lines
+
+
+def test_before_the_first_report_no_health_is_shown():
+    assert said(status_lines(picture_of(ClusterView()), 44)) == "Details are shown as soon as a node answers."
+
+
+@pytest.mark.parametrize(("runs_nodes", "words"), [(True, "Starting three nodes"), (False, "Connecting")])
+def test_an_empty_node_list_explains_itself(runs_nodes, words):
+    view = view_of(events.SourceOpened("s", can_run_nodes=runs_nodes))
+    assert words in said(nodes_empty(picture_of(view)))
+
+
+def test_an_invalid_comparison_is_explained():
+    keys = index_of(entry("a", 3))
+    keys.set_filter(filters.parse("a size>big"), WALL_S)
+    found = said(keys_empty(picture_of(healthy(), keys)))
+    assert "size>big was treated as part of a name.\nFilter conditions look like size>1g" in found
+
+
+def test_with_more_keys_than_are_counted_the_copies_of_chunks_are_shown():
+    keys = index_of(entry_of("a", 1, 10, WALL_S, -1))
+
+    def told(*found):
+        view = reduce(healthy(), events.NodeReported("n1", replace(report("n1"), copies=3, copies_found=found)), 0.0)
+        return said(status_lines(picture_of(view, keys), 44))
+
+    assert "Copies are being counted." in told()
+    assert "Every chunk has 3 copies." in told(0, 0, 0, 9)
+    assert "2 chunks have fewer than 3 copies." in told(0, 1, 1, 7)
+
+
+def test_without_messages_the_line_offers_to_store_only_if_that_works():
+    assert "press s" not in idle_text(Connection.LIVE, storing=False, read_only=False)
+
+
+@pytest.mark.parametrize(
+    ("vaults", "words"),
+    [
+        (VaultCover(True, vaults=1, text="yes, everything as of noon; 2 later changes"), "Vaults alone can restore"),
+        (VaultCover(vaults=1, missing_chunks=2, text="no: 2 chunks are on no vault"), "yet: 2 chunks are on no vault"),
+        (VaultCover(text="no, there is no vault: if all 3 are lost"), "No vault: a fire could destroy all copies."),
+    ],
+)
+def test_the_vault_status_is_shown_as_a_sentence(vaults, words):
+    view = reduce(healthy(), events.NodeReported("n1", replace(report("n1"), vaults=vaults)), 1.0)
+    lines = status_lines(picture_of(view), 44)
+    assert words in " ".join(text_of(line) for line in lines)
+    assert "…" not in said(lines)
+
+
+def said_headline(view, now=1.0, width=120):
+    keys = KeyIndex()
+    keys.entries = dict.fromkeys(map(str, range(1204)), entry("a", 3))
+    keys.size_bytes, keys.loading = 6 << 30, False
+    return text_of(headline(picture_of(view, keys, now=now), width))
+
+
+@pytest.mark.parametrize("width", [60, 80, 100, 120, 200])
+def test_the_line_is_never_wider_than_the_screen(width):
+    view = healthy()
+    for name in IDS:
+        view = reduce(view, events.LinkLost(name, "x", 9.0), 8.0)
+    for case in (healthy(), view, ClusterView(), ClusterView(label="\x1b[31m" * 40), ClusterView(label="写真")):
+        line = said_headline(case, width=width)
+        assert cell_len(line) <= width
+        assert "\x1b" not in line
+
+
+def test_members_that_are_still_starting_are_not_a_problem():
+    view = reduce(healthy(), events.NodeReported("n1", report("n1", health="AT RISK")), 1.0)
+    view = reduce(view, events.LocalNodesListed((local("n1"), LocalNode("n2", "", ProcessState.STARTING))), 1.0)
+    assert ": STARTING" in said_headline(view)
+    away = report("n1", health="AT RISK", reasons=("1 of 3 nodes cannot be reached: n2",))
+    view = reduce(healthy(), events.NodeReported("n1", away), 1.0)
+    assert "cannot be reached" in said(status_lines(picture_of(view), 44))
+    view = reduce(view, events.LocalNodesListed((local("n1"), local("n2", ProcessState.STARTING))), 1.0)
+    assert ": STARTING" in said_headline(view)
+    assert "cannot be reached" not in said(status_lines(picture_of(view), 44))
+
+
+def test_a_lost_cluster_shows_the_age_of_its_data():
+    view = healthy()
+    for name in IDS:
+        for _ in range(3):
+            view = reduce(view, events.LinkLost(name, "x", 9.0), 8.0)
+    assert "RECONNECTING, try 3  data is 14 s old" in said_headline(view, now=14.0)
+
+
+STORED, LOST = Noted(Level.INFO, "stored"), Noted(Level.ERROR, "lost")
+
+
+def test_errors_and_requested_messages_are_shown_immediately_and_for_a_while():
+    notices = Notices()
+    assert notices.add([STORED], 0.0)
+    assert notices.add([LOST], 0.1)
+    assert notices.at(0.1) == LOST
+    notices.show(STORED, 0.2)
+    assert notices.at(0.1 + NOTICE_S) == STORED
+    assert notices.at(0.2 + NOTICE_S) is None
+
+
+def test_simultaneous_messages_are_shown_one_after_the_other():
+    notices = Notices()
+    notices.add([LOST], 0.0)
+    assert not notices.add([Noted(Level.INFO, "let in again"), STORED], 0.1), "an error is shown for a moment"
+    notices.add([], NOTICE_MIN_S)
+    assert notices.at(NOTICE_MIN_S).text == "let in again"
+    assert notices.waiting
+    notices.add([], NOTICE_MIN_S + NOTICE_EACH_S - 0.1)
+    assert notices.at(NOTICE_MIN_S + NOTICE_EACH_S - 0.1).text == "let in again"
+    notices.add([], NOTICE_MIN_S + NOTICE_EACH_S)
+    assert notices.at(NOTICE_MIN_S + NOTICE_EACH_S).text == "stored"
+
+
+def test_messages_that_come_too_fast_are_skipped_instead_of_delayed():
+    many = [Noted(Level.INFO, str(number)) for number in range(100)]
+    notices = Notices()
+    notices.add([LOST], 0.0)
+    notices.add(many, 0.1)
+    for number, notice in enumerate(many[-WAITING_LONG - 1 :]):
+        assert notices.waiting
+        notices.add([], now := NOTICE_MIN_S + number * NOTICE_EACH_S)
+        assert notices.at(now) == notice
+    assert not notices.waiting
+
+
+def test_starting_and_stopped_nodes_do_not_count_as_silent():
+    view = reduce(healthy(), events.LocalNodesListed((local("n1"), local("n2", ProcessState.STARTING))), 0.0)
+    assert picture_of(view).note == "1 of 3 nodes still starting"
+    listed = (local("n1"), local("n2"), local("n3", ProcessState.STOPPED))
+    stopped = reduce(healthy(), events.LocalNodesListed(listed), 0.0)
+    assert picture_of(stopped).note == ""
+
+
+def test_the_guide_steps_fit_a_narrow_screen():
+    assert all(len(f" First minute 1/6  {step}") <= 80 for step in GUIDE_STEPS)

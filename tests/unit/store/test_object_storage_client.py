@@ -1,0 +1,141 @@
+"""Chunks in an S3 service: unsupported requests, slow networks, and error advice that names the cause."""
+
+import asyncio
+import threading
+import time
+from importlib import metadata
+
+import pytest
+
+from dfs_core.errors import ConfigError, StoreError
+from dfs_core.model.ids import Address
+from dfs_core.store import object_backend as objects
+from dfs_core.store import object_storage_client, object_url
+from dfs_core.store.object_backend import OWNER_NAME, claim
+from dfs_core.store.object_storage_client import ServiceClient
+from dfs_core.store.object_url import CONCURRENCY, ObjectUrl
+from tests.support.object_service import serving
+from tests.support.objects import NODE, opened
+from tests.world import until
+
+TEA = Address.of(b"tea")
+
+
+@pytest.fixture
+def service(monkeypatch):
+    monkeypatch.setattr(object_url, "RETRIES", 0)
+    with serving() as service:
+        yield service
+
+
+async def test_the_requests_for_each_chunk_are_as_documented(service, tmp_path):
+    store = await opened(service.address, tmp_path)
+    service.served.clear()
+    await store.put(TEA, b"tea")
+    assert await store.has(TEA)
+    assert await store.list(None, 10) == [(TEA, 3)]
+    await store.usage()
+    assert await store.get(TEA) == b"tea"
+    await store.delete(TEA)
+    assert service.served == ["PUT", "GET", "DELETE"]
+    await store.close()
+
+
+@pytest.mark.parametrize("answer", [(501, "NotImplemented"), (400, "InvalidArgument")])
+async def test_a_service_without_conditional_requests_can_be_used(service, tmp_path, answer):
+    service.rule = lambda request: answer if "If-None-Match" in request.headers else None
+    store = await opened(service.address, tmp_path)
+    assert await store.put(TEA, b"tea")
+    with pytest.raises(StoreError, match=f"belongs to node {NODE}"):
+        claim(ObjectUrl.parse(service.address), "cd" * 32)
+    await store.close()
+
+
+async def test_a_conflict_raises_store_error_unless_the_object_exists(service, tmp_path):
+    """Azure answers so for a container that is being deleted. Not tried in Azure."""
+    store = await opened(service.address, tmp_path)
+    objects = ServiceClient(ObjectUrl.parse(service.address))
+    service.rule = lambda request: (409, "ContainerBeingDeleted") if request.command == "PUT" else None
+    with pytest.raises(StoreError, match="ContainerBeingDeleted"):
+        await store.put(TEA, b"tea")
+    with pytest.raises(StoreError, match="ContainerBeingDeleted"):
+        await asyncio.to_thread(objects.put_new, "new", b"")
+    service.objects["vault/new"] = b""
+    assert not await asyncio.to_thread(objects.put_new, "new", b"")
+    await store.close()
+
+
+async def test_a_slow_upload_succeeds_and_delays_no_other_request(service, tmp_path, monkeypatch):
+    monkeypatch.setattr(object_storage_client, "REQUEST_S", 0.5)
+    store = await opened(service.address, tmp_path)
+    await store.put(TEA, b"tea")
+    slow, goes_on = [b"slow %d" % number for number in range(CONCURRENCY)], threading.Event()
+    service.rule = lambda request: goes_on.wait(30) and None if request.body in slow else None
+    uploads = [asyncio.create_task(store.put(Address.of(chunk), chunk)) for chunk in slow]
+    await until(lambda: service.most >= CONCURRENCY)
+    assert await store.get(TEA) == b"tea"
+    await asyncio.sleep(0.6)
+    assert not any(upload.done() for upload in uploads)
+    goes_on.set()
+    assert await asyncio.gather(*uploads) == [True] * CONCURRENCY
+    await store.close()
+
+
+async def test_fewer_uploads_run_concurrently_on_a_slow_network(service, tmp_path, monkeypatch):
+    monkeypatch.setattr(objects, "SLOW_S", 0.05)
+    store = await opened(service.address, tmp_path)
+
+    async def most(name: str) -> int:
+        service.most = 0
+        chunks = [b"%s %d" % (name.encode(), number) for number in range(CONCURRENCY)]
+        await asyncio.gather(*(store.put(Address.of(chunk), chunk) for chunk in chunks))
+        return service.most
+
+    def wait_for_all(_: object) -> None:
+        end = time.monotonic() + 10
+        while service.most < CONCURRENCY and time.monotonic() < end:
+            time.sleep(0.01)
+        time.sleep(0.1)
+
+    service.rule = wait_for_all
+    assert await most("first") == CONCURRENCY
+    service.rule = lambda request: time.sleep(0.06)
+    assert await most("second") == 2
+    monkeypatch.setattr(objects, "SLOW_S", 60)
+    await most("quick")
+    assert await most("quick again") > 2
+    await store.close()
+
+
+@pytest.mark.parametrize(
+    ("answer", "advice"),
+    [
+        ((403, "AccessDenied"), "AccessDenied.*check the credentials"),
+        ((503, "SlowDown"), "SlowDown.*check the service"),
+        ((301, "PermanentRedirect"), "region"),
+        (None, "in time.*slow"),
+    ],
+)
+async def test_the_advice_names_the_cause(service, tmp_path, monkeypatch, answer, advice):
+    monkeypatch.setattr(object_url, "UPLOAD_S", 0.2)
+    store = await opened(service.address, tmp_path)
+    service.rule = lambda request: answer or time.sleep(0.5)
+    with pytest.raises(StoreError, match=advice) as raised:
+        await store.put(TEA, b"tea")
+    assert ("credentials and" in str(raised.value)) == (answer == (403, "AccessDenied"))
+    await store.close()
+
+
+def test_a_library_that_is_too_old_is_named(tmp_path, monkeypatch):
+    monkeypatch.setattr(object_url, "version", lambda name: "0.10.1")
+    with pytest.raises(ConfigError, match=r"obstore 0\.11 or newer, but 0\.10\.1"):
+        ObjectUrl.parse("s3://bucket/a").check_library()
+
+    def missing(name: str) -> str:
+        raise metadata.PackageNotFoundError(name)
+
+    monkeypatch.setattr(object_url, "version", missing)
+    with pytest.raises(ConfigError, match="pip install"):
+        ObjectUrl.parse("s3://bucket/a").check_library()
+    (tmp_path / OWNER_NAME).touch()
+    ObjectUrl.parse(f"file://{tmp_path}").check_library()  # a folder needs none
