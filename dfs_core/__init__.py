@@ -21,6 +21,8 @@ _MOVED = {
     "dfs_core.client.names": "dfs_core.client.filenames",
     "dfs_core.client.folders.replace": "dfs_core.client.folders.safe_replace",
     "dfs_core.encoding.upkeep_messages": "dfs_core.encoding.admin_messages",
+    "dfs_core.encoding.message": "dfs_core.encoding.message_base",
+    "dfs_core.model.version": "dfs_core.model.file_version",
     "dfs_core.places": "dfs_core.paths",
     "dfs_core.server.founding": "dfs_core.server.cluster_init",
     "dfs_core.server.joining": "dfs_core.server.cluster_join",

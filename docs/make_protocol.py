@@ -19,7 +19,7 @@ from dfs_core.encoding import (
     peer_messages,
     space_messages,
 )
-from dfs_core.encoding.message import Done, Failed
+from dfs_core.encoding.message_base import Done, Failed
 from dfs_core.encoding.messages import ALL_MESSAGES, RAFT_MESSAGES, declared_in, senders_of, tag_of
 
 PLACE = Path(__file__).with_name("protocol.md")

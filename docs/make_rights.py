@@ -6,7 +6,7 @@ from collections import defaultdict
 from pathlib import Path
 from typing import Any, cast
 
-from dfs_core.encoding.message import OPERATOR
+from dfs_core.encoding.message_base import OPERATOR
 from dfs_core.encoding.messages import ALL_MESSAGES, permission_for, senders_of, tag_of
 from dfs_core.gateway.operation_table import ACTIONS, OBJECT
 from dfs_core.gateway.request import GrantedAccess, S3Request

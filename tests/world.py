@@ -24,7 +24,7 @@ import pytest_asyncio
 from dfs_core.cli.main import main
 from dfs_core.client import Client
 from dfs_core.encoding.control_messages import EventRecorded, FileMoved, NodeStatus, RetrieveFile
-from dfs_core.encoding.message import Message
+from dfs_core.encoding.message_base import Message
 from dfs_core.errors import PeerUnreachable
 from dfs_core.limits import CHUNK_BYTES_MIN, GIB, MIB
 from dfs_core.model.ids import Address, NodeId

@@ -28,6 +28,7 @@ from dfs_core.db.connection import Connection, batched_in_clauses, record_damage
 from dfs_core.encoding.commands import ManifestPage, Outcome
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.limits import COPIES_DEFAULT
+from dfs_core.model.file_version import Version, VersionsLost
 from dfs_core.model.ids import NodeId, split_addresses
 from dfs_core.model.layout import (
     LEVEL_IMPORTED_SECRETS,
@@ -38,7 +39,6 @@ from dfs_core.model.layout import (
     Layout,
 )
 from dfs_core.model.member import STATES, Member, check_permission, check_role
-from dfs_core.model.version import Version, VersionsLost
 from dfs_core.model.version_retention import VersionAge
 
 _COLUMNS = ", ".join(f"version.{name}" for name in VERSION.names)

@@ -106,7 +106,7 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         VersionPage as VersionPage,
         WatchedFolder as WatchedFolder,
     )
-    from dfs_core.encoding.message import Message as Message
+    from dfs_core.encoding.message_base import Message as Message
     from dfs_core.encoding.space_messages import (
         CopiesListed as CopiesListed,
         FolderCopies as FolderCopies,
@@ -174,7 +174,7 @@ _EXPORTS = {  # module → the public names that it defines
         "PeerLost PeerStatus PendingFree Repair SettingEntry SettingsListed SmallContent SmallFile StatusReported "
         "StoreSettled Transfer TransferReported VersionPage WatchedFolder"
     ),
-    "dfs_core.encoding.message": "Message",
+    "dfs_core.encoding.message_base": "Message",
     "dfs_core.encoding.space_messages": "CopiesListed FolderCopies Freeable FreeableFound",
     "dfs_core.errors": (
         "Cancelled ChunkCorrupt ChunkNotFound ChunksCondemned ConfigError DfsError FileChanged FileThere FileUnusable "

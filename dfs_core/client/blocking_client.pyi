@@ -59,7 +59,7 @@ from dfs_core.encoding.control_messages import (
     VersionPage,
     WatchedFolder,
 )
-from dfs_core.encoding.message import Message
+from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.space_messages import CopiesListed, FreeableFound
 from dfs_core.errors import DfsError
 from dfs_core.limits import BAN_S_DEFAULT, INVITATION_EXPIRES_S_DEFAULT, LIST_PAGE_MAX

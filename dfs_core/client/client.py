@@ -94,7 +94,7 @@ from dfs_core.encoding.control_messages import (
     WatchedFolder,
     WatchStarted,
 )
-from dfs_core.encoding.message import Done, Message
+from dfs_core.encoding.message_base import Done, Message
 from dfs_core.errors import (
     Cancelled,
     DfsError,

@@ -17,7 +17,7 @@ from functools import cache, partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar, get_type_hints
 
-from dfs_core.encoding.message import Message
+from dfs_core.encoding.message_base import Message
 from dfs_core.errors import DfsError, NodeNotRunning, NotAdmitted, PeerError, PeerTimeout, PeerUnreachable
 from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S, DIAL_STAGGER_S, NODE_SILENT_S
 

@@ -50,7 +50,7 @@ from dfs_core.errors import (
     RemoteProtocolError,
 )
 from dfs_core.limits import CLIENT_BLOCK_BYTES, CLIENT_REPLY_TIMEOUT_S, REQUEST_TIMEOUT_S, SETTLE_TIMEOUT_S
-from dfs_core.model.version import stored_mode
+from dfs_core.model.file_version import stored_mode
 from dfs_core.transport.fd_passing import pass_file
 
 if TYPE_CHECKING:

@@ -62,7 +62,7 @@ def is_damage(error: OSError) -> bool:
 
 
 def may_affect_whole_disk(error: OSError) -> bool:
-    """Return whether a disconnected or failed disk could give this error for all its files."""
+    """Return whether this error may mean that the whole disk has failed or is disconnected, not just one file."""
     return error.errno not in _SINGLE_FILE_ERRORS
 
 

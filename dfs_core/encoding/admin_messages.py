@@ -8,7 +8,7 @@ from __future__ import annotations
 import msgspec
 
 from dfs_core.encoding.control_messages import KeyEntry, Repair, VaultCover
-from dfs_core.encoding.message import CLIENTS, FULL, LOCAL, ClientRequest, Done, Message
+from dfs_core.encoding.message_base import CLIENTS, FULL, LOCAL, ClientRequest, Done, Message
 from dfs_core.encoding.space_messages import Room
 from dfs_core.limits import BAN_S_DEFAULT
 

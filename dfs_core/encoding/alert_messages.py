@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from dfs_core.encoding.message import CLIENTS, FULL, LOCAL, Done, Message
+from dfs_core.encoding.message_base import CLIENTS, FULL, LOCAL, Done, Message
 
 
 class Receiver(Message, frozen=True, tag="alert_receiver"):

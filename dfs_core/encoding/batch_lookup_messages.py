@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from dfs_core.encoding.control_messages import KeyEntry
-from dfs_core.encoding.message import ClientRequest, Message
+from dfs_core.encoding.message_base import ClientRequest, Message
 
 
 class FoundFile(msgspec.Struct, frozen=True):

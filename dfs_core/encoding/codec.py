@@ -23,7 +23,7 @@ from typing import Any, Literal, Protocol, Union, get_args, get_origin
 
 import msgspec
 
-from dfs_core.encoding.message import Failed, Message
+from dfs_core.encoding.message_base import Failed, Message
 from dfs_core.errors import LocalProtocolError, RemoteProtocolError
 from dfs_core.limits import MESSAGE_BYTES_MAX
 

@@ -12,9 +12,9 @@ from typing import Any
 
 import msgspec
 
-from dfs_core.encoding.message import CLIENTS, LOCAL, RECOVERY, ClientRequest, Done, Message
+from dfs_core.encoding.message_base import CLIENTS, LOCAL, RECOVERY, ClientRequest, Done, Message
 from dfs_core.encoding.space_messages import HeldHere, Room
-from dfs_core.model.version import VersionsLost
+from dfs_core.model.file_version import VersionsLost
 
 # -- keys and files
 

@@ -19,7 +19,7 @@ from dfs_core.encoding import (
     peer_messages,
     space_messages,
 )
-from dfs_core.encoding.message import NODES, Done, Failed, Message
+from dfs_core.encoding.message_base import NODES, Done, Failed, Message
 from dfs_core.model.raft_types import RaftMessage
 
 RAFT_MESSAGES: tuple[type[msgspec.Struct], ...] = get_args(RaftMessage)

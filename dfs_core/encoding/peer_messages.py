@@ -12,7 +12,7 @@ import struct
 import msgspec
 
 from dfs_core.encoding.control_messages import Load
-from dfs_core.encoding.message import FULL, JOINER, NODES, OPERATOR, RECOVERY, Done, Message
+from dfs_core.encoding.message_base import FULL, JOINER, NODES, OPERATOR, RECOVERY, Done, Message
 
 RawId = bytes  # for classes with a field called `bytes`
 PARTITION_SUM = struct.Struct(">H16sI")  # partition, digest of its addresses, number of chunks

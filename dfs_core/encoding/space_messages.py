@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from dfs_core.encoding.message import CLIENTS, FULL, NODES, ClientRequest, Done, Message
+from dfs_core.encoding.message_base import CLIENTS, FULL, NODES, ClientRequest, Done, Message
 
 PROTOCOL_SPACE_MESSAGES = 9  # the first protocol version in which nodes exchange these messages
 

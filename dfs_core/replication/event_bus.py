@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 from dfs_core.clock import Clock
 from dfs_core.encoding.control_messages import EventRecorded, EventsDropped
-from dfs_core.encoding.message import Message
+from dfs_core.encoding.message_base import Message
 from dfs_core.limits import EVENTS_KEPT_MAX, EVENTS_PENDING_MAX
 
 _log = logging.getLogger(__name__)

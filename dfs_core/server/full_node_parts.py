@@ -35,8 +35,8 @@ from dfs_core.replication.workers.gc import ExpiryWorker
 from dfs_core.replication.workers.mark_out import MarkOutWorker
 from dfs_core.replication.workers.worker import Worker
 from dfs_core.server.api.bucket_config_guard import BucketGuard
-from dfs_core.server.api.files import Transfers
-from dfs_core.server.api.keys import KeyDescriber, Lookup
+from dfs_core.server.api.file_keys import KeyDescriber, Lookup
+from dfs_core.server.api.file_transfers import Transfers
 from dfs_core.server.api.reservations import SpaceReservations
 from dfs_core.server.api.settings import SharedSettings
 from dfs_core.server.log_replica import LogReplica

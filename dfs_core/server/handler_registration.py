@@ -8,8 +8,8 @@ from functools import partial
 
 from dfs_core.replication.files.version_operations import FileRepairer, KeyRemover
 from dfs_core.server.api.dispatch import Dispatcher
-from dfs_core.server.api.files import FilesApi
-from dfs_core.server.api.keys import KeysApi
+from dfs_core.server.api.file_keys import KeysApi
+from dfs_core.server.api.file_transfers import FilesApi
 from dfs_core.server.api.node_names import NamesApi
 from dfs_core.server.api.object_lock import ObjectLockApi
 from dfs_core.server.api.s3 import AccessApi, S3Api

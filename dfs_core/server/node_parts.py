@@ -27,7 +27,7 @@ from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.server.api.dispatch import Dispatcher
-from dfs_core.server.api.files import Transfers
+from dfs_core.server.api.file_transfers import Transfers
 from dfs_core.server.api.status import LinksApi, StatusSource
 from dfs_core.server.db_repair import CatalogMissing, CatalogRenewal
 from dfs_core.server.full_node_parts import FullParts, build_full_parts

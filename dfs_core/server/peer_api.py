@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Sequence
 
 import msgspec
 
-from dfs_core.encoding.message import Message
+from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import (
     BAD,
     GOOD,

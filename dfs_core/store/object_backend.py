@@ -283,7 +283,7 @@ class ObjectChunkStore(ChunkStore):
 
     async def list(self, after: Address | None, limit: int) -> list[tuple[Address, int]]:
         if limit < 1:
-            raise ValueError(f"the limit must be at least one chunk, got {limit}")
+            raise ValueError(f"cannot list chunks: the page size limit must be at least one chunk, not {limit}")
         while page := await finish_in_thread(self._chunks.page, after, limit):
             settled = [await self._confirmed(entry) for entry in page]
             held = [(entry.address, entry.size_bytes) for entry in settled if entry is not None]

@@ -26,7 +26,7 @@ import msgspec
 from dfs_core.clock import awake_timeout
 from dfs_core.crypto.record_layer import HEADER_BYTES, OVERHEAD_BYTES, RecordReader, RecordWriter, length_of
 from dfs_core.encoding.codec import CODECS
-from dfs_core.encoding.message import Done, Failed, Message
+from dfs_core.encoding.message_base import Done, Failed, Message
 from dfs_core.encoding.peer_messages import AskLane, FetchChunk, FetchChunks, LaneOffered, StoreChunk, StoreChunks
 from dfs_core.errors import (
     DfsError,

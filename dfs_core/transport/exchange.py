@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Self
 import msgspec
 
 from dfs_core.clock import awake_timeout
-from dfs_core.encoding.message import Done, Failed, Message
+from dfs_core.encoding.message_base import Done, Failed, Message
 from dfs_core.errors import Cancelled, DfsError, LocalProtocolError, PeerTimeout, RemoteProtocolError, from_wire
 from dfs_core.transport.protocol import OpenExchange
 

@@ -18,7 +18,7 @@ import msgspec
 
 from dfs_core.clock import awake_timeout
 from dfs_core.encoding.codec import CODECS
-from dfs_core.encoding.message import Failed, Message
+from dfs_core.encoding.message_base import Failed, Message
 from dfs_core.errors import (
     Cancelled,
     DfsError,

@@ -21,7 +21,7 @@ from typing import Any, Protocol
 
 from dfs_core import __version__
 from dfs_core.crypto.identity import Identity
-from dfs_core.encoding.message import Done
+from dfs_core.encoding.message_base import Done
 from dfs_core.errors import PORT_IN_USE, InvalidInput, NotAllowed, PeerUnreachable, StoreError
 from dfs_core.limits import HELLO_TIMEOUT_S, JOINER_MESSAGE_BYTES_MAX, JOINER_REQUESTS_MAX, LINKS_MAX
 from dfs_core.model.ids import NodeId

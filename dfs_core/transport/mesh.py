@@ -23,7 +23,7 @@ import msgspec
 
 from dfs_core.clock import Clock
 from dfs_core.crypto.identity import node_id_of_certificate
-from dfs_core.encoding.message import Message
+from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import FetchChunk, FetchChunks, StoreChunk, StoreChunks
 from dfs_core.errors import DfsError, PeerUnreachable, RemoteProtocolError
 from dfs_core.limits import DIAL_BACKOFF_S_MAX, DIAL_BACKOFF_S_MIN, HELLO_TIMEOUT_S, RECONNECT_WAIT_S

@@ -17,7 +17,7 @@ from collections import Counter
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from dfs_core.encoding.message import Done
+from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.peer_messages import Relay
 from dfs_core.errors import Cancelled, DfsError, NotAllowed, PeerUnreachable
 from dfs_core.limits import HELLO_TIMEOUT_S, KIB, RELAY_WINDOW_BYTES, RELAYS_MAX, RELAYS_PER_MEMBER

@@ -14,7 +14,7 @@ from __future__ import annotations
 import msgspec
 
 from dfs_core.encoding.control_messages import Invite
-from dfs_core.encoding.message import LOCAL
+from dfs_core.encoding.message_base import LOCAL
 from dfs_core.encoding.messages import senders_of
 
 RECOVERY = "recovery"  # the owner of the recovery sheet, which holds the recovery authority's private key

@@ -14,7 +14,7 @@ from typing import Any, get_args, get_origin
 
 import msgspec
 
-from dfs_core.encoding.message import Message
+from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.messages import ALL_MESSAGES, senders_of
 from dfs_core.encoding.peer_messages import AskMembers, AskVerdicts, MembersKnown, VerdictTold
 from dfs_core.errors import DfsError, NotAllowed

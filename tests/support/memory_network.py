@@ -15,7 +15,7 @@ from collections.abc import Callable, Coroutine, Iterable, Sequence
 from random import Random
 from typing import Any
 
-from dfs_core.encoding.message import Done
+from dfs_core.encoding.message_base import Done
 from dfs_core.errors import DfsError, PeerUnreachable
 from dfs_core.limits import HELLO_TIMEOUT_S
 from dfs_core.model.ids import NodeId

@@ -34,7 +34,7 @@ from dfs_core.client.tree import STAT_CACHE_NAME, STATE_DIR, SYNC_BASE_NAME, Fou
 from dfs_core.disk.mounts import devices_without_ctime
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import DfsError
-from dfs_core.model.version import VersionsLost
+from dfs_core.model.file_version import VersionsLost
 from dfs_core.paths import home
 
 

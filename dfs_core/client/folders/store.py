@@ -53,8 +53,8 @@ from dfs_core.errors import (
     PeerUnreachable,
 )
 from dfs_core.limits import BATCH_BYTES_MAX
+from dfs_core.model.file_version import stored_mode
 from dfs_core.model.ids import as_list
-from dfs_core.model.version import stored_mode
 
 if TYPE_CHECKING:
     from dfs_core.client.folders.state_db import StatCache

@@ -27,7 +27,7 @@ from dfs_core.errors import DfsError, FileUnusable
 
 if TYPE_CHECKING:
     from dfs_core.client.folders.inotify import FolderEvents
-    from dfs_core.encoding.message import Message
+    from dfs_core.encoding.message_base import Message
 
 COMPARE_ALL_S = 3600.0
 POLL_UNWATCHED_S = 30.0
@@ -177,9 +177,9 @@ class _WatchedTree:
         self._how = Walked(excluded=sync.options.excluded)
 
     def key(self, path: Path) -> str:
-        """Return the key to compare after `path` has changed.
+        """Return the key that sync must check again after the local `path` has changed.
 
-        For a file that controls exclusion, such as `.dfsignore`, this is the key of its whole directory.
+        For an exclude file such as `.dfsignore`, return the key of its directory, so that all of it is checked again.
         """
         if path.name in _EXCLUDE_FILES:
             path = path.parent

@@ -9,7 +9,7 @@ from collections.abc import AsyncGenerator
 from dfs_core.client.client import WATCH_S_MAX, Client
 from dfs_core.client.sync_service.config import NodeTarget
 from dfs_core.encoding.control_messages import EventsDropped, KeyChanged
-from dfs_core.encoding.message import Message
+from dfs_core.encoding.message_base import Message
 from dfs_core.errors import DfsError
 from dfs_core.paths import operator_dir
 

@@ -26,9 +26,9 @@ from dfs_core.errors import (
     VersionNotFound,
 )
 from dfs_core.model.chunking import check_range
+from dfs_core.model.file_version import Version
 from dfs_core.model.ids import Address, ClusterId, VersionId, split_addresses
 from dfs_core.model.manifest import ChunkRef, Head, Page, check_lengths, decode_head, decode_page
-from dfs_core.model.version import Version
 from dfs_core.replication.chunks.transfer_limits import Budget, WindowSizes
 from dfs_core.store.blocking_io import InlineRunner
 

@@ -24,7 +24,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from dfs_core.encoding.control_messages import Repair
-from dfs_core.encoding.message import Message
+from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import OweChunks, ReleaseChunks
 from dfs_core.errors import DfsError, NotLeader
 from dfs_core.limits import OWE_CHUNKS_MAX, UNSYNCED_S

@@ -9,9 +9,9 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from dfs_core.errors import IntegrityError
 from dfs_core.model.default_retention import DefaultLock, default_lock
+from dfs_core.model.file_version import Version
 from dfs_core.model.ids import FOLDER_PART, normal_forms
 from dfs_core.model.s3_versioning import CREATED, Spans, spans_of, visible
-from dfs_core.model.version import Version
 from dfs_core.model.version_retention import VersionAge
 from dfs_core.replication.files.reader import FileReader
 
@@ -64,9 +64,9 @@ class BucketVersions:
         return _ALL if attributes is None else spans_of(attributes, number), number
 
     def _entry(self, bucket: str) -> tuple[Mapping[str, str] | None, int]:
-        """Return the attributes of the entry that holds the configuration of `bucket`, and the entry's version number.
+        """Return the configuration of `bucket`, and the version number of the hidden file that stores it.
 
-        The attributes are None if the entry is damaged, and empty if the folder was not created as an S3 bucket.
+        The configuration is None if that file is damaged, and empty if `bucket` is a plain folder not created by S3.
         """
         for key in normal_forms(f"{bucket}/{FOLDER_PART}"):
             for version in self._history(key):

@@ -18,7 +18,7 @@ from typing import TypeVar
 import msgspec
 
 from dfs_core.clock import Clock
-from dfs_core.encoding.message import CLIENTS
+from dfs_core.encoding.message_base import CLIENTS
 from dfs_core.encoding.peer_messages import (
     AskBucket,
     AskChunks,

@@ -35,17 +35,17 @@ from dfs_core.encoding.commands import EndVersion, GrantAccess, MarkRemoved, Rev
 from dfs_core.encoding.control_messages import ComposeFile
 from dfs_core.errors import InvalidInput, KeyNotFound, NotAllowed, Refused, VersionNotFound
 from dfs_core.limits import PARTS_MAX
+from dfs_core.model.file_version import stored_mode
 from dfs_core.model.ids import VersionId, check_key
 from dfs_core.model.layout import LEVEL_IMPORTED_SECRETS, LEVEL_OBJECT_LOCK, LEVEL_PERMISSIONS, LEVEL_S3
 from dfs_core.model.manifest import attributes_of
-from dfs_core.model.version import stored_mode
 from dfs_core.replication.files.version_operations import FileCopier
 from dfs_core.replication.files.writer import FileWriter, UploadRequest
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.files import Transfers
-from dfs_core.server.api.keys import Lookup, catch_up_or_fail
+from dfs_core.server.api.file_keys import Lookup, catch_up_or_fail
+from dfs_core.server.api.file_transfers import Transfers
 from dfs_core.server.api.object_lock import ObjectLockApi
 from dfs_core.transport.exchange import Exchange
 

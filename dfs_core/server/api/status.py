@@ -34,7 +34,7 @@ from dfs_core.encoding.control_messages import (
     WatchedFolder,
     WatchStarted,
 )
-from dfs_core.encoding.message import Message
+from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import CatalogDigest, Met, NodeReport, OperatorSeen, Silence
 from dfs_core.encoding.space_messages import HeldHere, Room
 from dfs_core.errors import InvalidInput, NotFound, Refused
@@ -47,7 +47,7 @@ from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.members import MemberList
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.files import Transfers
+from dfs_core.server.api.file_transfers import Transfers
 from dfs_core.server.api.node_names import NameRegistry
 from dfs_core.server.api.settings import SharedSettings
 from dfs_core.server.cluster_space import cluster_capacity

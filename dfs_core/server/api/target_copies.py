@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from dfs_core.encoding.commands import SetCopies
-from dfs_core.encoding.message import Done
+from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.space_messages import ChooseCopies, CopiesListed, FolderCopies, ListCopies
 from dfs_core.errors import InvalidInput, Refused
 from dfs_core.limits import COPIES_MAX

@@ -23,7 +23,7 @@ from itertools import compress, islice
 
 from dfs_core.clock import awake_timeout
 from dfs_core.encoding.commands import Condemn
-from dfs_core.encoding.message import Done
+from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.space_messages import AskRelied, MakeRoom, ReliedTold
 from dfs_core.errors import DfsError, RemoteProtocolError
 from dfs_core.model.ids import Address, NodeId

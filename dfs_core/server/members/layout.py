@@ -16,7 +16,7 @@ from dfs_core.encoding.admin_messages import (
     PreviewLayout,
 )
 from dfs_core.encoding.commands import AnyCommand, SetMember, SetPresence
-from dfs_core.encoding.message import CLIENTS
+from dfs_core.encoding.message_base import CLIENTS
 from dfs_core.errors import DfsError, InvalidInput, Refused, StaleLayout
 from dfs_core.limits import AWAY_S_MAX
 from dfs_core.model.ids import NodeId

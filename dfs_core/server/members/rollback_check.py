@@ -173,7 +173,9 @@ class RollbackCheck:
                 try:
                     await self._save(clock.now())
                 except StoreError as error:  # a full disk must not stop the node; the save is retried
-                    _log.warning("cannot save the incarnations of other nodes: %s", error)
+                    _log.warning(
+                        "cannot save the start counters of other nodes, which reveal restored disks: %s", error
+                    )
             await clock.sleep(CHECK_INTERVAL_S)
 
     async def close(self) -> None:

@@ -20,8 +20,8 @@ from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.files.reader import ChunkSource, FileReader
 from dfs_core.replication.log.members import MemberList
 from dfs_core.server.api.dispatch import Dispatcher
-from dfs_core.server.api.files import DownloadApi, Transfers
-from dfs_core.server.api.keys import KeyDescriber, KeyListings, Lookup
+from dfs_core.server.api.file_keys import KeyDescriber, KeyListings, Lookup
+from dfs_core.server.api.file_transfers import DownloadApi, Transfers
 from dfs_core.transport.listener import ControlListener
 
 

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from dfs_core.encoding import admin_messages as admin
 from dfs_core.encoding import control_messages as control
 from dfs_core.encoding import space_messages as space
-from dfs_core.encoding.message import Done, Message
+from dfs_core.encoding.message_base import Done, Message
 
 Answers = dict[type[Message], Any]
 HOME, ATTIC, FRIEND = "ab" * 32, "cd" * 32, "ef" * 32

@@ -9,7 +9,7 @@ import pytest
 from dfs_core.client import Client, InvalidInput, KeyNotFound, NodeNotRunning, PeerUnreachable, Refused, StatusReported
 from dfs_core.client.connection import label_link_errors
 from dfs_core.encoding.control_messages import GetHistory, KeyEntry, KeyPage, ListKeys, Watch
-from dfs_core.encoding.message import Done
+from dfs_core.encoding.message_base import Done
 
 
 async def test_all_keys_and_versions_are_read_in_pages(world, monkeypatch):

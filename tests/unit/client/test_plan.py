@@ -11,7 +11,7 @@ from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.plan import SyncAction, decide
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.tree import Found
-from dfs_core.model.version import VersionsLost
+from dfs_core.model.file_version import VersionsLost
 
 LOST, GIVEN_UP = VersionsLost(6, 8, 5), VersionsLost(6, 8, 0)  # by a restored cluster, and by its owner's choice
 UP, DOWN, BOTH = Direction.UP, Direction.DOWN, Direction.BOTH

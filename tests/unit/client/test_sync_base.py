@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from dfs_core.client.folders.state_db import SyncBase, SyncBaseEntry
-from dfs_core.model.version import VersionsLost
+from dfs_core.model.file_version import VersionsLost
 
 ROW = SyncBaseEntry(7, 5, 1, 2, 0o100644, shared=True)
 

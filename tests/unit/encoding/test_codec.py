@@ -11,7 +11,7 @@ import pytest
 
 from dfs_core.encoding.codec import CODECS
 from dfs_core.encoding.control_messages import KeysRemoved, ListKeys, Watch
-from dfs_core.encoding.message import Failed
+from dfs_core.encoding.message_base import Failed
 from dfs_core.encoding.messages import ALL_MESSAGES, tag_of
 from dfs_core.encoding.peer_messages import AskChunks, StoreChunk
 from dfs_core.errors import LocalProtocolError, RemoteProtocolError

@@ -9,7 +9,7 @@ import pytest
 from dfs_core.crypto.invitation import Invitation
 from dfs_core.encoding.admin_messages import GetLayout
 from dfs_core.encoding.control_messages import GetStatus, RemoveMember
-from dfs_core.encoding.message import Done
+from dfs_core.encoding.message_base import Done
 from dfs_core.errors import PORT_IN_USE, InvalidInput, NodeFailed, NodeNotRunning
 from dfs_core.local import LocalCluster, NodeWish, process, state
 from dfs_core.local import cluster as cluster_module

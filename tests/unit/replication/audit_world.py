@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from random import Random
 
 from dfs_core.clock import SystemClock
-from dfs_core.encoding.message import Done, Message
+from dfs_core.encoding.message_base import Done, Message
 from dfs_core.encoding.peer_messages import AskBucket, AskInventory, OweChunks, ReleaseChunks
 from dfs_core.errors import PeerUnreachable, StaleLayout
 from dfs_core.limits import GIB

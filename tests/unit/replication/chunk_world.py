@@ -8,7 +8,7 @@ from typing import Any
 
 from dfs_core.catalog.query import DeletionRecord
 from dfs_core.clock import SystemClock
-from dfs_core.encoding.message import Done, Message
+from dfs_core.encoding.message_base import Done, Message
 from dfs_core.encoding.peer_messages import (
     AskChunks,
     CheckChunk,

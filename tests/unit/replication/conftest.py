@@ -16,7 +16,7 @@ from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.clock import Clock, SystemClock
 from dfs_core.encoding.commands import Found, encode_batch, encode_command
-from dfs_core.encoding.message import Message
+from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import (
     PROTOCOL_ASK_TERM,
     AskTerm,

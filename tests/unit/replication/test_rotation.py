@@ -6,7 +6,7 @@ from dfs_core.catalog.query import SecretEpochRecord
 from dfs_core.crypto.recovery import recovery_authority
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.commands import Outcome, SecretEpoch
-from dfs_core.encoding.message import Done
+from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.peer_messages import AskSecret, HoldSecret, MembersKnown, SecretTold
 from dfs_core.errors import NoMajority, PeerUnreachable, Refused
 from dfs_core.model.ids import NodeId

@@ -5,7 +5,7 @@ import msgspec
 import pytest
 
 from dfs_core.encoding.control_messages import GetStatus, StoreFile
-from dfs_core.encoding.message import Done
+from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.peer_messages import (
     AskBucket,
     AskChunks,

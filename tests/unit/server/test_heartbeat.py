@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from dfs_core.crypto.identity import SEED_BYTES, Identity
-from dfs_core.encoding.message import Message
+from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import AskMembers, MembersKnown, NodeReport, ReportNode, ShareAddresses, Silence
 from dfs_core.errors import DfsError, PeerTimeout
 from dfs_core.limits import COPIES_DEFAULT, PING_INTERVAL_S

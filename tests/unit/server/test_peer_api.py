@@ -6,7 +6,7 @@ from unittest.mock import patch
 import pytest
 import pytest_asyncio
 
-from dfs_core.encoding.message import Done, Message
+from dfs_core.encoding.message_base import Done, Message
 from dfs_core.encoding.peer_messages import (
     CHUNK_HELD,
     AskBucket,

@@ -9,7 +9,7 @@ from msgspec import structs
 
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.recovery import SnapshotPointer
-from dfs_core.encoding.message import Done
+from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.peer_messages import Introduce, MemberRecord, MembersKnown, ShareRecovery
 from dfs_core.errors import InvalidInput, NotAllowed, Refused, StoreFull
 from dfs_core.limits import SNAPSHOTS_KEPT

@@ -8,7 +8,7 @@ import pytest_asyncio
 from dfs_core.catalog.query import SecretEpochRecord
 from dfs_core.crypto.recovery import RecoverySheet, recovery_authority
 from dfs_core.crypto.secrets import ClusterSecrets
-from dfs_core.encoding.message import Done
+from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.peer_messages import AskSecret, HoldSecret, MemberRecord, MembersKnown, SecretTold
 from dfs_core.errors import DfsError, NotAllowed, Refused, StoreError
 from dfs_core.model.ids import NodeId

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from dfs_core.crypto.identity import Identity
 from dfs_core.encoding.control_messages import EventsDropped, FileStored, GetStatus, StoreFile, Watch, WatchStarted
-from dfs_core.encoding.message import Done
+from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.peer_messages import (
     AskChunks,
     AskMembers,

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from dfs_core.encoding.control_messages import EventsDropped
-from dfs_core.encoding.message import Done
+from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.peer_messages import AskChunks, AskMembers, ChunkFollows, FetchChunk, StoreChunk
 from dfs_core.errors import (
     Cancelled,

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from dfs_core.encoding.control_messages import EventsDropped, GetStatus, ListKeys, StoreFile, Watch, WatchStarted
-from dfs_core.encoding.message import Done
+from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.peer_messages import (
     AskChunks,
     AskMembers,

@@ -16,7 +16,7 @@ from dfs_core.encoding.frame import (
     encode_frame,
     encode_header,
 )
-from dfs_core.encoding.message import Done, Failed
+from dfs_core.encoding.message_base import Done, Failed
 from dfs_core.encoding.peer_messages import AskChunks, ChunkFollows, FetchChunk, ReadIndex, StoreChunk, Stored
 from dfs_core.errors import LocalProtocolError, RemoteProtocolError
 from dfs_core.limits import FRAME_BYTES_MAX, MESSAGE_BYTES_MAX, STREAM_CREDIT_BYTES

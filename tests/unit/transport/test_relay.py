@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from dfs_core.encoding.message import Done
+from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.peer_messages import AskMembers, FetchChunk, MembersKnown, Relay, StoreChunk, Stored
 from dfs_core.errors import NotAllowed, PeerUnreachable
 from dfs_core.limits import MIB, RELAY_WINDOW_BYTES

@@ -4,7 +4,7 @@ import pytest
 
 from dfs_core.encoding.admin_messages import RotateSecret
 from dfs_core.encoding.control_messages import Invite
-from dfs_core.encoding.message import CLIENTS
+from dfs_core.encoding.message_base import CLIENTS
 from dfs_core.encoding.messages import ALL_MESSAGES, RAFT_MESSAGES, senders_of, tag_of
 from dfs_core.transport.sender_authorization import refusal
 

@@ -10,7 +10,7 @@ import pytest
 
 from dfs_core.encoding.codec import CODECS
 from dfs_core.encoding.frame import HEADER_BYTES, Kind, encode_frame
-from dfs_core.encoding.message import Done
+from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.peer_messages import AskChunks, StoreChunk
 from dfs_core.errors import NodeNotRunning, NotAllowed, PeerUnreachable
 from dfs_core.limits import HELLO_BYTES_MAX, MIB, SEND_QUEUE_BYTES_MAX

@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from unittest.mock import AsyncMock
 
-from dfs_core.encoding.message import Message
+from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import AskChunks, CheckChunk, ChunksHeld
 from dfs_core.encoding.space_messages import AskRelied, ReliedTold
 from dfs_core.errors import DfsError, PeerRefused

@@ -41,6 +41,7 @@ from dfs_core.encoding.control_messages import (
 )
 from dfs_core.errors import DfsError, IntegrityError, InvalidInput, KeyNotFound, VersionNotFound
 from dfs_core.limits import COMMIT_TIMEOUT_S, KEY_BYTES_MAX, LARGE_HEAD_BYTES_MAX, LIST_PAGE_MAX, MESSAGE_BYTES_MAX
+from dfs_core.model.file_version import Version
 from dfs_core.model.ids import (
     FOLDER_PART,
     UPLOADS,
@@ -55,7 +56,6 @@ from dfs_core.model.ids import (
 )
 from dfs_core.model.manifest import Head
 from dfs_core.model.placement import holders
-from dfs_core.model.version import Version
 from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.replication.files.version_operations import FileCopier, KeyRemover
 from dfs_core.replication.log.members import MemberList

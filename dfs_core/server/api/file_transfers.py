@@ -34,7 +34,7 @@ from dfs_core.encoding.control_messages import (
     Transfer,
     TransferReported,
 )
-from dfs_core.encoding.message import Done
+from dfs_core.encoding.message_base import Done
 from dfs_core.errors import (
     Cancelled,
     DfsError,
@@ -57,10 +57,10 @@ from dfs_core.limits import (
     SMALL_FILES_MAX,
 )
 from dfs_core.model.chunking import check_range
+from dfs_core.model.file_version import stored_mode
 from dfs_core.model.ids import NodeId, VersionId, check_key
 from dfs_core.model.layout import LEVEL_S3
 from dfs_core.model.manifest import Attributes, attributes_of
-from dfs_core.model.version import stored_mode
 from dfs_core.replication.chunks.transfer_limits import BufferPool
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.files.batch_reader import WholeFile, read_batch, read_opened_batch
@@ -70,7 +70,7 @@ from dfs_core.replication.files.writer import ByteSource, Confirm, FileWriter, U
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.keys import KeyDescriber, Lookup
+from dfs_core.server.api.file_keys import KeyDescriber, Lookup
 from dfs_core.server.api.object_lock import ObjectLockApi
 from dfs_core.server.api.reservations import SpaceReservations
 from dfs_core.transport.exchange import Exchange

@@ -26,7 +26,7 @@ from dfs_core.limits import BATCH_BYTES_MAX, COPIES_MAX, FILE_BYTES_MAX, INLINE_
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.files import batch_writer
-from dfs_core.server.api.files import ENDED_KEPT, REPORT_INTERVAL_S, Transfers
+from dfs_core.server.api.file_transfers import ENDED_KEPT, REPORT_INTERVAL_S, Transfers
 from tests.world import CHUNK, answer_when, until
 
 
