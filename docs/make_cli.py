@@ -454,7 +454,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "tours": "number of completed passes",
         "last_checked": "number of chunks checked in the last pass",
         "last_damaged": "number of damaged chunks found in the last pass",
-        "catalog": "damage to the catalog that was found at the end of the last pass; empty if there was none",
+        "catalog": "a problem with one of the node's databases, found at the end of the last pass; empty if none",
     },
     RepairStarted: {
         "hurried": "ids of the nodes that have started their repairs",

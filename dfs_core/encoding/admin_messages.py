@@ -315,7 +315,7 @@ class ScrubStatus(Message, frozen=True, tag="scrub_status"):
     tours: int  # completed scrub passes
     last_checked: int = 0  # chunks checked in the last pass
     last_damaged: int = 0
-    catalog: str = ""  # damage to the catalog, found at the end of the last pass; empty if none
+    catalog: str = ""  # a problem with one of the node's databases, found at the end of the last pass; empty if none
 
 
 class GetScrub(ClientRequest, frozen=True, tag="get_scrub"):

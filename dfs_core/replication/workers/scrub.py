@@ -28,7 +28,7 @@ from itertools import accumulate
 import msgspec
 
 from dfs_core.encoding.admin_messages import ScrubStatus
-from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError
+from dfs_core.errors import ChunkCorrupt, ChunkNotFound, FileDamaged, StoreError
 from dfs_core.limits import MIB
 from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, PartitionSum
 from dfs_core.replication.log.node_context import NodeContext
@@ -46,7 +46,6 @@ SAVE_S = 30.0  # how often the position is saved; this much work is repeated aft
 POLL_S = 30.0  # how often to check whether the next chunk is due
 LATE = 1.25  # a pass is overdue after this many periods
 _END = b"\xff" * 32
-CATALOG_DAMAGED = "the catalog of this node is damaged ({}); the node will restart and rebuild it"
 
 
 class ScrubPass(msgspec.Struct):
@@ -100,12 +99,12 @@ class Scrub:
         self._replaced: set[Address] = set()  # found damaged in this pass; the new copy may come up again
         self._wake = asyncio.Event()
         self._checks: list[Callable[[], object]] = []
-        self._catalog_error = ""
+        self._database_error = ""
 
     def add_database_check(self, check: Callable[[], object]) -> None:
         """Register a database check to run in a thread at the end of each pass.
 
-        `check` must read one of this node's databases completely, and raise StoreError if it is damaged.
+        `check` must read one of this node's databases completely, and raise FileDamaged if it is damaged.
         """
         self._checks.append(check)
 
@@ -135,12 +134,12 @@ class Scrub:
             tours=scrub_pass.tours,
             last_checked=scrub_pass.last_checked,
             last_damaged=scrub_pass.last_damaged,
-            catalog=self._catalog_error,
+            catalog=self._database_error,
         )
 
     def alarm(self) -> list[str]:
-        """Return alarm messages for a damaged catalog or an overdue scrub pass, or an empty list."""
-        alarms = [self._catalog_error] if self._catalog_error else []
+        """Return alarm messages for a damaged database or an overdue scrub pass, or an empty list."""
+        alarms = [self._database_error] if self._database_error else []
         scrub_pass = self._pass
         if scrub_pass is not None and self._is_late(scrub_pass):
             days = self._elapsed_s(scrub_pass) / 86400
@@ -306,11 +305,14 @@ class Scrub:
         try:
             for check in self._checks:
                 await asyncio.to_thread(check)
+        except FileDamaged as error:
+            self._database_error = f"{error}; the node will restart and rebuild it"
         except StoreError as error:
-            self._catalog_error = CATALOG_DAMAGED.format(error)
-            self._events.record("error", f"scrub: {self._catalog_error}")
+            self._database_error = f"a database of this node could not be checked: {error}"
         else:
-            self._catalog_error = ""
+            self._database_error = ""
+        if self._database_error:
+            self._events.record("error", f"scrub: {self._database_error}")
 
     # -- position
 

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from dfs_core.errors import StoreError
+from dfs_core.errors import FileDamaged, StoreError
 from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, PartitionSum
 from dfs_core.replication.workers.scrub import LATE, PAGE, SAVE_S, Scrub
 from dfs_core.store.base import Usage
@@ -208,13 +208,18 @@ async def test_a_failing_disk_stops_the_scrub_but_a_chunk_that_only_root_may_rea
     assert bench.notes[0] == ("error", f"scrub: {locked}: Permission denied")
 
 
-async def test_a_damaged_catalog_raises_an_alarm_until_a_scrub_finds_it_intact(bench):
-    wrong = "catalog.sqlite does not hold what its digest says"
-    bench.scrub.add_database_check(Mock(side_effect=[StoreError(wrong), None]))
+@pytest.mark.parametrize(
+    ("error", "wrong"),
+    [
+        (FileDamaged("log.sqlite", "page 7"), "log.sqlite is damaged: page 7; the node will restart and rebuild it"),
+        (StoreError("log.sqlite is locked"), "a database of this node could not be checked: log.sqlite is locked"),
+    ],
+)
+async def test_a_database_that_fails_its_check_raises_an_alarm_until_a_scrub_finds_it_intact(bench, error, wrong):
+    bench.scrub.add_database_check(Mock(side_effect=[error, None]))
     await bench.scrub.start_now()
     await bench.work()
-    (alarm,) = bench.scrub.alarm()
-    assert wrong in alarm and "rebuild it" in alarm
+    assert bench.scrub.alarm() == [wrong]
     assert [level for level, text in bench.notes if wrong in text] == ["error"]
     await bench.scrub.start_now()
     await bench.work()
