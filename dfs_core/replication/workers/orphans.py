@@ -41,7 +41,7 @@ class OrphanTracker:
     def __init__(self, state: NodeState, catalog: CatalogReader, clock: Clock) -> None:
         self._state, self._catalog, self._clock = state, catalog, clock
         self._since_ms: dict[bytes, int] = {}  # by address, oldest first
-        self._loaded = self._changed = False
+        self._loaded = self._changed = self._save_failed = False
         self._saved_at = clock.now()
 
     async def load(self) -> None:
@@ -75,11 +75,13 @@ class OrphanTracker:
     async def save(self, *, now: bool = False) -> None:
         """Write changes to disk, at most once in `SAVE_S` seconds unless `now` is true.
 
-        Raises StoreError if the write fails. A full disk is ignored, because garbage collection must continue.
+        Raises StoreError if the write fails. A full disk is ignored, because garbage collection must continue. In both
+        cases the write is repeated after `SAVE_S` seconds.
         """
-        if not self._changed or not (now or self._clock.now() - self._saved_at >= SAVE_S):
+        is_due = self._clock.now() - self._saved_at >= SAVE_S or (now and not self._save_failed)
+        if not is_due or not (self._changed or self._save_failed):
             return
-        self._saved_at, self._changed = self._clock.now(), False
+        self._saved_at, self._save_failed = self._clock.now(), True  # until the write has succeeded
         self.drop(await asyncio.to_thread(self._outdated, dict(self._since_ms)))
         by_time: dict[int, bytearray] = {}
         for address, since_ms in islice(self._since_ms.items(), SAVED_MAX):
@@ -87,6 +89,7 @@ class OrphanTracker:
         self._changed = False
         with suppress(StoreFull):
             await asyncio.to_thread(self._state.put, NAME, msgspec.msgpack.encode(by_time))
+            self._save_failed = False
 
     def _outdated(self, since_ms: dict[bytes, int]) -> list[bytes]:
         """Return the chunks in `since_ms` that no longer need to be tracked.

@@ -1,6 +1,8 @@
 """Garbage collection and expiry."""
 
 import os
+from contextlib import suppress
+from unittest.mock import patch
 
 import pytest
 
@@ -20,7 +22,7 @@ from dfs_core.encoding.commands import (
     encode_batch,
     encode_command,
 )
-from dfs_core.errors import NoMajority, StoreError
+from dfs_core.errors import NoMajority, StoreError, StoreFull
 from dfs_core.limits import CHUNK_BYTES_MIN, EXPIRE_VERSIONS_MAX, SEALED_BYTES_MAX
 from dfs_core.model.ids import FOLDER_PART, Address
 from dfs_core.model.layout import FEATURE_LEVEL
@@ -182,6 +184,23 @@ async def test_orphans_are_collected_although_each_day_another_node_starts_and_l
         bench.pass_time(DAY // 3)
         bench.log.leads = False
         assert not await bench.collect.step()
+    bench.start("tom")
+    assert await bench.collect.step()
+
+
+@pytest.mark.parametrize("error", [StoreFull("no space"), StoreError("I/O error")])
+async def test_the_discovery_of_an_orphan_is_saved_later_if_saving_fails(bench, error):
+    bench.strays = [(STRAY, 77)]
+    assert not await bench.collect.step()
+    bench.log.leads = False
+    with patch.object(bench.states["tom"], "put", side_effect=error) as put:
+        for _ in range(2):
+            with suppress(StoreError):
+                await bench.collect.step()
+    assert put.call_count == 1, "a failing disk is not tried again in each step"
+    bench.clock.advance(orphans.SAVE_S)
+    await bench.collect.step()
+    bench.pass_time(DAY)
     bench.start("tom")
     assert await bench.collect.step()
 
