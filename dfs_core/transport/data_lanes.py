@@ -448,6 +448,10 @@ class LanePool:
             self.back_off(link)
             if lane is not None:
                 await lane.close()
+        except asyncio.CancelledError:
+            if lane is not None:
+                await lane.close()
+            raise
         else:
             if self._lanes.get(link) is lanes:
                 self._add(lanes, lane)

@@ -9,7 +9,7 @@ import pytest
 from dfs_core.encoding.peer_messages import AskLane, ChunkFollows, FetchChunk, StoreChunk, Stored
 from dfs_core.errors import ChunkNotFound, NotAllowed, NotEnoughCopies, PeerUnreachable
 from dfs_core.limits import LANES_PER_LINK, MIB
-from dfs_core.transport.data_lanes import TOKEN_BYTES, Lane, LaneLost
+from dfs_core.transport.data_lanes import TOKEN_BYTES, Lane, LaneLost, LanePool
 
 from .nodes import ANN, BEN, content, until
 from .test_mesh import connected, introduce, links, meshed
@@ -52,6 +52,21 @@ async def test_a_lane_can_be_opened_before_there_is_a_request():
         link = await only_link(ann, ben)
         ann.mesh.prepare([ben.id])
         await until(lambda: len(link.lanes) == 1)
+
+
+async def test_closing_the_pool_closes_a_lane_that_is_being_opened():
+    ours, silent = socket.socketpair()
+
+    async def connect(link):
+        return ours
+
+    with ours, silent:
+        async with meshed(ANN, BEN) as (ann, ben):
+            link, pool = await only_link(ann, ben), LanePool(connect)
+            pool.prepare(link)
+            await until(lambda: len(link.lanes) == 1)
+            await pool.close()
+            assert not link.lanes and ours.fileno() == -1
 
 
 async def test_chunks_use_lanes_and_count_for_the_link():
