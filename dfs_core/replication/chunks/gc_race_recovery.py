@@ -11,12 +11,15 @@ from dfs_core.replication.chunks.chunk_transfer import ChunkManager, OutgoingChu
 from dfs_core.replication.chunks.transfer_limits import Budget
 
 
-async def recount_copies(addresses: Sequence[Address], needed: int, *, chunks: ChunkManager, window: Budget) -> int:
+async def recount_copies(
+    addresses: Sequence[Address], needed: int, *, chunks: ChunkManager, window: Budget, copies: int = 0
+) -> int:
     """Make sure that each chunk in `addresses` has `needed` copies again, so that a rejected commit can be retried.
 
     The catalog rejects a commit if garbage collection marked one of its chunks for deletion during the upload. This
     counts the copies on all reachable nodes, and replicates each chunk that has too few from any node that still has
-    it. Returns the log index as of which the count is valid. `addresses` must be distinct.
+    it. Returns the log index as of which the count is valid. `addresses` must be distinct. `copies` is their target
+    number of copies, or 0 for the cluster's setting.
 
     Does not wait for memory in `window`, because the calling upload may hold all of it, and exceeds it by at most one
     chunk instead. Raises ChunksCondemned if a chunk has no copy left, so that the file must be uploaded again, and
@@ -26,7 +29,7 @@ async def recount_copies(addresses: Sequence[Address], needed: int, *, chunks: C
     known = await chunks.held_by(addresses, chunks.reachable(), as_of)
     for address in addresses:
         if sum(address in held for held in known.values()) < needed:
-            await _restore_quorum(address, known, needed, as_of, chunks=chunks, window=window)
+            await _restore_quorum(address, known, needed, as_of, chunks=chunks, window=window, copies=copies)
     return as_of
 
 
@@ -38,6 +41,7 @@ async def _restore_quorum(
     *,
     chunks: ChunkManager,
     window: Budget,
+    copies: int,
 ) -> None:
     try:
         data = await chunks.fetch(address)
@@ -47,7 +51,7 @@ async def _restore_quorum(
     window.overdraw(len(data))
     chunk = OutgoingChunk(address, memoryview(data), asyncio.get_running_loop().create_future())
     try:
-        await chunks.replicate([chunk], known, needed, as_of)
+        await chunks.replicate([chunk], known, needed, as_of, copies=copies)
         await chunk.durable
     finally:
         window.release(len(data))

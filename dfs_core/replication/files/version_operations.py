@@ -210,7 +210,9 @@ class FileCopier:
         sealed = await asyncio.to_thread(self._writer.seal_chunk, memoryview(content), len(content), epoch)
         placed = await chunks.replicate_one(sealed.address, sealed.data, needed, chunks.fence.newest, copies=copies)
         ref = ChunkRef(sealed.address.digest, sealed.secret, len(content))
-        recount = partial(recount_copies, [sealed.address], needed, chunks=chunks, window=self._writer.window)
+        recount = partial(
+            recount_copies, [sealed.address], needed, chunks=chunks, window=self._writer.window, copies=copies
+        )
         return _PendingPage(self._writer.seal_page([ref], number, request, epoch), placed.as_of, recount)
 
 

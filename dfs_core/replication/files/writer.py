@@ -321,7 +321,9 @@ class Upload:
 
     async def _recount(self, batches: Sequence[ChunkBatch]) -> int:
         addresses = list(dict.fromkeys(Address(ref.address) for batch in batches for ref in batch.refs))
-        return await recount_copies(addresses, self._needed, chunks=self._writer.chunks, window=self._writer.window)
+        return await recount_copies(
+            addresses, self._needed, chunks=self._writer.chunks, window=self._writer.window, copies=self._copies
+        )
 
     async def abort(self, error: BaseException) -> None:
         """Stop sending after the upload failed with `error`.

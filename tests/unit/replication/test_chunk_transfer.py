@@ -403,6 +403,19 @@ async def test_condemned_chunks_with_a_remaining_copy_are_sent_again(files):
         assert len(store.chunks) == 3
 
 
+async def test_condemned_chunks_are_sent_again_with_the_number_of_copies_of_their_folder(files, monkeypatch):
+    monkeypatch.setattr(files.world.chunks.target_copies, "for_keys", AsyncMock(return_value=2))
+    stores = files.world.stores
+
+    def first_holder():
+        return [next(number for number in (1, 2, 3) if stores[node_id(number)].chunks)]
+
+    Meddler(files, Commit, first_holder)
+    await files.store("key", os.urandom(CHUNK))
+    await files.settle()
+    assert sum(len(store.chunks) for store in stores.values()) == 2
+
+
 @pytest.mark.parametrize("rotten", [False, True])
 async def test_an_upload_fails_if_no_good_copy_of_a_condemned_chunk_is_left(files, rotten):
     data = os.urandom(3 * CHUNK)
