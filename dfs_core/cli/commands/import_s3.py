@@ -12,7 +12,7 @@ import click
 
 from dfs_core.cli.options import KEY, node_options
 from dfs_core.cli.run import OK, PARTIAL, NodeSelector, with_client
-from dfs_core.cli.terminal import StatusLine, out, say
+from dfs_core.cli.terminal import StatusLine, out, printable, say
 from dfs_core.errors import DfsError, InvalidInput
 
 if TYPE_CHECKING:
@@ -103,7 +103,7 @@ def import_command(
                     continue
                 finally:
                     line.remove()
-                out(result)
+                out(printable(result))
                 code = PARTIAL if done.failed or done.refused or done.different else code
         return code
 

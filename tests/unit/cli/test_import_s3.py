@@ -48,6 +48,14 @@ async def test_reimport_copies_source_changes_and_keeps_local_changes(import_fro
         assert replaced.keys() == {"f/changed here", "f/deleted", "f/own", "f/replaced by another"}
 
 
+@pytest.mark.usefixtures("import_from")
+async def test_the_summary_is_escaped_on_a_terminal(at):
+    with serving() as service:
+        endpoint = f"http://127.0.0.1:{service.server_port}"
+        ended = await at("import", "s3://bucket", "f\u202e", "--endpoint", endpoint, terminal=True)
+    assert "0 copied" in ended.out and "\u202e" not in ended.out
+
+
 async def test_an_object_may_take_longer_than_a_chunk(import_from, world, monkeypatch):
     monkeypatch.setattr(object_url, "UPLOAD_S", 0.05)
 
