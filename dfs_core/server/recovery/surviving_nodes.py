@@ -95,6 +95,7 @@ class Survivors:
         self._sheet = sheet
         self.found: list[Survivor] = []
         self.silent: dict[str, str] = {}  # the reason, for each address that did not respond
+        self._reached_any = False  # whether a TLS handshake succeeded, after which a node can refuse the sheet
 
     async def __aenter__(self) -> Self:
         return self
@@ -110,6 +111,10 @@ class Survivors:
         await self.connect(addresses)
         if not self.found:
             why = "; ".join(f"{address}: {reason}" for address, reason in self.silent.items())
+            if not self._reached_any:
+                raise PeerUnreachable(
+                    "--from", f"none of these nodes responds: {why}. Start one of them, or check its address"
+                )
             raise PeerUnreachable(
                 "--from",
                 # A sheet of another cluster and an outdated sheet are refused alike, so the message covers both.
@@ -174,13 +179,18 @@ class Survivors:
         hello = Hello.of(
             HelloFields(), cluster=self._sheet.cluster.digest, node=authority.node_id.digest, purpose="control"
         )
+
+        def role_after_handshake(_: NodeId) -> str:
+            self._reached_any = True
+            return _NOBODY
+
         return await connect_tls(
             host,
             port,
             context=await asyncio.to_thread(recovery_context, authority),
             expected=None,
             hello=hello,
-            role=lambda node: _NOBODY,
+            role=role_after_handshake,
             timeout_s=timeout_s,
         )
 

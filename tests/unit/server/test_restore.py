@@ -174,6 +174,9 @@ async def test_an_old_sheet_is_refused_once_the_vaults_know_of_a_rotation(cluste
     await cluster.lose_full_node()
     with pytest.raises(DfsError, match="accepts this recovery sheet"):
         await restored(cluster)
+    with pytest.raises(PeerUnreachable, match="none of these nodes responds") as caught:
+        await restored(cluster, addresses=[cluster.full_address])
+    assert "sheet" not in str(caught.value), "no node has seen it"
 
 
 async def test_a_compromised_full_node_is_ignored_and_removed(cluster):
