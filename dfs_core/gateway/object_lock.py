@@ -61,9 +61,9 @@ def requested_lock(headers: Mapping[str, str], bucket: Bucket) -> RequestedLock:
 
     Raises S3Error if the headers are invalid, or if they request a lock in a bucket without Object Lock.
     """
-    given = [name for name in (_MODE, _UNTIL, _HOLD) if name in headers]
+    given = {name: headers[name] for name in (_MODE, _UNTIL, _HOLD) if name in headers}
     if OBJECT_LOCK not in bucket.documents:
-        if given and headers.get(_HOLD) != "OFF":
+        if given and given != {_HOLD: "OFF"}:
             raise S3Error("InvalidRequest", "Bucket is missing Object Lock Configuration")
         return RequestedLock()
     hold = {"ON": 1, "OFF": -1, "": -1}.get(headers.get(_HOLD, ""))

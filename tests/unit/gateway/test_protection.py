@@ -55,6 +55,14 @@ async def locked(ask):
     assert await ask("PUT", "/box?object-lock", body) == 200
 
 
+async def test_a_bucket_without_object_lock_refuses_a_retention_also_with_the_legal_hold_off(ask):
+    await ask("PUT", "/box")
+    until = (datetime.now(UTC) + timedelta(days=9)).isoformat()
+    retention = {"x_amz_object_lock_mode": "COMPLIANCE", "x_amz_object_lock_retain_until_date": until}
+    assert await ask("PUT", "/box/k", b"x", **retention, x_amz_object_lock_legal_hold="OFF") == 400
+    assert await ask("PUT", "/box/k", b"x", x_amz_object_lock_legal_hold="OFF") == 200
+
+
 async def test_a_bucket_that_is_created_again_locks_as_before_and_other_tags_keep_the_lock(store, ask):
     await locked(ask)
     assert await ask("PUT", "/box", x_amz_bucket_object_lock_enabled="true") == 200
