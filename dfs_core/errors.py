@@ -105,8 +105,8 @@ class KeyNotFound(NotFound):
     code = "key_not_found"
     fields = ("key",)
 
-    def __init__(self, key: str, advice: str = "'dfs-core ls' lists what is stored") -> None:
-        super().__init__(f"no such key: {key!r}; {advice}")
+    def __init__(self, key: str, advice: str = "'dfs-core ls' lists what is stored", *, noun: str = "key") -> None:
+        super().__init__(f"no such {noun}: {key!r}; {advice}")
         self.key = key
 
 

@@ -72,7 +72,10 @@ def _group(name: str, *actions: Action) -> tuple[Action, ...]:
 
 
 def describe_scope(action: Action, joint: str = ", ") -> str:
-    """Return a phrase that describes where an action works, such as "in Keys" or "while no node answers"."""
+    """Return a phrase that describes where an action works, such as "in Keys" or "while no node answers".
+
+    `joint` separates the last two views.
+    """
     if BOARD in action.views:
         return "in Cluster while a node is offline"
     if PAST in action.views:
@@ -82,7 +85,9 @@ def describe_scope(action: Action, joint: str = ", ") -> str:
     views = [view.capitalize() for view in action.views if view not in (TWO_PANES, MACHINE)]
     if action.views and not views:
         return "in Keys with the local pane (m)"
-    return f"in {joint.join(views)}" if views else "everywhere"
+    if len(views) > 1:
+        return f"in {', '.join(views[:-1])}{joint}{views[-1]}"
+    return f"in {views[0]}" if views else "everywhere"
 
 
 _REMOTE_NODE_ACTIONS = (
@@ -429,6 +434,15 @@ class KeyTable:
         found = [action for action in self.actions if key in action.keys]
         here = [action for layer in _layers(view) for action in found if layer in action.views]
         return next(iter(here or [action for action in found if not action.views] or found), None)
+
+    def describe_other_views(self, action: Action, view: str) -> str:
+        """Return a phrase that names the views other than `view` in which `action` works.
+
+        Actions with the same label and keys count as one, because the user cannot tell them apart.
+        """
+        alike = [each for each in self.actions if (each.label, each.bound) == (action.label, action.bound)]
+        views = tuple(name for each in alike if not in_view(each, view) for name in each.views)
+        return describe_scope(replace(action, views=views), " and ")
 
     def _hints_for(self, view: str, *, runs_nodes: bool = True) -> tuple[Action, ...]:
         """Return the actions for the footer of `view`, most useful first.

@@ -81,8 +81,8 @@ A command uses the first of these that applies:
 
 If that node is not running, the command prints how to start it. It does not try the next item of the list, so a file
 never goes to the wrong cluster. On a machine that has both its own node and a local cluster, select a node of the local
-cluster with `--data-dir`; `dfs-core local status` lists the directories. `dfs_core.client.Client.connect()` uses items
-5 and 6.
+cluster with `--data-dir`; `dfs-core local status` lists the directories. `dfs_core.client.Client.connect()` without
+arguments uses `DFS_DATA_DIR`, or else items 5 and 6; it ignores `DFS_CONNECT`.
 
 `init`, `join` and `node` use `--data-dir`, or else `DFS_DATA_DIR`, or else `node` in `DFS_HOME`.
 
@@ -139,6 +139,9 @@ If a result may be out of date, the command warns on standard error:
 7000 and 5000 of this machine, and further nodes on 5001, 5002, …. With `--base-port P`, the ports are P, P+1, …. If a
 port is in use, the node gets the next free one and the command reports this. If you run the command again, it starts
 stopped nodes and creates missing ones.
+
+A local cluster rebuilds the copies of a stopped node after 15 seconds instead of ten minutes, so that you can watch the
+repair. `dfs-core settings out_ms 10m` changes this.
 
 The cluster's directory contains `cluster.json` (the list of nodes), `recovery-sheet.txt`, and for each node `data/`,
 `node.log` and `ready.json`. If a node's data is lost, remove the node with `dfs-core remove`; the next `local up`

@@ -290,8 +290,8 @@ def _usage_text(error: click.UsageError) -> str:
     if "unexpected extra argument" in text and error.ctx and any("-o" in one.opts for one in error.ctx.command.params):
         text += ": give the output path with -o"
     if isinstance(error, click.NoSuchOption) and command == "dfs-core":
-        text += ": options come after the command"
-    return f"{text}; see '{command} --help'"
+        text += " Options come after the command" if text.endswith("?") else ": options come after the command"
+    return f"{text}{' See' if text.endswith('?') else '; see'} '{command} --help'"
 
 
 def end(code: int) -> NoReturn:

@@ -153,7 +153,7 @@ class Client(HistoryCalls, AdministrationCalls):
     ) -> Connecting[Self]:
         """Connect to the node at the control socket `control`, or to the node whose data directory is `data_dir`.
 
-        With neither argument, use the same node as the command line: this machine's node, or else a node of the local
+        With neither argument, use the node in `DFS_DATA_DIR`, or else this machine's node, or else a node of the local
         cluster, failing over to another one if it stops. The result can be awaited or used in `async with`. Raises
         NodeNotRunning if no node responds within `timeout_s`.
         """

@@ -14,6 +14,11 @@ if TYPE_CHECKING:
 
 Severity = Literal["", "dim", "good", "warn", "bad"]
 
+UNDRAIN_NOTE = (
+    "The preview compares what the nodes should hold. Copies that are still in place count as moves, but are not sent"
+    " again."
+)
+
 
 class Effect(NamedTuple):
     """One line in the preview of a layout change: a label, a description and a severity."""
@@ -36,7 +41,7 @@ def effects_of(found: LayoutPreviewed) -> list[Effect]:
     too_few = 0 < storing < found.copies_after
     if too_few:
         few = f"only {storing} of {found.copies_after} copies per chunk possible: add a node first"
-        effects.append(Effect("copies", few, "warn"))
+        effects.append(Effect("warning", few, "warn"))
     effects.append(Effect("fits", f"{format_size(found.usable_after)} (before: {format_size(found.usable_before)})"))
     risk = f"{about}{counted(found.at_risk_chunks, 'chunk')} with too few copies until new ones are made"
     if found.at_risk_chunks:
@@ -54,9 +59,11 @@ def effects_of(found: LayoutPreviewed) -> list[Effect]:
 
 
 def changed_shares(found: LayoutPreviewed, named: Callable[[str], str]) -> list[Effect]:
-    """Describe each node that would store more or less data, sorted by name. `named` maps a node id to its name."""
+    """Describe each node whose share of the data would change, sorted by name. `named` maps a node id to its name."""
     return sorted(
-        Effect(named(share.node), f"{format_size(share.after)} (before: {format_size(share.before)})", "dim")
+        Effect(
+            named(share.node), f"should hold {format_size(share.after)} (before: {format_size(share.before)})", "dim"
+        )
         for share in found.nodes
         if share.before != share.after
     )

@@ -84,9 +84,10 @@ def check_range(start: int, end: int | None, size: int) -> tuple[int, int]:
     ends before it starts.
     """
     stop = size if end is None else min(end, size)
-    if start < 0 or start > size or stop < start:
-        wanted = f"{start}-{'' if end is None else end}"
-        raise InvalidInput(f"the range {wanted} lies outside the file's {size} bytes")
+    if not 0 <= start <= size:
+        raise InvalidInput(f"the range starts at byte {start}, outside the file's {size} bytes")
+    if stop < start:
+        raise InvalidInput(f"the range ends before its start at byte {start}")
     return start, stop
 
 

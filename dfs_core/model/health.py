@@ -423,8 +423,9 @@ def restorable(vaults: int, full_nodes: int, missing: int, sealed: LatestSnapsho
     `missing` is the number of chunks that are on no vault, or -1 if the audit is incomplete.
     """
     if not vaults:
-        nodes = "the only full node is" if full_nodes == 1 else f"all {full_nodes} full nodes are"
-        lost = f": if {nodes} lost, so {_are(sealed.files)}" if sealed.files else ""
+        nodes = "the only full node" if full_nodes == 1 else f"all {full_nodes} full nodes"
+        files = "1 file" if sealed.files == 1 else f"all {sealed.files:,} files"
+        lost = f": losing {nodes} would lose {files}" if sealed.files else ""
         return False, with_advice(f"no, there is no vault{lost}", ADD_VAULT())
     if missing < 0:
         return False, "not known yet: copies are being counted"
@@ -438,10 +439,6 @@ def restorable(vaults: int, full_nodes: int, missing: int, sealed: LatestSnapsho
     oldest = datetime.datetime.fromtimestamp(sealed.past_ms / 1000, datetime.UTC)
     earlier = f"; older snapshots back to {oldest:%Y-%m-%d %H:%M} UTC" if sealed.past_ms else ""
     return True, f"yes, everything as of {taken:%Y-%m-%d %H:%M} UTC{later}{earlier}"
-
-
-def _are(files: int) -> str:
-    return "is the only file" if files == 1 else f"are all {files:,} files"
 
 
 def _counted(count: int, what: str) -> str:

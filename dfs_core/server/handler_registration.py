@@ -70,7 +70,7 @@ async def build_dispatcher(parts: NodeParts, forwarded: Callable[[], tuple[str, 
             broadcast=parts.peer_events.broadcast_name,
         ),
         ConnectivityApi(context, info.names, full.returns.is_often_offline if full else lambda node: False, forwarded),
-        HoldApi(local.backend, local.data_dir.path, context.events),
+        HoldApi(local.backend, local.data_dir, context.events),
         *parts.chunk_service.handlers,
         *(_file_handlers(parts, full) + _cluster_handlers(parts, full) if full else ()),
     ):

@@ -52,7 +52,6 @@ from dfs_tui.keymap import (
     SIDE_VIEWS,
     TWO_PANES,
     VIEWS,
-    describe_scope,
     in_view,
 )
 from dfs_tui.local_pane.actions import LocalPaneActions
@@ -369,7 +368,8 @@ class DfsApp(App[None]):
                 f"{known.label} works only on files in the cluster: press tab to go there.", Level.WARNING
             )
         elif not in_view(known, self.key_context):
-            self.status.show_message(f"{known.label} works {describe_scope(known, ' and ')}.", Level.WARNING)
+            where = self.settings.table.describe_other_views(known, self.key_context)
+            self.status.show_message(f"{known.label} works {where}.", Level.WARNING)
         else:
             self.do(action)
 

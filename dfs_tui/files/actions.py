@@ -270,10 +270,12 @@ class KeyActions(Controller):
 
     def do_share(self) -> None:
         key = self.pane.table.cursor_id
-        if key in self.bridge.listed.entries:
-            self.run(self._share(key), "share")
-        else:
+        if key not in self.bridge.listed.entries:
             self.show_message("There is no file to share.", Level.WARNING)
+        elif "/" not in key:  # the advice of `link_to` is a command, which does not fit on the message line
+            self.show_message("Only files in a folder can be shared: press M to move this one.", Level.WARNING)
+        else:
+            self.run(self._share(key), "share")
 
     async def _share(self, key: str) -> None:
         if link := await self.bridge.files.share(key):

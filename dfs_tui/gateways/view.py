@@ -107,7 +107,7 @@ class GatewaysPane(Pane):
         self.table.set_rows(list(found), lambda row: gateway_cells(found[row]), empty=absent or gateways_empty())
         listed = view_model.view.access
         keys = {key.access_key_id: key for key in listed} if isinstance(listed, tuple) else {}
-        self.keys.set_title("Access keys", fmt.plural(len(keys), "key") if keys else "")
+        self.keys.set_title("Access keys", fmt.plural(len(keys), "access key") if keys else "")
         self.keys.set_rows(
             list(keys), lambda row: access_cells(keys[row]), empty=[] if absent else access_empty(listed)
         )

@@ -125,13 +125,14 @@ class IncidentTotals:
         """Return a one-line summary of the incident, which lasted `took_s` seconds."""
         if not self.worst_under:  # or they were never counted, which takes a majority and a few seconds
             return f"healthy again after {fmt.duration(took_s)}"
-        seen = "0 seen unreadable" if self.blind else "0 unreadable at any time"
-        parts = [f"{fmt.count(self.unreadable)} unreadable at worst" if self.unreadable else seen]
-        parts += [fmt.plural(self.worst_under, "chunk")]
+        readable = "no unreadable data was seen" if self.blind else "all data stayed readable"
+        if self.unreadable:
+            readable = f"{fmt.plural(self.unreadable, 'chunk')} unreadable at worst"
+        parts = [f"{fmt.plural(self.worst_under, 'chunk')} affected"]
         parts += [fmt.size(self.worst_bytes)] if self.worst_bytes else []
         parts += [f"{fmt.count(self.recovered)} came back"] if self.recovered else []
         parts += [f"slowest {self.slowest}"] if self.slowest else []
-        return f"repaired in {fmt.duration(took_s)}: {', '.join(parts)}"
+        return f"repaired in {fmt.duration(took_s)}: {readable}; {', '.join(parts)}"
 
 
 INCIDENTS_MAX = 20

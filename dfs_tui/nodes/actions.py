@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dfs_core.client import LayoutPreviewed, MemberChange, OperatorStatus
+from dfs_core.client.effect_summaries import UNDRAIN_NOTE
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller
 from dfs_tui.cluster.events import OperatorsListed
@@ -365,8 +366,10 @@ class NodeActions(Controller):
     def _ask_drain(self, rows: list[NodeRow], preview: Text) -> None:
         names, one = _names(rows), len(rows) == 1
         goes = f"Everything on {names} is copied to the other nodes, then deleted from {'it' if one else 'them'}."
-        if one and self._left_without(rows) < self.bridge.view_model(self.glyphs).copies_wanted:
-            goes = f"The copies on {names} will be dropped: no other node can take them."
+        if self._left_without(rows) < self.bridge.view_model(self.glyphs).copies_wanted:
+            goes = (
+                f"Too few other nodes can take the copies on {names}. The copies are kept until there are enough nodes."
+            )
         text: Text = [
             goes,
             "",
@@ -380,7 +383,7 @@ class NodeActions(Controller):
     def _ask_undrain(self, rows: list[NodeRow], preview: Text) -> None:
         names, one = _names(rows), len(rows) == 1
         again = "accepts new chunks again and keeps those it" if one else "accept new chunks again and keep those they"
-        text: Text = [f"{names} {again} still {'holds' if one else 'hold'}.", "", *preview]
+        text: Text = [f"{names} {again} still {'holds' if one else 'hold'}.", "", *preview, "", UNDRAIN_NOTE]
         self.confirm(f"Stop draining {names}?", text, ("d", "Stop draining", partial(self._drain, rows, undo=True)))
 
     def _drain(self, rows: Sequence[NodeRow], *, undo: bool) -> None:

@@ -25,7 +25,7 @@ from dfs_tui.widgets.path_dialogs import choice_lines
 from dfs_tui.widgets.text_lines import Lines
 
 WIDTH = 68
-LABELS = {"name": "name", "folder": "folder", "port": "port", "capacity": "offers", "invitation": "joins"}
+LABELS = {"name": "name", "folder": "directory", "port": "port", "capacity": "offers", "invitation": "joins"}
 _FIELD_HELP = {
     "name": "the name of the node and of its data directory",
     "folder": "the directory for its data and its log; tab completes",
@@ -221,13 +221,13 @@ class AddNodeDialog(Dialog[AddRequested]):
         if found is None:
             return
         chosen = found.chosen
-        free = f" ({fmt.size(found.free_bytes)})" if found.free_bytes >= 0 else ""
+        free = f"the {fmt.size(found.free_bytes)} that are free" if found.free_bytes >= 0 else "the free space"
         folder = fmt.tilde(chosen.folder)
         shown = {
             "name": chosen.name,
-            "folder": fmt.clip_middle(fmt.printable(folder), WIDTH - 10, self.glyphs.ellipsis),
+            "folder": fmt.clip_middle(fmt.printable(folder), WIDTH - 13, self.glyphs.ellipsis),
             "port": str(chosen.port),
-            "capacity": f"all free space{free}",
+            "capacity": f"90% of {free}",
             "invitation": "this cluster, without an invitation",
         }
         for name, text in shown.items():

@@ -206,7 +206,7 @@ def _other_row(view: ClusterView, peer: PeerStatus, own: tuple[str, ReceivedRepo
         state = NodeState.OUT
     elif peer.member_state == "draining" and state is NodeState.UP:
         state = NodeState.DRAINING
-    note = peer.error
+    note = peer.error.removeprefix(f"{address_of(peer)}: ")  # the row shows the address before the note
     received = own[1] if own is not None else None
     if own is not None and not view.is_up(own[0]) and peer.liveness == "self":
         link = view.links.get(own[0])

@@ -149,11 +149,15 @@ def limit_line(limit: int, *, changeable: bool, brackets: bool = True) -> list[C
     """
     if limit < 0:
         return []
-    how: Cell = (
-        (("  [ ]", "accent"), (" change", "dim")) if brackets else (("  :repair 80M", "accent"), (" sets it", "dim"))
-    )
-    text = format_limit(limit) if limit else "unlimited"
-    return [(("max speed ", "dim"), (text, ""), *(how if changeable else ()))]
+    how: Cell
+    if not brackets:
+        how = (("  :repair 80M", "accent"), (" limits it", "dim"))
+    elif limit:
+        how = (("  ]", "accent"), (" faster, ", "dim"), ("[", "accent"), (" slower", "dim"))
+    else:
+        how = (("; press ", "dim"), ("[", "accent"), (" to limit", "dim"))
+    text = f"up to {format_limit(limit)}" if limit else "unlimited"
+    return [(("repair speed ", "dim"), (text, ""), *(how if changeable else ()))]
 
 
 SHOWN_MAX = 200

@@ -20,9 +20,9 @@ from dfs_tui.widgets.path_dialogs import PathDialog
 KEYS_SHOWN = 5
 IF_EXISTS_CHOICES = (IfExists.NUMBER, IfExists.SKIP, IfExists.REPLACE)
 IF_EXISTS_TEXTS = {
-    IfExists.NUMBER: "the new file gets a number",
-    IfExists.SKIP: "the existing file stays",
-    IfExists.REPLACE: "the new file replaces it",
+    IfExists.NUMBER: "if a file exists, the new one gets a number",
+    IfExists.SKIP: "if a file exists, it stays and the new one is skipped",
+    IfExists.REPLACE: "if a file exists, the new one replaces it",
 }
 
 
@@ -130,7 +130,7 @@ class RetrieveDialog(PathDialog[tuple[DownloadRequest, ...]]):
         warns = self._if_exists is IfExists.REPLACE
         words = (f"{self.glyphs.attention} " if warns else "") + IF_EXISTS_TEXTS[self._if_exists]
         if_exists = option_line("ctrl+t", ("number", "skip", "overwrite"), IF_EXISTS_CHOICES.index(self._if_exists))
-        lines: list[Cell] = [(*if_exists, (f" {words}", "warn" if warns else "dim"))]
+        lines: list[Cell] = [if_exists, ((f"        {words}", "warn" if warns else "dim"),)]
         if self._many:
             lines.append(option_line("ctrl+n", ("keep folders", "names only"), int(self._flat)))
         return [*lines, (), self.buttons([("enter", "Retrieve"), ("tab", "complete"), ("esc", "Cancel")])]

@@ -581,7 +581,10 @@ async def test_a_node_recovers_when_a_temporary_problem_ends(own_world, monkeypa
 
 @covers(advice.HOLD, advice.FIT_CAPACITY, advice.SEE_HELD)
 async def test_a_vault_is_advised_about_its_deletion_hold_and_capacity(own_world, monkeypatch):
-    vault = await own_world.join("vault")
+    assert "hold =" not in (await own_world.run("held"))[1], "a full node does not start with this setting"
+    (invite,) = await until_advice(own_world, advice.ADD_VAULT, "held")
+    vault = await join_and_start(own_world, await run_command(own_world, invite))
+    assert "each for 30 d" in await run_command(own_world, "dfs-core held", node=vault)
     await own_world.end(vault)
     settings = own_world.place / "n2/node.toml"
     without = settings.read_text()

@@ -37,7 +37,7 @@ from dfs_core.cli.output import STALE, names_of, out_fields, out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, line_width, out, say
-from dfs_core.client.effect_summaries import changed_shares, effects_of
+from dfs_core.client.effect_summaries import UNDRAIN_NOTE, changed_shares, effects_of
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import BAN_S_DEFAULT
 from dfs_core.paths import local_cluster_of
@@ -409,6 +409,8 @@ async def drain(client: Client, node: str, undo: bool, no_wait: bool, yes: bool)
     found = await with_wait_notice(client, client.layout())
     chosen = find_node(found.nodes, node, "dfs-core layout", await client.operators())
     target_state = "joined" if undo else "draining"
+    if undo and chosen.state == "draining":
+        out(UNDRAIN_NOTE)
     if chosen.state != target_state and not await confirm_change(
         client, [_member_change(chosen.node, state=target_state)], yes=yes, as_json=False
     ):
@@ -570,18 +572,19 @@ def invite(
         raise click.UsageError("--can only applies to operators: add --role operator")
 
     async def run(client: Client) -> int:
-        if not no_address:
-            await _report_who_can_join(client)
-        for _ in range(count):
+        for number in range(count):
             invited = await client.invite(role, expires, not no_address, can or "")
+            if number == 0 and not no_address:  # only now, because the node may refuse to invite
+                await _report_who_can_join(client)
             if as_json:
                 out_json(invited)
             else:
                 out(invited.line)
         if not as_json:
             each = "" if count == 1 else "each "
+            who = f"operator with the permission '{can or 'manage'}'" if role == "operator" else f"{role} node"
             say(
-                f"{each}valid for one {role} node, for {format_duration(expires)}: "
+                f"{each}valid for one {who}, for {format_duration(expires)}: "
                 "on the new machine, run 'dfs-core join INVITATION'"
             )
         return 0

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 @json_option
 @with_node
 async def copies(client: Client, folder: str, number: int | None, default: bool, yes: bool, as_json: bool) -> int:
-    """Show the number of copies of each folder, or set it to NUMBER for FOLDER.
+    """Show the number of copies of each folder, or set it to N for FOLDER.
 
     With 2 copies, files survive the loss of one node and take less space than with 3. With 1 copy, a disk failure loses
     them, so use it only for files that you can get again. FOLDER can also be a single file.

@@ -96,7 +96,8 @@ def doctor(as_json: bool, where: NodeSelector) -> int:
 
 def _show(finding: Finding) -> None:
     mark = {"ok": "ok", "note": "note", "wrong": "WRONG"}[finding.state]
-    out(f"{mark:5}  {finding.check:15}  {printable(finding.text)}")
+    label = "fsync" if finding.check == "syncing" else finding.check  # --json keeps the older name
+    out(f"{mark:5}  {label:15}  {printable(finding.text)}")
     if finding.advice:
         out(f"{'':24}→ {printable(finding.advice)}")
 
@@ -351,7 +352,7 @@ def _check_file_system(data_dir: Path) -> Iterator[Finding]:
 
 def _check_free_space(data_dir: Path) -> Iterator[Finding]:
     total, _, free = shutil.disk_usage(data_dir)
-    text = f"{format_size(free)} of {format_size(total)} free"
+    text = f"{format_size(free)} of {format_size(total)} free on the node's disk"
     if free < RESERVE_BYTES_MIN:
         yield Finding("room", "wrong", f"{text}: the node accepts no more chunks", FREE_SPACE())
     elif free < LOW_SPACE_FRACTION * total:

@@ -326,8 +326,9 @@ async def scrub(client: Client, now: bool, as_json: bool) -> int:
     """Show the progress of a node's scrub pass, or with --now, check all its chunks immediately.
 
     A scrub pass reads every chunk and verifies it against its hash, and finally verifies the catalog against its
-    digest. Damaged copies are quarantined, replaced from other nodes, and reported in the node's log. The exit code is
-    1 if --now found damage.
+    digest. A pass lasts as long as the setting scrub_ms says; chunks that arrive meanwhile may have to wait for the
+    next pass. Damaged copies are quarantined, replaced from other nodes, and reported in the node's log. The exit code
+    is 1 if --now found damage.
     """
     status = await client.start_scrub() if now else await client.scrub()
     if now:

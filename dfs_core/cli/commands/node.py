@@ -172,7 +172,7 @@ def join(
         _out_json_fields(joined, "node_id", "cluster_id", "role", "data_dir")
         return _run(data_dir) if start else 0
     if operator:
-        out(f"this machine can now control cluster {joined.cluster_id}, as operator {short_id(joined.node_id)}")
+        out(f"joined cluster {joined.cluster_id} as operator {short_id(joined.node_id)}")
         dir_argument = f" --operator-dir {data_dir}" if data_dir else ""
         say(f"try it with the address of a node: dfs-core status --connect HOST:PORT{dir_argument}")
         return 0

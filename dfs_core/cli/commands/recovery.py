@@ -334,7 +334,7 @@ def _report_restore(result: RestoreResult | ClusterAlive, data_dir: Path | None,
         out(json.dumps({**where, "keys": result.snapshot.keys, "taken_ms": result.snapshot.taken_ms, "lost": lost}))
     else:
         out(f"cluster {result.cluster_id} continues with node {short_id(result.node_id)} in {result.data_dir}")
-        out(f"it is restored as {_snapshot_time_text(result.snapshot)}; later changes are lost")
+        out(f"it is restored from {_snapshot_time_text(result.snapshot)}; later changes are lost")
     say(how_to_start(data_dir))
     say("the vaults that you named will connect automatically")
     return 0
@@ -399,7 +399,7 @@ def drill(
     if found.ok:
         vaults = f"{counted(len(snapshot.vaults), 'vault')} and this sheet"
         out(
-            f"OK: {vaults} can restore {counted(snapshot.keys, 'file')}, as {_snapshot_time_text(snapshot)}; {compared}"
+            f"OK: {vaults} can restore {counted(snapshot.keys, 'file')} from {_snapshot_time_text(snapshot)}; {compared}"
         )
         return 0
     bad = len({*(each.key for each in snapshot.lost_files), *(key for key, _ in found.failed)})
@@ -433,12 +433,12 @@ def _vault_addresses(sheet: RecoverySheet, where: NodeSelector) -> list[str]:
 
 
 def _snapshot_time_text(found: SnapshotSummary) -> str:
-    """Return a phrase such as "it was on DATE" for the snapshot's time, to follow "restored as" in a message."""
+    """Return a phrase that identifies a snapshot by its time, such as "the snapshot of DATE"."""
     if found.taken_ms:
-        return f"it was on {_format_utc(found.taken_ms)}"
+        return f"the snapshot of {_format_utc(found.taken_ms)}"
     if found.newest_ms:
-        return f"it was when the newest file was stored, on {_format_utc(found.newest_ms)}"
-    return "it was before any file was stored"
+        return f"a snapshot whose newest file was stored on {_format_utc(found.newest_ms)}"
+    return "a snapshot that was taken before any file was stored"
 
 
 def _format_utc(wall_ms: int) -> str:

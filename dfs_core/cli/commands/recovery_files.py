@@ -24,7 +24,7 @@ from dfs_core.cli.progress import PeriodicProgress, ProgressBar
 from dfs_core.cli.recovery_sheet_input import read_sheet
 from dfs_core.cli.run import exit_code_of_all, run_async
 from dfs_core.cli.terminal import StatusLine, out, printable, say
-from dfs_core.errors import ChunkNotFound, DfsError, FileThere, InvalidInput, KeyNotFound
+from dfs_core.errors import DfsError, FileThere, IntegrityError, InvalidInput, KeyNotFound
 from dfs_core.paths import expand_path
 from dfs_core.util.format import counted, format_size, shell_line, shell_word
 
@@ -176,7 +176,7 @@ async def _list_snapshots(snapshots: VaultSnapshots, next_command: NextCommand, 
             out(json.dumps({**state, **each.totals._asdict(), **changes, "cliff": each.is_mass_change}))
         return 0
     if not found:
-        raise ChunkNotFound("of every catalog", "no snapshot is complete on these vaults: add the others with --from")
+        raise IntegrityError("these vaults have no complete catalog snapshot: add the other vaults with --from")
     out_table(("ARRIVED", "FILES", "SIZE", "SINCE THE LINE ABOVE"), map(_row, found), right=frozenset((1, 2)))
     cliffs = [index for index, each in enumerate(found) if each.is_mass_change]
     best = found[cliffs[-1] - 1 if cliffs else -1].state

@@ -69,7 +69,7 @@ async def settings(client: Client, name: str | None, value: str | None, yes: boo
 async def _question(client: Client, name: str, new_value: int) -> str:
     """Return the confirmation prompt for changing the setting `name`, or "" if the change deletes no data.
 
-    Also prints the effects of the change.
+    Also prints the effects of the change. Raises InvalidInput instead of returning a prompt for an invalid value.
     """
     if name == "copies" and 1 <= new_value <= COPIES_MAX:
         return (
@@ -79,9 +79,13 @@ async def _question(client: Client, name: str, new_value: int) -> str:
         )
     if name not in _RETENTION:
         return ""
+    from dfs_core.catalog.settings import user_refusal  # imported late: other commands start faster without it
+
+    if why := user_refusal(name, new_value):
+        raise InvalidInput(why)
     found = await client.settings()
     before = next((each for each in found.settings if each.name == name), None)
-    if before is None or not before.least <= new_value < before.value:
+    if before is None or new_value >= before.value:
         return ""
     status = await client.status()
     older = status.versions - status.keys

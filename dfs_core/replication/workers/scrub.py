@@ -35,6 +35,7 @@ from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.store.base import ChunkStore, intact
 from dfs_core.store.node_state import NodeState
+from dfs_core.util.format import format_duration
 
 _log = logging.getLogger(__name__)
 
@@ -350,7 +351,11 @@ class Scrub:
     def _update_stats(self, scrub_pass: ScrubPass) -> None:
         share = _share(scrub_pass.after)
         self.stats.waiting = max(0, self._total - scrub_pass.checked) if scrub_pass.hurried else 0
-        self.stats.detail = f"{share:.0%} of {'a requested pass' if scrub_pass.hurried else 'this pass'}"
+        left_s = self._period_s - self._elapsed_s(scrub_pass)
+        if scrub_pass.after == _END and not scrub_pass.hurried and left_s > 0:
+            self.stats.detail = f"this pass ends in {format_duration(left_s)}"
+        else:
+            self.stats.detail = f"{min(share, 0.99):.0%} of {'a requested pass' if scrub_pass.hurried else 'this pass'}"
 
 
 def _share(after: bytes) -> float:

@@ -205,7 +205,7 @@ class AccessApi:
             key for key in keys if key.name == request.key
         ]
         if not found:
-            raise KeyNotFound(request.key, ADVICE)
+            raise KeyNotFound(request.key, ADVICE, noun="access key")
         await self._writer.propose(RevokeAccess(self._writer.command_id(), found[0].access_key_id))
         self._events.record("info", f"access key {found[0].access_key_id} of {found[0].name!r} was revoked")
 
@@ -221,7 +221,7 @@ class AccessApi:
             await self._consensus.catch_up()
             found = await asyncio.to_thread(self._catalog.access_keys, request.access_key_id or "-")
         if not found:
-            raise KeyNotFound(request.access_key_id, ADVICE)
+            raise KeyNotFound(request.access_key_id, ADVICE, noun="access key")
         (key,) = found
         if (key.can or key.prefix) and not request.limits:
             raise NotAllowed("this S3 gateway is too old to enforce the key's permissions: restart 'dfs-core serve'")

@@ -9,9 +9,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Mapping
-from pathlib import Path
 
-from dfs_core.advice import FIT_CAPACITY, HOLD, SEE_HELD, with_advice
+from dfs_core.advice import ADD_VAULT, FIT_CAPACITY, HOLD, SEE_HELD, with_advice
 from dfs_core.clock import Clock
 from dfs_core.encoding.admin_messages import FindHeld, HeldDay, HeldFound
 from dfs_core.encoding.peer_messages import Arrival, ArrivalsTold, AskArrivals
@@ -186,16 +185,25 @@ class VaultHold:
 class HoldApi:
     """Handle requests about the deletion hold, from local clients and from the owner of the recovery sheet."""
 
-    def __init__(self, store: ChunkStore, data_dir: Path, events: EventBus) -> None:
+    def __init__(self, store: ChunkStore, data_dir: DataDir, events: EventBus) -> None:
         self._store = store if isinstance(store, DeletionHoldStore) else None
-        self._data_dir, self._events = data_dir, events
+        self._data_dir, self._events = data_dir.path, events
+        self._is_vault = data_dir.marker.role == "vault"
 
     @answers(FindHeld)
     async def _find(self, exchange: Exchange, request: FindHeld) -> None:
+        if not self._is_vault:
+            raise NotAllowed(
+                with_advice(
+                    "this is a full node, and only vaults have a deletion hold",
+                    "run this command on the machine of a vault",
+                    ADD_VAULT(),
+                )
+            )
         if self._store is None:
             raise NotAllowed(
                 with_advice(
-                    "this node has no deletion hold and deletes chunks immediately. Only vaults can have one",
+                    "this vault has no deletion hold and deletes chunks immediately",
                     HOLD(file=self._data_dir / CONFIG_NAME),
                 )
             )

@@ -378,7 +378,7 @@ async def test_sharing_copies_a_presigned_url_or_shows_the_error(drive, monkeypa
     await drive.sees("was not shared: a generated cluster cannot do this")
     await drive.until(lambda: drive.app.keys.pane.table.select("top"))
     await drive.press("L")
-    await drive.sees("only files in a folder can be shared")
+    await drive.sees("Only files in a folder can be shared: press M to move this one.")
     drive.app.keys.show_history("never")
     await drive.sees("Cannot load the history: no such key: never")
     monkeypatch.setattr(drive.app.bridge.files, "share", mock.AsyncMock(return_value="https://s3.example.org/a"))

@@ -150,19 +150,20 @@ async def test_draining_shows_its_effects_first_and_can_be_undone(drive):
     await drive.sees("It is empty: safe to remove.")
     await drive.press("escape", "D")
     await drive.sees("Stop draining n2?")
+    assert "The preview compares what the nodes should hold" in drive.text
     await drive.press("d")
     await drive.until(lambda: not drive.cluster.nodes["n2"].draining)
     await drive.until(lambda: "safe to remove" not in drive.text.splitlines()[5])
 
 
-async def test_with_too_few_other_nodes_draining_is_refused_or_drops_copies():
+async def test_with_too_few_other_nodes_draining_is_refused_or_keeps_the_copies():
     async with dashboard(nodes=3) as drive:
         await drive.press("D")
         await drive.sees("n1 cannot be draining: no such node, or too few others")
         assert len(drive.app.screen_stack) == 1
         drive.answer(preview_layout=mock.AsyncMock(return_value=preview_of(0, 0, 20, 20, storing_after=2)))
         await drive.press("D")
-        await drive.sees("The copies on n1 will be dropped")
+        await drive.sees("Too few other nodes can take the copies on n1. The copies are kept")
         assert "copied to the other nodes" not in drive.text
         assert "no file becomes unreadable" in drive.text
 

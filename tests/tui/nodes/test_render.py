@@ -150,12 +150,12 @@ def test_dangerous_effects_of_a_change_are_highlighted():
 
 def test_too_few_nodes_for_the_copies_are_named():
     few = said_draining(preview_lines(shared(((N1, 5, 0), (N2, 5, 5), (N3, 5, 5))), {}))
-    assert "copies   only 2 of 3 copies per chunk possible: add a node first" in few
+    assert "warning  only 2 of 3 copies per chunk possible: add a node first" in few
     assert "at risk  nothing: no file becomes unreadable" in few
     empty = said_draining(preview_lines(shared(((N1, 0, 0), (N2, 0, 0))), {}))
     assert not any("add a node" in line for line in empty)
     told = said_draining(preview_lines(replace(shared(()), storing_after=1), {}))
-    assert "copies   only 1 of 3 copies per chunk possible: add a node first" in told
+    assert "warning  only 1 of 3 copies per chunk possible: add a node first" in told
 
 
 def test_the_duration_of_a_change_is_shown_only_if_known():
@@ -265,3 +265,12 @@ def test_nodes_elsewhere_are_shown_by_name_and_found_by_id():
     assert {row_id(view, name) for name in ("node", "attic", N1)} == {N1}
     found = parse_rows(N2[:12], NODE_COLUMNS).select(list(rows), lambda node: node_cells(rows[node], ASCII))
     assert found == [N2]
+
+
+def test_the_address_of_an_unreachable_node_is_shown_once():
+    down = {"liveness": "down", "addresses": ["nas:7420"], "error": "nas:7420: Connection refused"}
+    told = report("n1")
+    told = replace(told, peers=tuple(replace(peer, **down) if peer.node == N2 else peer for peer in told.peers))
+    view = view_of(events.SourceOpened("nas", can_run_nodes=False), events.NodeReported("node", told))
+    (row,) = (row for row in node_rows(view) if row.node == N2)
+    assert text_of(node_cells(row, ASCII)[">address"]) == "nas:7420  Connection refused"

@@ -49,6 +49,11 @@ async def test_invite_says_from_where_the_node_can_be_reached(at, world, own, ot
     assert said not in (await at("invite", "--no-address")).err
 
 
+async def test_a_refused_invite_prints_only_the_refusal(own_world):
+    code, output = await own_world.run("invite", node=await own_world.join("vault"))
+    assert code != 0 and len(output.splitlines()) == 1, output
+
+
 async def test_invite_waits_for_a_starting_node(at, world, tmp_path, monkeypatch):
     later = tmp_path / "later.sock"
     look = run_module.connected

@@ -84,7 +84,7 @@ LOSSES = (LostVersion("a", 7, True), LostVersion("b", 3, False))
         (
             DrillResult(WHOLE, 12, 5_000, ()),
             0,
-            "OK: 1 vault and this sheet can restore 12 files, as it was on 2023",
+            "OK: 1 vault and this sheet can restore 12 files from the snapshot of 2023",
             "",
         ),
         (DrillResult(WHOLE, 12, 5_000, (("b", "damaged"),)), 4, "NOT OK: 1 of 12 files", "b"),

@@ -97,6 +97,15 @@ async def test_a_scrub_is_spread_over_its_period_and_reads_every_chunk_once(benc
     assert bench.notes == [("info", "scrub: 200 chunks checked, 0 were damaged")]
 
 
+async def test_a_pass_without_chunks_to_check_shows_when_it_ends(bench):
+    bench.store.chunks.clear()
+    await bench.work()
+    bench.clock.advance(PERIOD_S - 30)
+    await bench.work()
+    assert (await bench.scrub.status()).tours == 0
+    assert bench.scrub.stats.detail == "this pass ends in 30 s"
+
+
 async def test_a_scrub_reads_the_deletion_hold_of_a_vault(bench, tmp_path):
     holding = DeletionHoldStore(bench.store, DeletionHoldIndex(tmp_path / HELD_NAME), bench.clock)
     bench.restart(holding)
