@@ -42,7 +42,7 @@ class ReportedProblem:
 
 @dataclass(frozen=True, slots=True)
 class Notification:
-    """An alert to send. `reported` maps names to the problems that count as reported once this alert is sent."""
+    """An alert to send. Once it is sent, the problems in `reported` (by name) count as reported."""
 
     lines: tuple[str, ...]
     is_good: bool  # it only reports that problems are resolved

@@ -37,7 +37,7 @@ def check_chunk_bytes(chunk_bytes: int) -> None:
 def padded_size(length: int) -> int:
     """Return the padded length of a chunk of `length` bytes (1 to CHUNK_BYTES_MAX)."""
     if not 0 < length <= CHUNK_BYTES_MAX:
-        raise ValueError(f"a chunk must have 1 to {CHUNK_BYTES_MAX} bytes, not {length}")
+        raise ValueError(f"internal error: a chunk must have 1 to {CHUNK_BYTES_MAX} bytes, not {length}")
     if length <= TAIL_BYTES_MIN:
         return TAIL_BYTES_MIN
     exponent = length.bit_length() - 1

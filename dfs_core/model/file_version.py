@@ -51,10 +51,11 @@ class Version(msgspec.Struct, frozen=True):
 
 
 class VersionsLost(msgspec.Struct, frozen=True, order=True):
-    """A range of version numbers that were lost in a recovery, as opposed to removed by a user.
+    """A range of version numbers, `first` to `last`, that were lost in a recovery rather than removed by a user.
 
-    Versions up to number `kept` are older than the lost ones. `kept` is 0 if the owner chose to restore an older
-    snapshot; all restored versions then count as newer.
+    Surviving versions with numbers up to `kept` count as older than the lost ones, so that a synced folder does not
+    replace newer local files with them. `kept` is 0 if the owner chose to restore an older snapshot; all restored
+    versions then count as newer.
     """
 
     first: int

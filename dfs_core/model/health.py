@@ -305,7 +305,7 @@ def cluster_health(
     absent = [each for each in nodes if each.node not in reachable]
     if expected := [each.node for each in absent if each.node in layout.intermittent]:
         steps = (START(it=it(len(expected))),) if totals.under_chunks else ()
-        reasons.append(with_advice(f"offline, as expected: {_names(expected)}", *steps))
+        reasons.append(with_advice(f"intermittent nodes that are offline, as expected: {_names(expected)}", *steps))
     out = [each.node for each in nodes if each.state == "out"]
     replaced = [each.node for each in absent if each.node in out]
     if placed < wanted or totals.under_chunks or totals.uncounted_partitions:  # their copies are not all replaced
@@ -317,7 +317,7 @@ def cluster_health(
         if any(each.stores_chunks for each in away):
             state = DEGRADED
     if replaced:
-        reasons.append(f"out, with their copies made up for by others: {_names(replaced)}")
+        reasons.append(f"nodes that are marked out, with their copies made up for by others: {_names(replaced)}")
     if behind:
         state = _worse(state, DEGRADED)
         reasons += _lagging_reasons([node for node in behind if layout.has_role(node, "full")], behind)
@@ -329,10 +329,10 @@ def cluster_health(
         reasons.append(f"copies are being counted: {counted:,} of {PARTITION_COUNT:,} partitions are done")
     elif silent:
         state = _worse(state, DEGRADED)
-        reasons.append(f"no chunk report yet from {_names(silent)}")
+        reasons.append(f"the leader has no list of stored chunks yet from {_names(silent)}")
     if totals.lost:
         state = LOST
-        lost = f"{_chunks(totals.lost)} no copy anywhere: lost, unless a removed disk comes back"
+        lost = f"{_chunks(totals.lost)} no copy anywhere; the data is lost unless a removed disk comes back"
         reasons.append(with_advice(lost, FIND_DISK()))
     if totals.absent:
         state = _worse(state, AT_RISK)
@@ -343,7 +343,7 @@ def cluster_health(
     if totals.single_copy_folders:
         more = len(totals.single_copy_folders) - _NAMES_MAX
         folders = ", ".join(totals.single_copy_folders[:_NAMES_MAX]) + (" and others" if more > 0 else "")
-        reasons.append(f"folders set to 1 copy, so a disk failure loses files: {folders}")
+        reasons.append(f"these folders are set to 1 copy, so a disk failure loses files: {folders}")
     if without_space:
         reasons.append(with_advice(f"no free space for chunks on {_names(without_space)}", FREE_SPACE()))
     if placed < wanted and (totals.under_chunks or totals.stored):
@@ -351,7 +351,8 @@ def cluster_health(
         storing_text = "1 node stores" if placed == 1 else f"{placed} nodes store"
         reasons.append(
             with_advice(
-                f"the target is {wanted} copies, but {storing_text} chunks", _too_few_nodes_advice(layout, away)
+                f"each chunk should have {wanted} copies, but only {storing_text} chunks",
+                _too_few_nodes_advice(layout, away),
             )
         )
     return state, reasons
@@ -371,7 +372,7 @@ def _too_few_nodes_advice(layout: Layout, away: Sequence[Member]) -> str:
 
 def _lagging_reasons(full: Collection[NodeId], behind: Collection[NodeId]) -> Iterator[str]:
     if full:
-        yield with_advice(f"not catching up with the cluster's log: {_names(full)}", SEE_STATUS())
+        yield with_advice(f"nodes that are not catching up with the cluster's log: {_names(full)}", SEE_STATUS())
     if witnesses := [node for node in behind if node not in full]:
         fact = f"the witness {_names(witnesses)} lags behind: if a full node fails, nothing can be stored"
         yield with_advice(fact, SEE_STATUS())

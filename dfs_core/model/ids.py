@@ -165,11 +165,11 @@ def as_list(given: Value | Iterable[Value], kind: type[Value]) -> list[Value]:
     if isinstance(given, kind):
         return [given]
     if isinstance(given, str | bytes) or not isinstance(given, Iterable):
-        raise TypeError(f"expected a {kind.__name__} or a list of them, not {given!r}")
+        raise TypeError(f"the argument must be a {kind.__name__} or a list of them, not {given!r}")
     values = list(given)
     for value in values:
         if not isinstance(value, kind):
-            raise TypeError(f"expected a list of {kind.__name__}, but it contains {value!r}")
+            raise TypeError(f"each item of the list argument must be a {kind.__name__}, not {value!r}")
     return values
 
 
@@ -190,11 +190,11 @@ class PartitionSum(NamedTuple):
     chunks: int = 0
 
     def plus(self, address: bytes) -> PartitionSum:
-        """Return the sum with one chunk added."""
+        """Return this checksum with the chunk at `address` added."""
         return PartitionSum((self.digest + digest_term(address)) % _MODULUS, self.chunks + 1)
 
     def minus(self, address: bytes) -> PartitionSum:
-        """Return the sum with one of its chunks removed."""
+        """Return this checksum with the chunk at `address` subtracted."""
         return PartitionSum((self.digest - digest_term(address)) % _MODULUS, self.chunks - 1)
 
 

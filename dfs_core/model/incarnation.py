@@ -78,12 +78,13 @@ class Incarnations:
     def observe(
         self, node: NodeId, met: Incarnation, *, by_vault: bool = False, needed_for_majority: bool = False
     ) -> str:
-        """Check the run `met` that `node` presents against its last known run, and record it if it is plausible.
+        """Decide whether to accept `node`, by comparing its current run `met` with its last known run.
 
-        Returns the reason for refusing the node, or "" if it is accepted. The flags select the advice in that reason.
-        `by_vault` is true if this node is a vault; the advice then also covers the case that no full node is left.
-        `needed_for_majority` is true if the cluster has no majority without `node`, so that `node` cannot simply be
-        removed.
+        Returns the reason for refusing the node, or "" if it is accepted, in which case `met` is recorded.
+
+        The flags select the advice in that reason. `by_vault` is true if this node is a vault; the advice then also
+        covers the case that no full node is left. `needed_for_majority` is true if the cluster has no majority without
+        `node`, so that `node` cannot simply be removed.
         """
         known = self._known.get(node)
         reason = "" if known is None else _refusal_reason(node, known, met, by_vault, needed_for_majority)
@@ -134,11 +135,11 @@ def will_not_return(error: str) -> bool:
 
 
 def _refusal_reason(node: NodeId, known: Incarnation, met: Incarnation, by_vault: bool, decides: bool) -> str:
-    """Return the message that refuses `node` if its run `met` cannot follow its last `known` run, or else ""."""
+    """Return the reason to refuse `node`, or "" if its current run `met` is a valid successor of its `known` run."""
     if met.boot < known.boot:
-        what = f"the node reports incarnation (start number) {met.boot}, but incarnation {known.boot} was seen before"
+        what = f"the node's start counter (incarnation) went back from {known.boot} to {met.boot}"
     elif met.boot == known.boot and met.nonce != known.nonce:
-        what = f"another process has run as incarnation (start number) {met.boot} of the node"
+        what = f"two processes have run as the same node, both with the start counter (incarnation) {met.boot}"
     elif (
         met.boot > known.boot
         and met.log_end != KNOWN_LOSS

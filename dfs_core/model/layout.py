@@ -38,7 +38,7 @@ class Layout:
         if not 0 <= self.vault_copies <= COPIES_MAX:
             raise InvalidInput(f"the number of copies on vaults must be 0 to {COPIES_MAX}, not {self.vault_copies}")
         if len({member.node for member in self.members}) != len(self.members):
-            raise InvalidInput("a layout must list each member only once")
+            raise InvalidInput("the cluster's member list is invalid: it contains a member twice")
 
     # The cache in placement.py hashes layouts often; this avoids hashing every certificate.
     def __hash__(self) -> int:
@@ -59,7 +59,10 @@ class Layout:
 
     @cached_property
     def intermittent(self) -> frozenset[NodeId]:
-        """The intermittent nodes that store chunks, as additional copies. Empty if no other node stores chunks."""
+        """The nodes that are often offline, such as laptops, and so hold only additional copies of chunks.
+
+        Empty if all storing nodes are of this kind, because they then hold the regular copies.
+        """
         nodes = frozenset(each.node for each in self._storing if each.is_intermittent)
         return nodes if len(nodes) < len(self._storing) else frozenset()
 

@@ -28,7 +28,7 @@ class MemberEdit:
 
 @dataclass(frozen=True, slots=True)
 class NodeShare:
-    """The bytes of chunks placed on a node, before and after the change."""
+    """The bytes of chunks that are placed on one node, before and after a layout change."""
 
     node: NodeId
     before_bytes: int
@@ -59,7 +59,7 @@ def edited_layout(layout: Layout, edits: Mapping[NodeId, MemberEdit], copies: in
     """Return `layout` with these edits applied. Raises InvalidInput if a member is unknown or an edit is invalid."""
     unknown = [node for node in edits if layout.member(node) is None]
     if unknown:
-        raise InvalidInput(f"{unknown[0].short} is not a member; 'dfs-core layout' lists them")
+        raise InvalidInput(f"{unknown[0].short} is not a member of the cluster; 'dfs-core layout' lists the nodes")
     members = tuple(_edited(member, edits.get(member.node)) for member in layout.members)
     return replace(
         layout, revision=layout.revision + 1, members=members, copies=layout.copies if copies is None else copies

@@ -93,7 +93,7 @@ class PartMap:
     def lengths(self, page: int) -> list[int]:
         """Return the chunk lengths in manifest page `page` (from 0). Raises InvalidInput if it does not exist."""
         if not 0 <= page < self.pages[-1]:
-            raise InvalidInput(f"page {page} does not exist in a manifest of {self.pages[-1]} pages")
+            raise InvalidInput(f"the file's manifest has no page {page}; it has {self.pages[-1]} pages, counted from 0")
         index = bisect_right(self.pages, page) - 1
         part = self.parts[index]
         first = (page - self.pages[index]) * PAGE_CHUNKS_MAX
@@ -108,9 +108,11 @@ def check_parts(parts: tuple[Part, ...], size: int, chunk_bytes: int) -> None:
     for part in set(parts):
         check_chunk_bytes(part.chunk_bytes)
         if not 0 < part.size <= FILE_BYTES_MAX:
-            raise InvalidInput(f"a part must have 1 to {FILE_BYTES_MAX} bytes, not {part.size}")
+            raise InvalidInput(f"each part of a composed file must have 1 to {FILE_BYTES_MAX} bytes, not {part.size}")
     if sum(part.size for part in parts) != size or max(part.chunk_bytes for part in parts) != chunk_bytes:
-        raise InvalidInput(f"these parts do not add up to a file of {size} bytes with chunks of {chunk_bytes} bytes")
+        raise InvalidInput(
+            f"invalid manifest: the file's parts do not match its size ({size} bytes) or chunk size ({chunk_bytes})"
+        )
 
 
 def attributes_of(given: Mapping[str, str]) -> Attributes:
@@ -135,11 +137,11 @@ def check_attributes(attributes: Attributes) -> None:
             last = encoded
             size += len(encoded) + (len(value) if value.isascii() else len(value.encode()))
     except UnicodeEncodeError:
-        raise InvalidInput("an attribute's name and value must be valid UTF-8") from None
+        raise InvalidInput("the names and values of a file's attributes must be valid UTF-8") from None
     if size > ATTRIBUTES_BYTES_MAX:
-        raise InvalidInput(f"attributes can have at most {ATTRIBUTES_BYTES_MAX} bytes in total, these have {size}")
+        raise InvalidInput(f"the file's attributes have {size} bytes in total; the limit is {ATTRIBUTES_BYTES_MAX}")
     if not sorted_:
-        raise InvalidInput("attribute names must be non-empty, unique and sorted")
+        raise InvalidInput("the names of a file's attributes must be non-empty, unique and sorted")
 
 
 def encode_additions(attributes: Attributes, parts: tuple[Part, ...]) -> bytes:
@@ -203,9 +205,9 @@ class ChunkRef:
 
     def __post_init__(self) -> None:
         if len(self.address) != ADDRESS_BYTES or len(self.secret) != SECRET_BYTES:
-            raise InvalidInput(f"a chunk's address and secret must have {ADDRESS_BYTES} bytes each")
+            raise InvalidInput(f"invalid manifest: a chunk address or chunk secret is not {ADDRESS_BYTES} bytes long")
         if not 0 < self.length <= CHUNK_BYTES_MAX:
-            raise InvalidInput(f"a chunk must have 1 to {CHUNK_BYTES_MAX} bytes, not {self.length}")
+            raise InvalidInput(f"invalid manifest: a chunk must have 1 to {CHUNK_BYTES_MAX} bytes, not {self.length}")
 
     def __repr__(self) -> str:
         return f"ChunkRef({self.address.hex()[:12]}, length={self.length})"
@@ -223,9 +225,11 @@ class Page:
 
     def __post_init__(self) -> None:
         if not 0 < len(self.refs) <= PAGE_CHUNKS_MAX:
-            raise InvalidInput(f"a manifest page must have 1 to {PAGE_CHUNKS_MAX} chunks, not {len(self.refs)}")
+            raise InvalidInput(
+                f"invalid manifest: a page must list 1 to {PAGE_CHUNKS_MAX} chunks, not {len(self.refs)}"
+            )
         if not 0 <= self.epoch <= EPOCH_MAX:
-            raise InvalidInput(f"{self.epoch} is not a valid number (epoch) for a cluster secret")
+            raise InvalidInput(f"invalid manifest: version {self.epoch} of the cluster secret (epoch) cannot exist")
 
     def __repr__(self) -> str:
         return f"Page(epoch={self.epoch}, {len(self.refs)} chunks)"
@@ -258,14 +262,16 @@ class Head:
         if not 0 <= self.size <= FILE_BYTES_MAX:
             raise InvalidInput(f"a file can have at most {FILE_BYTES_MAX} bytes, not {self.size}")
         if len(self.content_hash) != HASH_BYTES:
-            raise InvalidInput(f"a content hash must have {HASH_BYTES} bytes, not {len(self.content_hash)}")
+            raise InvalidInput(f"a file's content hash must have {HASH_BYTES} bytes, not {len(self.content_hash)}")
         if self.inline is None:
             if self.size == 0:
-                raise InvalidInput("an empty file has no chunks and must be inlined")
+                raise InvalidInput("invalid manifest: the file is empty, but is not marked as stored inline")
         elif len(self.inline) != self.size or self.size > INLINE_BYTES_MAX:
-            raise InvalidInput(f"a file of {self.size} bytes cannot have {len(self.inline)} inlined bytes")
+            raise InvalidInput(
+                f"invalid manifest: a file of {self.size} bytes cannot have {len(self.inline)} bytes of inline content"
+            )
         elif self.parts:
-            raise InvalidInput("an inlined file cannot have parts")
+            raise InvalidInput("invalid manifest: the file is stored inline, but also lists parts")
         if self.attributes:
             check_attributes(self.attributes)
         if self.parts:
@@ -299,7 +305,7 @@ class Head:
         return self._map.pieces(start, end)
 
     def lengths(self, page: int) -> list[int]:
-        """Return the lengths of the chunks in manifest page `page` (from 0). Page n is manifest part n + 1."""
+        """Return the lengths of the chunks that manifest page number `page` lists. Pages are counted from 0 here."""
         return self._map.lengths(page)
 
 
@@ -373,4 +379,4 @@ def _check_marker(marker: bytes, kind: int, wanted: int) -> None:
             f"a manifest must start with {MARKER.decode()}, not {marker!r}; a newer dfs may have written it"
         )
     if kind != wanted:
-        raise InvalidInput(f"malformed manifest: expected a section of kind {wanted}, but found kind {kind}")
+        raise InvalidInput(f"malformed manifest: a section is of kind {kind} instead of {wanted} (0: head, 1: page)")

@@ -62,9 +62,9 @@ class Member:
             raise InvalidInput(f"a member's state must be one of {', '.join(STATES)}; not {self.state!r}")
         check_zone(self.zone)
         if not 0 <= self.capacity <= CAPACITY_BYTES_MAX:
-            raise InvalidInput(f"a capacity must be 0 to {CAPACITY_BYTES_MAX} bytes, not {self.capacity}")
+            raise InvalidInput(f"a node's capacity must be 0 to {CAPACITY_BYTES_MAX} bytes, not {self.capacity}")
         if len(self.certificate) > CERTIFICATE_BYTES_MAX:
-            raise InvalidInput(f"a certificate can have at most {CERTIFICATE_BYTES_MAX} bytes")
+            raise InvalidInput(f"a member's certificate can have at most {CERTIFICATE_BYTES_MAX} bytes")
         check_addresses(self.addresses)
 
     @property
@@ -94,13 +94,13 @@ class Member:
 
     @property
     def holds_secrets(self) -> bool:
-        """Whether the member may have the cluster secret, the catalog and the names of files."""
+        """Whether the member is trusted with the cluster secret, the catalog and the names of files."""
         return self.role == "full" and self.listed
 
     def with_state(self, state: State) -> Member:
         """Return a copy of this member in another state. Raises InvalidInput if that would undo a removal."""
         if self.state == "removed" and state != "removed":
-            raise InvalidInput(f"{self.node} was removed; its id cannot be used again")
+            raise InvalidInput(f"member {self.node} was removed from the cluster; its id cannot be used again")
         return replace(self, state=state)
 
 
@@ -109,7 +109,7 @@ def check_role(text: str) -> Role:
     for role in ROLES:
         if text == role:
             return role
-    raise InvalidInput(f"a role must be one of {', '.join(ROLES)}; not {text!r}")
+    raise InvalidInput(f"a member's role must be one of {', '.join(ROLES)}; not {text!r}")
 
 
 def check_permission(text: str) -> OperatorPermission:
@@ -117,7 +117,7 @@ def check_permission(text: str) -> OperatorPermission:
     for permission in PERMISSIONS:
         if text == permission:
             return permission
-    raise InvalidInput(f"an operator's permission must be one of {', '.join(PERMISSIONS)}; not {text!r}")
+    raise InvalidInput(f"the permission granted to an operator must be one of {', '.join(PERMISSIONS)}; not {text!r}")
 
 
 def check_state(text: str) -> State:
@@ -133,13 +133,13 @@ def check_zone(text: str) -> None:
     # Not `isprintable`: its result depends on the Unicode tables of the Python release.
     odd = any(code < 0x20 or 0x7F <= code < 0xA0 or 0xD800 <= code < 0xE000 for code in map(ord, text))
     if odd or len(text.encode()) > ZONE_BYTES_MAX or text != text.strip(" "):
-        raise InvalidInput(f"a zone can have at most {ZONE_BYTES_MAX} bytes and no invisible characters: {text!r}")
+        raise InvalidInput(f"a zone name can have at most {ZONE_BYTES_MAX} bytes and no invisible characters: {text!r}")
 
 
 def check_addresses(addresses: tuple[str, ...]) -> tuple[str, ...]:
     """Return `addresses` if they are at most ADDRESSES_MAX distinct HOST:PORT strings, otherwise raise InvalidInput."""
     if len(addresses) > ADDRESSES_MAX or len(set(addresses)) != len(addresses):
-        raise InvalidInput(f"a node can have at most {ADDRESSES_MAX} addresses, without duplicates")
+        raise InvalidInput(f"a node can have at most {ADDRESSES_MAX} network addresses, without duplicates")
     for address in addresses:
         split_host_port(address)
     return addresses

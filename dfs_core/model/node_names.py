@@ -61,7 +61,7 @@ def folded(name: str) -> str:
 
 
 def labels_of(names: Mapping[NodeId, str]) -> dict[NodeId, str]:
-    """Return a unique label for each member. In `names`, a member without a name has an empty string."""
+    """Return a unique display name (label) for each member. `names` has each member's name, or "" if it has none."""
     same: defaultdict[str, list[NodeId]] = defaultdict(list)
     for node, name in names.items():
         same[folded(name)].append(node)
@@ -112,7 +112,7 @@ def no_match_error(text: str, members: Iterable[tuple[str, str]]) -> str:
     if same := [label for node, label in members if _is_suffixed(typed, node, folded(label))]:
         return f"several machines are called {text!r}: {', '.join(same)}"
     if len(typed) < ID_PREFIX_MIN and any(node.startswith(typed) for node, _ in members):
-        return f"no node is called {text!r}, and an id needs at least {ID_PREFIX_MIN} digits"
+        return f"no node is called {text!r}, and a node id prefix needs at least {ID_PREFIX_MIN} digits"
     return f"no node is called {text!r}, and no id starts with that"
 
 

@@ -377,10 +377,11 @@ def _solve(wanted: Sequence[float], draws: int) -> list[float]:
 
 
 def _probabilities(weights: Sequence[float], draws: int) -> list[float]:
-    """Return each node's probability of being among the first `draws` arrivals, with exponential rates `weights`.
+    """Return each node's probability of being among the first `draws` nodes in a weighted random draw.
 
-    This is the integral over time t of the probability that the node arrives at t and fewer than `draws` others have
-    arrived before.
+    The draw is modelled as a race in which each node arrives after an exponentially distributed time, with its weight
+    as the rate. The result is the integral over time t of the probability that the node arrives at t and fewer than
+    `draws` others have arrived before.
     """
     scale = draws / sum(weights)
     chances = [0.0] * len(weights)
@@ -401,7 +402,10 @@ def _probabilities(weights: Sequence[float], draws: int) -> list[float]:
 
 
 def _arrivals_before(waits: Sequence[float], draws: int) -> list[list[float]]:
-    """Return, for each position, the probabilities that exactly 0 … draws-1 of the nodes before it have arrived."""
+    """Return, for each node in the list, the probabilities that exactly 0 … draws-1 of those before it have arrived.
+
+    `waits` has each node's probability of not having arrived yet, in the race that `_probabilities` describes.
+    """
     counts = [1.0] + [0.0] * (draws - 1)
     rows = []
     for wait in waits:

@@ -279,7 +279,8 @@ class Raft:
         """Process a message from `sender`. Raises RemoteProtocolError if it is invalid; nothing is changed then."""
         if message.term > (self.term + TERM_JUMP_MAX if self.term else TERM_MAX):
             raise RemoteProtocolError(
-                f"the sender's Raft term {message.term} is implausibly far ahead of {self.term}, so its log is damaged"
+                f"the sender's Raft term {message.term} is implausibly far ahead of this node's term {self.term},"
+                " so the sender's log must be damaged"
             )
         if not self.is_whole and self._log_ends.is_first_of(sender):
             self._skip_term(message.term, now)
@@ -299,9 +300,9 @@ class Raft:
     def without_entries(self, message: RaftMessage) -> RaftMessage:
         """Return `message` as a heartbeat without entries, for use while this node has no disk space for new entries.
 
-        The node thus keeps following the leader, and its response acknowledges only committed entries, which both logs
-        have. The leader sends a limited number of further entries. It finds out that they are missing once this node
-        processes messages unchanged again. Messages other than AppendEntries are returned as they are.
+        The node thus keeps following the leader, but acknowledges only entries that are already committed. Flow control
+        soon stops the leader from sending more. Once this node has space again, the leader learns which entries it
+        lacks and resends them. Messages other than AppendEntries are returned as they are.
         """
         if not isinstance(message, AppendEntries):
             return message
@@ -352,7 +353,7 @@ class Raft:
         if wanted == self._membership.current:
             return self._membership.current_index
         if self._membership.check_next(wanted) and not self._is_settled(lead):
-            raise Refused("not_settled", "the last change of voters is not committed yet; try again in a moment")
+            raise Refused("not_settled", "the previous change of voters is not committed yet; try again in a moment")
         index = self._append_own(CONFIGURATION, wanted.encode())
         lead.follow_membership(now)
         if lead.transfer_to is not None and lead.transfer_to not in wanted.voters:
@@ -407,7 +408,10 @@ class Raft:
         self._log.compact(index)
 
     def learn_committed(self, index: int, term: int) -> None:
-        """Advance the commit index to an entry that another member has applied, if this log has it with this `term`."""
+        """Advance the commit index to `index`, because another member has applied the entry there.
+
+        Does nothing unless this node's log has an entry at `index` with the same `term`.
+        """
         if self._log.term(index) == term:
             self._commit_index = max(self._commit_index, index)
 
@@ -596,7 +600,7 @@ class Raft:
         return known[0] if known else -1, self.possible_voters()
 
     def _skip_term(self, term: int, now: float) -> None:
-        """Move to a term above `term`, the term in a peer's first message since this node lost log entries.
+        """Move to a term above `term`, which a peer reported in its first message since this node lost log entries.
 
         Before the loss, this node may have voted or acknowledged entries in that term. It no longer remembers, so it
         must not take part in that term again.
@@ -744,7 +748,7 @@ class Raft:
                 continue
             if entry.index <= self._commit_index:
                 raise RemoteProtocolError(
-                    f"the leader sent a log entry {entry.index} that differs from the one that this node has committed"
+                    f"the leader's log entry {entry.index} conflicts with an entry that this node has already committed"
                 )
             if entry.index <= self._log.last_index:
                 self._log.truncate_from(entry.index)

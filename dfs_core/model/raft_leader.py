@@ -347,11 +347,14 @@ class ReadRounds:
         self._begun: deque[tuple[int, int, list[int]]] = deque()  # (round, index, contexts), by round
 
     def add(self, context: int) -> None:
-        """Add a read to the next round."""
+        """Queue a read, identified by `context`, to be confirmed by the next heartbeat round."""
         self._waiting.append(context)
 
     def begin(self, commit_index: int) -> bool:
-        """Start a round for the waiting reads, if possible. If it returns True, send a heartbeat to every voter."""
+        """Start a heartbeat round to confirm the waiting reads, and return whether one was started.
+
+        If so, the caller must send a heartbeat to every voter.
+        """
         if not self._waiting or len(self._begun) >= ROUNDS_MAX:
             return False
         self.round += 1
@@ -361,11 +364,14 @@ class ReadRounds:
 
     @property
     def unconfirmed(self) -> bool:
-        """Whether any started round is still unconfirmed."""
+        """Whether a majority has yet to acknowledge a heartbeat round that reads are waiting for."""
         return bool(self._begun)
 
     def confirm(self, round_answered: int) -> list[ReadIndex]:
-        """Return the reads of all rounds up to `round_answered`, which a majority has acknowledged, in order."""
+        """Remove and return, in order, the reads that are now confirmed.
+
+        `round_answered` is the newest heartbeat round that a majority of the voters has acknowledged.
+        """
         confirmed: list[ReadIndex] = []
         while self._begun and self._begun[0][0] <= round_answered:
             _, index, contexts = self._begun.popleft()

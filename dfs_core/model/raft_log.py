@@ -241,7 +241,8 @@ class Membership:
     def compact(self, index: int) -> None:
         """Drop the configurations that cannot take effect again now that the log is compacted up to `index`.
 
-        After a restart, the oldest known configuration comes from the catalog, and the log may begin before it.
+        The oldest known configuration is kept even if it is newer than `index`. That can happen after a restart, when
+        it was read from the catalog.
         """
         older = sum(one[0] <= index for one in self._history)
         self._history = self._history[max(0, older - 1) :]
@@ -264,7 +265,9 @@ class Membership:
             raise InvalidInput("a Raft configuration needs at least one voter")
         changed = set(wanted.voters) ^ set(self.current.voters)
         if len(changed) > 1:
-            raise InvalidInput(f"voters must change one at a time, but this would change {len(changed)}")
+            raise InvalidInput(
+                f"cannot add or remove {len(changed)} Raft voters at once; they must change one at a time"
+            )
         return bool(changed)
 
     def reached_by_majority(self, value: Callable[[bytes], int]) -> int:

@@ -79,7 +79,7 @@ class Configuration(msgspec.Struct, frozen=True, omit_defaults=False):
         try:
             return msgspec.msgpack.decode(data, type=Configuration)
         except msgspec.DecodeError as error:
-            raise ProtocolError(f"not a configuration: {error}") from error
+            raise ProtocolError(f"malformed Raft configuration in a log entry: {error}") from error
 
 
 class RequestVote(msgspec.Struct, frozen=True, tag="request_vote"):
@@ -218,7 +218,9 @@ class RaftSettings:
 
     def __post_init__(self) -> None:
         if not 0 < 2 * self.heartbeat_s <= self.election_timeout_s_min < self.election_timeout_s_max:
-            raise ValueError("the minimum election timeout must span two heartbeats and be less than the maximum")
+            raise ValueError(
+                "Raft's minimum election timeout must be at least two heartbeat intervals, and less than its maximum"
+            )
 
 
 @dataclass(frozen=True, slots=True)

@@ -45,7 +45,8 @@ class PeerLogEnds:
     def record_end(self, voter: bytes, end: tuple[int, int]) -> None:
         """Record where the log of `voter` ends.
 
-        The voter must be in a term so new that it rejects entries from any leader elected before this node lost data.
+        The caller must check that the voter's term is newer than any term before this node lost data. Otherwise an old
+        leader could still extend the voter's log.
         """
         self._ends[voter] = end
 

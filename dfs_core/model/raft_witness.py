@@ -58,6 +58,6 @@ class WitnessCompaction:
     def last(self, full: AbstractSet[bytes], shared: int) -> int:
         """Return the last log index that all nodes in `full` are known to have on disk.
 
-        `shared` is that index according to the leader, and is used if it is higher than the witness's own record.
+        This is the higher of two values: what the witness has recorded itself, and `shared`, which the leader reported.
         """
         return max(shared, min((self._reached.get(voter, 0) for voter in full), default=0))

@@ -17,14 +17,14 @@ _ALWAYS = 2**63
 
 
 def has_configuration(attributes: Iterable[str]) -> bool:
-    """Return whether the attribute names of a bucket's entry include any configuration, such as versioning."""
+    """Return whether these attribute names, from an S3 bucket's folder entry, include a setting such as versioning."""
     return any(name in (STATUS, SPANS) or name.startswith(DOCUMENT) for name in attributes)
 
 
 def spans_of(attributes: Mapping[str, str], entry: int) -> Spans:
-    """Return the ranges of version numbers during which a bucket had versioning enabled.
+    """Return the ranges of version numbers during which an S3 bucket had versioning enabled.
 
-    `attributes` belong to the bucket's entry, and `entry` is that entry's version number.
+    A bucket's settings are stored as the `attributes` of its folder entry. `entry` is the version number of that entry.
     """
     spans = []
     for span in attributes.get(SPANS, "").split():

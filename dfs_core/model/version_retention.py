@@ -107,7 +107,7 @@ def _thinned(rows: Sequence[VersionAge], fixed: set[int]) -> list[VersionAge]:
     gone = [False] * len(rows)
 
     def gap_ms(index: int) -> int:
-        """Return the time between the two neighbours of a row."""
+        """Return the time between the versions before and after `rows[index]`: the gap that dropping it would leave."""
         return rows[min(after[index], last)].log_ms - rows[before[index]].log_ms
 
     waiting = [(gap_ms(index), index) for index in range(1, len(rows)) if rows[index].number not in fixed]

@@ -88,14 +88,14 @@ class PointerRegistry:
         return max((pointer.number for pointer in pointers if pointer.generation == generation), default=0)
 
     def to_share(self) -> ShareRecovery:
-        """Return a message for peers that contains the recovery authority and all known pointers."""
+        """Return a message for peers with all known snapshot pointers and the certificate for disaster recovery."""
         return ShareRecovery(self.epoch, self.authority, [pointer.encode() for pointer in self._pointers])
 
     def receive(self, message: ShareRecovery, *, own_catalog: bool) -> None:
-        """Merge newer pointers and a newer recovery authority from a full node's `message`.
+        """Take any newer snapshot pointers and disaster recovery certificate (authority) from a full node's `message`.
 
-        With `own_catalog`, the message's authority is ignored, because this node takes it from its own catalog.
-        Malformed and forged pointers are logged and ignored.
+        With `own_catalog`, the certificate is ignored, because this node reads it from its own catalog. Malformed and
+        forged pointers are logged and ignored.
         """
         if not own_catalog and message.epoch > self.epoch:
             self.set_authority(message.epoch, message.authority)
@@ -115,9 +115,9 @@ class PointerRegistry:
         Raises InvalidInput if the pointer belongs to another cluster or its signer is not a full node.
         """
         if pointer.cluster != self._cluster:
-            raise InvalidInput("it belongs to another cluster")
+            raise InvalidInput("the snapshot pointer belongs to another cluster")
         if not self._signer_is_full_node(pointer):
-            raise InvalidInput(f"its signer {pointer.node.short} is not a full node of this cluster")
+            raise InvalidInput(f"the snapshot pointer's signer {pointer.node.short} is not a full node of this cluster")
         others = [known for known in self._pointers if known.rank != pointer.rank]
         same = [known for known in self._pointers if known.rank == pointer.rank]
         if same and self._signer_is_full_node(same[0]):
@@ -136,7 +136,7 @@ class PointerRegistry:
         return member is not None and member.holds_secrets
 
     def set_authority(self, epoch: int, certificate: bytes) -> None:
-        """Replace the recovery authority. An invalid certificate is logged and ignored."""
+        """Replace the certificate that authorises disaster recovery. An invalid certificate is logged and ignored."""
         if (epoch, certificate) == (self.epoch, self.authority):
             return
         try:
@@ -149,7 +149,7 @@ class PointerRegistry:
         self._dirty.set()
 
     async def run(self) -> None:
-        """Save the pointers and the authority whenever they change, until cancelled."""
+        """Save the snapshot pointers and the disaster recovery certificate whenever they change, until cancelled."""
         while True:
             await self._dirty.wait()
             self._dirty.clear()
@@ -159,7 +159,10 @@ class PointerRegistry:
                 _log.warning("could not save the pointers to catalog snapshots: %s", error)
 
     async def save(self) -> None:
-        """Durably save the pointers and the authority. Raises StoreFull if the disk is full, or another StoreError."""
+        """Durably save the snapshot pointers and the disaster recovery certificate.
+
+        Raises StoreFull if the disk is full, or another StoreError.
+        """
         epoch, authority, pointers = self.epoch, self.authority, self.pointers
         saved = _SavedState(epoch, authority, [pointer.encode() for pointer in pointers])
         await asyncio.to_thread(self._state.put, RECOVERY_NAME, msgspec.msgpack.encode(saved))

@@ -228,12 +228,11 @@ class ChunkManager:
     async def held_by_targets(
         self, addresses: Sequence[Address], needed: int, as_of: int, size_bytes: int, *, copies: int = 0
     ) -> dict[NodeId, set[Address]]:
-        """Find out which of these chunks are already on the nodes that `replicate` would send them to.
+        """Return, by node, which of these chunks are already on the nodes that `replicate` would send them to.
 
-        Returns the chunks by node. If this node is one of the targets and has none of the chunks, the others are
-        unlikely to have any, so they are not asked and the result is empty. They are asked anyway if one of them has
-        high latency and `size_bytes`, the total size of the chunks, is large: a needless transfer would then be
-        expensive.
+        As a shortcut, the result is empty if this node is one of those nodes and has none of the chunks, since the
+        others are then unlikely to have any. The shortcut is not taken if a needless transfer would be expensive, that
+        is, if one of the nodes has high latency and `size_bytes`, the total size of the chunks, is large.
         """
         plans = self.send_plans(addresses, needed, copies)
         targets = {node for order, count in plans.values() for node in order[:count]}
@@ -767,11 +766,11 @@ class _Replication:
         return not isinstance(reply, Stored) or reply.durable
 
     def _force_fsync(self, transfers: Sequence[_ChunkTransfer]) -> None:
-        """Request the holders that deferred the fsync of these chunks to flush them now, to reach the write quorum."""
+        """Ask the holders that deferred the fsync of these chunks to flush them now, to reach the write quorum."""
 
         async def settle(node: NodeId, transfer: _ChunkTransfer) -> bool:
             if not await self._chunks.deferred.settle(node, transfer.address, self._as_of):
-                raise ChunkNotFound(str(transfer.address), f"{node.short} lost its copy before flushing it to disk")
+                raise ChunkNotFound(str(transfer.address), f"{node.short} lost the chunk before flushing it to disk")
             return True
 
         for transfer in transfers:

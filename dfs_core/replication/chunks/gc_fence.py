@@ -144,8 +144,8 @@ class GcFence:
     async def as_of(self, addresses: Iterable[Address]) -> int:
         """Return the log index up to which a holder must have finished its deletions before it reports on these chunks.
 
-        Requests send it as `as_of`. If possible, it is an index that all reachable holders have reached, so that none
-        of them has to wait.
+        The result is sent as the `as_of` field of requests that count copies. If possible, it is an index that all
+        reachable holders have reached, so that none of them has to wait.
         """
         newest = self.newest
         slowest = min(newest, self._slowest())
@@ -253,8 +253,9 @@ class CatalogRecordSource:
     poll_s: float | None = None  # no polling: `GcFence.source_changed` is called when log entries are applied
 
     def __init__(self, applier: Applier, catalog: CatalogReader, caught_up: Callable[[], Awaitable[bool]]) -> None:
-        """Create the source. `caught_up()` returns whether the catalog has all entries acknowledged before that
-        call.
+        """Create the source of deletion records.
+
+        `caught_up()` returns whether this node's catalog is up to date with the cluster's log.
         """
         self._applier, self._catalog, self._caught_up = applier, catalog, caught_up
 
@@ -279,7 +280,7 @@ class CatalogRecordSource:
         """
         if not after and self.newest and not await self._caught_up():
             raise StoreError(
-                "this node's catalog is still catching up, so chunks that it lists as garbage may be in use again"
+                "no chunks are deleted until this node's catalog has caught up, since some may be in use again"
             )
         return await asyncio.to_thread(self._catalog.next_deletion_record, after)
 
@@ -328,7 +329,7 @@ class VoterRecordSource:
             response = await self._peers.call(voter, AskVerdicts(after), timeout_s=ASK_TIMEOUT_S)
             assert isinstance(response, VerdictTold)
             if len(response.addresses) % Address.size:
-                raise RemoteProtocolError("malformed response: the chunk addresses to delete must be 32 bytes each")
+                raise RemoteProtocolError("malformed response: the list of chunks to delete has an incomplete address")
         except DfsError:
             return None
         return DeletionRecord(response.index, tuple(split_addresses(response.addresses)))

@@ -42,7 +42,7 @@ async def _restore_quorum(
     try:
         data = await chunks.fetch(address)
     except (ChunkNotFound, ChunkCorrupt, PeerError):
-        text = "garbage collection deleted a chunk during the upload; nothing was stored, store it again"
+        text = "garbage collection deleted a chunk during the upload; nothing was stored, so store the file again"
         raise ChunksCondemned("condemned", text, [str(address)]) from None
     window.overdraw(len(data))
     chunk = OutgoingChunk(address, memoryview(data), asyncio.get_running_loop().create_future())

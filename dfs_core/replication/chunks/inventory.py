@@ -254,9 +254,10 @@ class Inventory:
         self._bad_sizes += [address for address, size_bytes in page if not 0 < size_bytes <= SEALED_BYTES_MAX]
 
     def _accept_all(self, partition: int, end: int, found: PartitionSum) -> None:
-        """Take over the result of a listing: `partition` has the checksum `found`, and the rest up to `end` are empty.
+        """Record the result of a listing: `partition` has the checksum `found`, and the next partitions are empty.
 
-        `end` is exclusive. Partitions that were counted already or changed during the listing are skipped.
+        The empty ones extend up to `end` (exclusive). Partitions that were counted already or changed during the
+        listing are skipped.
         """
         passed = self._uncounted.intersection(range(partition, end)) - self._touched
         for nonempty in [partition, *self._nonempty_between(partition, end)]:

@@ -108,7 +108,9 @@ async def _query_node(chunks: ChunkManager, node: NodeId, request: AskRelied, ig
         return await approve_locally(chunks, request)
     try:
         if chunks.peers.protocol(node) < PROTOCOL_SPACE_MESSAGES:
-            raise DfsError(f"{node.short} is unreachable, or too old to report which chunks its uploads use")
+            raise DfsError(
+                f"cannot ask node {node.short} which chunks its uploads use: it is unreachable or runs an older dfs"
+            )
         reply = await chunks.peers.call(node, request, timeout_s=PIN_QUERY_TIMEOUT_S)
     except DfsError:
         if ignore_errors:

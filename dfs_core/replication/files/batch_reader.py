@@ -23,7 +23,9 @@ Content = bytes | memoryview
 
 
 class _Part(NamedTuple):
-    """A reference to one chunk of a file, with the secret epoch needed to decrypt it."""
+    """A reference to one chunk of a file, and the version (epoch) of the cluster secret that is needed to decrypt
+    it.
+    """
 
     ref: ChunkRef
     epoch: int
@@ -52,10 +54,11 @@ def read_batch(
 def read_opened_batch(
     reader: FileReader, files: Sequence[OpenVersion | None]
 ) -> contextlib.AbstractAsyncContextManager[list[WholeFile | None]]:
-    """Return a context manager that reads versions that are already looked up, with None for each that cannot be read.
+    """Return a context manager that reads the contents of `files`, versions that the caller has already looked up.
 
-    Unlike `read_batch`, this overdraws the reader's memory window instead of waiting behind large downloads. The
-    versions must therefore total only a few MiB, and each must have at most one manifest page.
+    It yields one entry per file, which is None if the file cannot be read. Unlike `read_batch`, this exceeds the
+    reader's memory limit if necessary, instead of waiting behind large downloads. The versions must therefore total
+    only a few MiB, and each must have at most one manifest page.
     """
     return _read(reader, lambda: files, waits=False)
 

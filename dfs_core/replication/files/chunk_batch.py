@@ -62,7 +62,7 @@ class SendStats:
     copies: int = 10**6
 
     def add(self, chunks: int, placed: Iterable[ChunkPlacement]) -> None:
-        """Add `chunks` to the chunk count, and add the statistics from `placed`.
+        """Count `chunks` more chunks, and add the bytes sent and the copies made for the chunks in `placed`.
 
         `placed` must leave out duplicate chunks, so that their bytes are counted only once.
         """

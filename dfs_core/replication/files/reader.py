@@ -163,7 +163,9 @@ class FileReader:
         """
         pages = await asyncio.to_thread(self.catalog.pages, opened.version.version_id, number, 1)
         if not pages or pages[0].number != number:
-            raise IntegrityError(f"page {number} of {opened.version.key!r}'s manifest is missing from the catalog")
+            raise IntegrityError(
+                f"the manifest of {opened.version.key!r} is incomplete: the catalog lacks its page {number}"
+            )
         return self.open_page(opened, pages[0]), pages[0]
 
     def open_page(self, opened: OpenVersion, found: ManifestPage) -> Page:

@@ -438,8 +438,9 @@ class FileWriter:
     def may_inline(self, request: UploadRequest, length: int) -> bool:
         """Return whether a small file of `length` bytes may be stored inline in the log instead of as a chunk.
 
-        That is the case if the log keeps at least `request.min_copies` copies of an entry. An empty file has no chunks
-        and is always inline, but raises NotEnoughCopies if fewer than `request.min_copies` nodes are reachable.
+        That is the case if a committed log entry is on at least `request.min_copies` nodes. An empty file has no chunks
+        and is always inline; for it, this raises NotEnoughCopies if fewer than `request.min_copies` nodes are
+        reachable.
         """
         if request.min_copies <= self.log_copies:
             return True
@@ -464,7 +465,10 @@ class FileWriter:
         return self.make_result(request, head, outcome, upload.stats if upload else SendStats())
 
     def make_result(self, request: UploadRequest, head: Head, outcome: Outcome, stats: SendStats) -> FileStored:
-        """Build the response for a committed upload. For an inline file, it reports the log's number of copies."""
+        """Build the response for a committed upload.
+
+        A file that is stored inline in the log has no chunks, so its number of copies is that of a committed log entry.
+        """
         return FileStored(
             key=request.key,
             version=outcome.version,
@@ -564,9 +568,9 @@ class FileWriter:
     ) -> None:
         """Clean up in the background after an upload that failed with `error`, by deleting its chunks.
 
-        `chunks` maps address to size for the chunks that the upload sent but did not record in the log. `preexisting`
-        is None if the upload recorded no chunks in the log. Otherwise the recorded chunks are released and deleted too,
-        except for those in `preexisting`, which the catalog knew before the upload.
+        `chunks` maps address to size for the chunks that the upload sent but did not record in the log. If it did
+        record some, pass `preexisting`, the chunks that the catalog knew before the upload. The recorded chunks are
+        then released and deleted too, except for those in `preexisting`.
         """
         if chunks or preexisting is not None:
             reachable = self.chunks.reachable()

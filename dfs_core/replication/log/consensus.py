@@ -649,7 +649,9 @@ class Consensus:
             self._apply_wake.set()
 
     def _confirm_reads(self, ready: Ready) -> None:
-        """Pass each confirmed read its read index. The reader itself then waits until that index is applied."""
+        """Wake the callers whose reads Raft has confirmed, giving each the log index that it must wait to be
+        applied.
+        """
         for read in ready.reads:
             future = self._reads.get(read.context)
             if future is not None and not future.done():

@@ -51,7 +51,9 @@ class FeatureLevels:
         names, they = ", ".join(node.short for node in older or behind), it(len(older or behind))
         if older:
             return with_advice(f"an older dfs, which lacks this feature, runs on {names}", UPGRADE(it=they))
-        return with_advice(f"cannot tell yet whether the dfs release on {names} has this feature", START(it=they))
+        return with_advice(
+            f"cannot tell yet whether the dfs release on {names} has the requested feature", START(it=they)
+        )
 
     async def require(self, level: int) -> None:
         """Make sure that the cluster's feature level is at least `level`, raising it if every member supports that.

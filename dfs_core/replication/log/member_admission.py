@@ -112,8 +112,9 @@ class _InvitationTerms(NamedTuple):
     asked_by: NodeId | None
 
     def encode(self) -> str:
-        """Return the terms as one string. Without a permission or requester it is just the role, as in older
-        releases.
+        """Return the invitation's role, permission and requester as one string.
+
+        If it has only a role, the string is just that role, which is the format of older releases.
         """
         return f"{self.role} {self.can} {self.asked_by or ''}" if self.can or self.asked_by else self.role
 
@@ -143,8 +144,10 @@ class Admission:
         reload: Callable[[], Awaitable[None]],
         levels: FeatureLevels,
     ) -> None:
-        """`reload` refreshes this node's member list. It is awaited after each change, so that callers see the
-        change.
+        """Create the component that invites, admits and removes members.
+
+        `reload` refreshes this node's member list. It is awaited after each admission or removal, so that the list is
+        up to date when the call returns.
         """
         self._levels = levels
         self._cluster, self._consensus, self._catalog = context.cluster, context.consensus, context.catalog
@@ -152,7 +155,7 @@ class Admission:
         self._issued, self._addresses, self._reload = issued, addresses, reload
 
     def tick(self) -> None:
-        """Update the time by which invitations expire. Call it in the event loop before `invite` or `check`."""
+        """Update the clock against which invitations expire. Call it in the event loop before `invite` or `check`."""
         self._issued.tick()
 
     def invite(
@@ -188,7 +191,7 @@ class Admission:
         text = self._issued.invitation_role(spent)
         issued = _InvitationTerms.decode(text) if text is not None else None
         if issued is None or (issued.asked_by is not None and not self._is_listed(issued.asked_by)):
-            raise NotAllowed(with_advice("this invitation is not valid (any more)", GET_NEW_INVITATION()))
+            raise NotAllowed(with_advice("this invitation is invalid or has expired", GET_NEW_INVITATION()))
         checked_role = _node_role(issued.role)
         try:
             node = verify_redeem_proof(

@@ -41,7 +41,7 @@ class MemberList:
     def voters(self) -> tuple[NodeId, ...]:
         """The current voters, for a node that does not have the log. Full nodes ask `Consensus` instead.
 
-        Peers can change this set only if most of the full nodes that voted so far report the same change.
+        A new set of voters from a peer is accepted only once most of the full nodes among the current voters report it.
         """
         return self._voters
 

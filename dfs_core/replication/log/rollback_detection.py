@@ -76,7 +76,7 @@ def awaited_voters_message(voters: Sequence[NodeId]) -> str:
     names = ", ".join(node.short for node in voters)
     fact = (
         "the log of this node may lack entries, since it was damaged or restored from a backup. This node must reach"
-        f" all other voters before it helps to elect a leader ({names} missing)"
+        f" all other voters before it helps to elect a leader (not reached yet: {names})"
     )
     return with_advice(fact, START(it=it(len(voters))))
 
@@ -106,7 +106,7 @@ class StartCounter:
     def why_rolled_back(self, log: LogStore) -> str:
         """Return the evidence that `log` was restored from a backup, as a message, or "" if there is none."""
         if 0 < log.start < self.last:
-            return f"the log was rolled back: it dates from start {log.start} of this node, not from start {self.last}"
+            return f"this node's log was rolled back: its start counter is {log.start}, but other files say {self.last}"
         if log.reached.is_behind(self._log_end):
             return f"the log was rolled back: it ends at entry {log.last_index}, but had reached {self._log_end.entry}"
         return ""

@@ -115,7 +115,7 @@ def _read(path: Path, offset: int) -> bytes:
             file.seek(offset)
             return file.read(SNAPSHOT_PAGE_BYTES)
     except OSError as error:
-        raise StoreError(f"cannot read {path}: {error.strerror}") from error
+        raise StoreError(f"cannot read the catalog snapshot {path}: {error.strerror}") from error
 
 
 def _hash(path: Path) -> bytes:
@@ -295,7 +295,7 @@ def install_incoming(data_dir: Path, applier: Applier) -> SnapshotPlace | None:
     except StoreFull:
         raise
     except StoreError as error:
-        _log.warning("discarding an unusable downloaded snapshot: %s", error)
+        _log.warning("discarding a downloaded catalog snapshot that is unusable: %s", error)
         incoming.unlink()
         return None
     if place.index > applier.applied_index:
@@ -316,7 +316,7 @@ def _resume(part: Path) -> tuple[bytes, int]:
     except FileNotFoundError:
         return b"", 0
     except OSError as error:
-        raise StoreError(f"cannot read {part}: {error.strerror}") from error
+        raise StoreError(f"cannot read the partly downloaded catalog snapshot {part}: {error.strerror}") from error
 
 
 def _append(part: Path, name: bytes, offset: int, data: bytes | bytearray) -> None:
@@ -361,4 +361,4 @@ def _copy_checked(part: Path, whole: Path, name: bytes) -> None:
         target.flush()
         fsync_file(target.fileno())
     if hasher.digest() != name:
-        raise RemoteProtocolError("the downloaded snapshot does not match its hash")
+        raise RemoteProtocolError("the downloaded catalog snapshot is damaged: it does not match its hash")

@@ -53,10 +53,10 @@ def voting_members(members: Sequence[Member], voters: Collection[bytes]) -> list
 
 
 def effective_target_voters(full: Sequence[Member]) -> int:
-    """Return how many of the eligible members `full` should vote, given that some may be marked out.
+    """Return how many of the eligible members `full` should vote, given that some may be marked out (long offline).
 
-    A target of five voters drops to three if at most three members are not out. It never drops below three for this
-    reason.
+    The usual target of five voters drops to three if no more than three of the members remain. Members that are out
+    never lower the target below three.
     """
     wanted = target_voters(len(full))
     present = sum(member.state != "out" for member in full)
@@ -145,7 +145,7 @@ class VoterManager:
     """The leader's task that promotes learners and demotes voters. Does nothing on other nodes."""
 
     def __init__(self, context: FullContext, reload: Callable[[], Awaitable[None]]) -> None:
-        """`reload` updates the member list from the catalog."""
+        """Create the task that adjusts the voters. `reload` updates this node's member list from the catalog."""
         self._node, self._consensus = context.node, context.consensus
         self._members, self._clock, self._reports = context.members, context.clock, context.reports
         self._reload, self._reloaded_index = reload, 0
@@ -201,7 +201,7 @@ class VoterManager:
         except (NotLeader, Refused):
             return
         names = ", ".join(NodeId(voter).short for voter in wanted.voters)
-        _log.info("changing the voters to %s (%d learners)", names, len(wanted.learners))
+        _log.info("changing the Raft voters to %s; %d more nodes follow without voting", names, len(wanted.learners))
 
     def _outdated_witnesses(self) -> set[bytes]:
         """Return the witnesses that do not know all current full nodes yet, and so must not become voters.

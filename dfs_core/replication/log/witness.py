@@ -61,7 +61,9 @@ _log = logging.getLogger(__name__)
 
 def not_voting_message(node: NodeId, error: BaseException) -> str:
     """Return the message that tells the user that the witness `node` stopped voting because of `error`, with advice."""
-    return with_advice(f"this witness does not vote: {error}. It keeps its chunks", LET_ANOTHER_VOTE(node=node.short))
+    return with_advice(
+        f"this witness has stopped voting: {error}. Its chunks are not affected", LET_ANOTHER_VOTE(node=node.short)
+    )
 
 
 class UnusableLog:
@@ -136,7 +138,7 @@ class EntrySealer:
                 return open_log_entry(
                     entry.data, secrets=secrets, cluster_id=self._cluster, index=entry.index, term=entry.term
                 )
-        raise SealBroken(f"no secret of this node decrypts log entry {entry.index} from the witness")
+        raise SealBroken(f"none of this node's cluster secrets can decrypt log entry {entry.index} from the witness")
 
 
 class _NoCatalog:
@@ -348,7 +350,10 @@ class Witness:
     # -- the `Snapshots` protocol: a witness needs only a snapshot's log position
 
     def want(self, wanted: SnapshotWanted) -> None:
-        """Record that the leader has compacted entries that this witness needs, so the log must restart after them."""
+        """Record that the leader has compacted entries that this witness lacks.
+
+        The witness will later skip them, by restarting its log at a newer position.
+        """
         self._wanted = wanted
 
     def install(self, place: SnapshotPlace) -> None:

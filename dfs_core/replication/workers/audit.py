@@ -280,7 +280,7 @@ class Audit:
         worked = await self._check_due()
         now = self._clock.now()
         self.stats.waiting = sum(due <= now for due in self._due.values())
-        self.stats.detail = f"{len(self._unchecked):,} partitions not checked yet" if self._unchecked else ""
+        self.stats.detail = f"{len(self._unchecked):,} partitions of chunks not audited yet" if self._unchecked else ""
         self._audited(self)
         return worked and self.stats.waiting > 0
 
@@ -368,9 +368,10 @@ class Audit:
         return True
 
     def _awaits_copies(self, partition: int, finding: Finding) -> bool:
-        """Return whether the missing copies may belong to a recent upload and just be waiting for a deferred fsync.
+        """Return whether the copies missing in `partition` may be from a recent upload and merely not fsynced yet.
 
-        Without this exception, the cluster would be DEGRADED for a few seconds after every large upload.
+        Such copies are not reported. Otherwise the cluster would be DEGRADED for a few seconds after every large
+        upload.
         """
         stored_at = self._stored_at.get(partition, -LATE_S)
         missing = sum((wanted - copies) * chunks for (copies, wanted), chunks in finding.by_shortfall.items())
@@ -381,7 +382,10 @@ class Audit:
         )
 
     async def _notify(self, advice: dict[int, RepairAdvice], layout: Layout) -> None:
-        """Send repair notices and schedule another check, because a node with an older layout may ignore them."""
+        """Notify nodes of the chunks that they should fetch or may delete, and schedule these partitions for a recheck.
+
+        The recheck is needed because a node with an older layout may ignore the notice.
+        """
         unreached = await self._notices.send(list(advice.values()), layout.revision)
         now = self._clock.now()
         for partition, each in advice.items():

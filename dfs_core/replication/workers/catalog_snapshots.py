@@ -139,7 +139,7 @@ class SnapshotMaker:
         secrets: Callable[[], ClusterSecrets],
         writer: FileWriter,
     ) -> None:
-        """`data_dir` is the node's data directory. Its disk needs space for a copy of the catalog in tmp/."""
+        """Create the snapshot maker. The disk of `data_dir` needs space for a copy of the catalog in tmp/."""
         self._cluster, self._catalog = context.cluster, context.catalog
         self._clock, self._token = context.clock, context.token
         self._data_dir, self._secrets, self._writer = data_dir, secrets, writer
@@ -288,7 +288,7 @@ def open_snapshot_root(sealed: bytes | bytearray, *, secrets: ClusterSecrets, cl
     except msgspec.DecodeError as error:
         raise InvalidInput("the root chunk of a catalog snapshot is malformed") from error
     if root.format != FORMAT:
-        raise InvalidInput("this snapshot was made by a newer dfs: upgrade dfs on this machine")
+        raise InvalidInput("this catalog snapshot was made by a newer dfs: upgrade dfs on this machine")
     return root
 
 
@@ -463,10 +463,9 @@ class SnapshotWorker:
         )
 
     async def update_latest(self) -> None:
-        """Update `latest`: the newest snapshot that a vault knows of, and the number of changes that it does not
-        include.
+        """Update `latest`, which describes the newest snapshot that a vault knows of and how outdated it is.
 
-        Does nothing unless this node is the leader. It is called even while the worker is paused.
+        Does nothing unless this node is the leader. This method is called even while the worker is paused.
         """
         cluster = await asyncio.to_thread(self._catalog.cluster) if self._consensus.leads else None
         if cluster is None:

@@ -93,10 +93,10 @@ class GcWorker:
     # -- the worker
 
     async def step(self) -> bool:
-        """Mark the chunks that are due for deletion, and prune the records of deletions that all nodes have finished.
+        """Delete garbage: mark the chunks whose grace period is over, and prune the records of finished deletions.
 
-        Returns whether anything was done. Raises DfsError if the round failed or its outcome is unknown; the next step
-        starts it again.
+        Returns whether anything was done. Raises DfsError if the work failed or its outcome is unknown; the next step
+        then repeats it.
         """
         if not self.consensus.leads:
             await self._orphans.save(now=True)
@@ -239,7 +239,7 @@ class ExpiryWorker:
     name = "expire"
 
     def __init__(self, context: FullContext, reader: FileReader, forbidden: Callable[[], str] = str) -> None:
-        """`forbidden()` returns why expiry is paused, or "" if it is not."""
+        """Create the worker. `forbidden()` returns why the expiry of old versions is paused, or "" if it is not."""
         self._consensus, self._catalog, self._forbidden = context.consensus, context.catalog, forbidden
         self._reader = reader
         self._clock, self._token = context.clock, context.token
@@ -297,8 +297,7 @@ class ExpiryWorker:
         return [Remove(self._token(ID_BYTES), part, wall_ms, purge=True) for part in parts]
 
     def _due(self, cluster: ClusterInfo) -> tuple[list[AnyCommand], str]:
-        """Scan the next few keys. Return the commands that delete their expired versions, and the key to continue
-        after.
+        """Scan the next few keys for expired versions. Return the commands that delete them, and where to resume.
 
         One command deletes at most the oldest `EXPIRE_VERSIONS_MAX` versions of a key. If the key has more, the next
         scan starts with it again.

@@ -65,7 +65,7 @@ class MarkOutWorker:
         self.held = decision.held
         self.stats.waiting = len(self.held)
         names = ", ".join(node.short for node in self.held)
-        self.stats.detail = f"failed together, so not marked out yet: {names}" if names else ""
+        self.stats.detail = f"nodes not marked out yet, since many failed at once: {names}" if names else ""
         if overdue:
             self._last_out_at = self._clock.now()
         changes = [(node, "joined", "out") for node in decision.out] + [

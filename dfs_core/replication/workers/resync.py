@@ -76,7 +76,7 @@ class PendingCopies:
     """
 
     def __init__(self, context: NodeContext, queue: ResyncQueue, length: Callable[[int], None]) -> None:
-        """`length` is called with the number of items in the queue after each change."""
+        """Wrap the on-disk repair `queue`. `length` is called with the number of queued items after each change."""
         self._node, self._clock, self._queue, self._length = context.node, context.clock, queue, length
         self._buffered: dict[Item, int] = {}  # each item's number of known copies; ordered for simulations
         self._returned: dict[NodeId | None, None] = {None: None}  # holders to retry now; None means all, as at startup
@@ -97,9 +97,9 @@ class PendingCopies:
         self._wake()
 
     async def add_local(self, addresses: Sequence[Address], copies: Sequence[int]) -> None:
-        """Durably queue chunks that this node lacks. `copies` has the number of known copies of each.
+        """Durably queue repairs for chunks that this node lacks. `copies` has each chunk's number of known copies.
 
-        Raises StoreError if some items cannot be written, for example because the disk is full.
+        Raises StoreError if some repairs cannot be written to the queue, for example because the disk is full.
         """
         for number in sorted(set(copies)):
             items = [(address, self._node) for address, known in zip(addresses, copies, strict=True) if known == number]
@@ -110,8 +110,8 @@ class PendingCopies:
     def peer_returned(self, peer: NodeId) -> None:
         """Retry the repairs that may succeed now that `peer` is reachable again.
 
-        These are the copies that `peer` or this node lacks, and those that failed because no reachable node had the
-        chunk.
+        These are the repairs of copies that `peer` or this node lacks, and the repairs that failed because no reachable
+        node had the chunk.
         """
         self._returned |= dict.fromkeys((peer, self._node, *self._sourceless))
         self._sourceless.clear()
@@ -133,7 +133,9 @@ class PendingCopies:
         return event
 
     async def wait(self, event: asyncio.Event) -> None:
-        """Wait for `event`, but only briefly, because items also become due when their backoff expires."""
+        """Wait until `event` signals new repairs, but for at most `POLL_S`, since failed repairs also become due
+        again.
+        """
         with suppress(TimeoutError):
             async with asyncio.timeout(POLL_S):
                 await event.wait()
@@ -189,7 +191,7 @@ class PendingCopies:
 
         `returns` is the count of reconnections (`self.returns`) when the failed attempt began.
         """
-        _log.debug("postponing the repairs for %s: %s", holder.short, error)
+        _log.debug("postponing the repair of missing copies on node %s: %s", holder.short, error)
         await asyncio.to_thread(self._queue.postpone, holder, self._clock.wall(), error)
         if returns != self.returns:
             self._returned[holder] = None
@@ -469,7 +471,9 @@ class Resync:
         self._wake = pending.listen()
 
     def _copies(self) -> tuple[int, int]:
-        """Return the range of existing copies (minimum and maximum) of the chunks that this worker handles."""
+        """Return the lowest and highest number of existing copies that a chunk may have for this worker to handle
+        it.
+        """
         return 0, self._members.layout.target_copies() - 1
 
     async def step(self) -> bool:
@@ -558,7 +562,9 @@ _DOUBLINGS_MAX = 16
 def check_revision(asked: int, own: int) -> None:
     """Raise StaleLayout if the layout revision in a request (`asked`) differs from this node's (`own`)."""
     if asked != own:
-        raise StaleLayout(f"the request assumes layout revision {asked}, but this node has {own}; try again soon")
+        raise StaleLayout(
+            f"the cluster layout is changing: the sender has revision {asked} and this node has {own}; try again soon"
+        )
 
 
 @dataclass(slots=True)
@@ -566,7 +572,8 @@ class _SurplusCopy:
     """A copy on this node that belongs on other nodes, according to the leader's audit.
 
     `copies` is the chunk's target number of copies, or 0 for the cluster's setting. `chosen` is true if any folder
-    overrides that setting. An upload that needs more copies may then rely on this one.
+    overrides that setting. In that case an upload with a higher target may be counting on this copy, so the full nodes
+    must approve its deletion.
     """
 
     as_of: int
@@ -636,7 +643,7 @@ class SurplusCopies:
                 self._known[address] = _SurplusCopy(as_of, now, now, wanted, bool(copies))
 
     def retry_now(self) -> None:
-        """Make all queued copies due now, regardless of their backoff."""
+        """Retry the deletion of all queued surplus copies at the next step, regardless of their backoff."""
         now = self._clock.now()
         for known in self._known.values():
             known.due = now
@@ -647,7 +654,7 @@ class SurplusCopies:
 
     @property
     def oldest_s(self) -> float:
-        """The age in seconds of the oldest queued copy, or -1 if there is none."""
+        """The seconds for which the oldest surplus copy has waited for deletion, or -1 if there is none."""
         first = next(iter(self._known.values()), None)
         return -1.0 if first is None else self._clock.now() - first.since
 
@@ -751,7 +758,10 @@ class SurplusCopies:
         found: dict[tuple[NodeId, Address], int],
         layout: Layout,
     ) -> bool:
-        """Return whether all proper holders have confirmed their copies, and queue repairs for missing or bad ones."""
+        """Return whether this node may delete its surplus copy: all nodes that should hold the chunk confirmed theirs.
+
+        Otherwise, queue a repair for each of those nodes whose copy is missing or damaged.
+        """
         states = {
             node: found.get((node, address))
             for node in placed
@@ -816,7 +826,9 @@ class Rebalance(Resync):
         deleted = await self._surplus.step()
         self.stats.done += len(deleted)
         if deleted:
-            _log.info("deleted %d surplus copies after all holders confirmed theirs", len(deleted))
+            _log.info(
+                "deleted %d surplus copies of chunks after the other nodes confirmed their own copies", len(deleted)
+            )
         await self._count()
         return True
 
@@ -830,5 +842,5 @@ class Rebalance(Resync):
         stats.waiting += surplus.length
         stats.oldest_s = max(stats.oldest_s, surplus.oldest_s)
         if surplus.length:
-            waits = f"{surplus.length:,} surplus copies to delete once the holders confirm"
+            waits = f"{surplus.length:,} surplus copies to delete once the other copies are confirmed"
             stats.detail = "; ".join(filter(None, (stats.detail, waits)))

@@ -51,7 +51,7 @@ class BucketVersions:
         """
         attributes, number = self._entry(bucket)
         if attributes is None:
-            raise IntegrityError(f"version {number}, which holds the Object Lock settings of {bucket!r}, is damaged")
+            raise IntegrityError(f"the Object Lock settings of bucket {bucket!r} are damaged (file version {number})")
         return default_lock(attributes)
 
     def _read_spans(self, bucket: str) -> tuple[Spans, int]:

@@ -84,10 +84,10 @@ class Scrub:
         damaged_here: Callable[[Address, str], Awaitable[None]],
         passed: Callable[[int, PartitionSum, int], None],
     ) -> None:
-        """`damaged_here` is called to quarantine and replace a damaged copy.
+        """Create the scrub worker. `damaged_here` is called to quarantine and replace a damaged copy.
 
-        `passed(partition, checksum, end)` is called with the checksum of each finished partition. The partitions after
-        it and before `end` were empty.
+        `passed(partition, checksum, end)` is called whenever all chunks of a partition have been read. It also implies
+        that the following partitions, up to `end` (exclusive), are empty.
         """
         self._clock, self._events = context.clock, context.events
         self._store, self._state, self._period_ms = store, state, period_ms
@@ -213,7 +213,8 @@ class Scrub:
                 scrub_pass.damaged += 1
                 self._events.record(
                     "error",
-                    f"scrub: {error}. It is a deleted chunk that this vault still keeps, so it cannot be replaced",
+                    f"scrub: {error}. It cannot be replaced: the cluster has deleted this chunk, and this vault kept it"
+                    " only under its deletion hold",
                 )
             except StoreError as error:
                 await self._skip_unreadable(error)
@@ -243,9 +244,9 @@ class Scrub:
         self._count(scrub_pass, size_bytes)
 
     async def _skip_unreadable(self, error: StoreError) -> None:
-        """Report a read error for one chunk and continue, but re-raise it if another chunk is unreadable too.
+        """Report that one chunk is unreadable, after test-reading a random chunk to check that the disk still works.
 
-        Two failures suggest that the whole disk has failed.
+        Raises `error` if that read fails too, which suggests that the whole disk has failed.
         """
         probe = Address.of(repr(self._clock.now()).encode())  # varies, in case the probed chunk is bad too
         page = await self._store.list(probe, 1) or await self._store.list(None, 1)

@@ -55,11 +55,11 @@ class Hours(NamedTuple):
         if not (
             first.isdecimal() and last.isdecimal() and int(first) < 24 and int(last) <= 24 and int(first) != int(last)
         ):
-            raise InvalidInput(f"hours must be a range like 1-6 or 22-6, or 'any', not {text[:20]!r}")
+            raise InvalidInput(f"a worker's hours must be a range like 1-6 or 22-6, or 'any', not {text[:20]!r}")
         return cls(int(first), int(last))
 
     def seconds_until_start(self, wall_s: float) -> float:
-        """Return the seconds from the time `wall_s` until these hours begin, or 0 if it is within them."""
+        """Return the seconds from the Unix time `wall_s` until the worker may next run, or 0 if it may run already."""
         now = datetime.datetime.fromtimestamp(wall_s)
         hour = now.hour + now.minute / 60 + now.second / 3600
         open_for = (self.last - self.first) % 24 or 24
@@ -141,7 +141,9 @@ class WorkerRunner:
         Raises ValueError if `pace` is not between 0 and `PACE_MAX`.
         """
         if not 0.0 <= pace <= PACE_MAX:
-            raise ValueError(f"the pace must be 0 to {PACE_MAX:g} (idle time divided by work time), not {pace:g}")
+            raise ValueError(
+                f"a worker's pace must be 0 to {PACE_MAX:g} (idle time divided by work time), not {pace:g}"
+            )
         self.pace = pace
         self._interrupt()
 
@@ -151,7 +153,7 @@ class WorkerRunner:
         self._interrupt()
 
     def run_now(self) -> None:
-        """Start the next step now, even outside the worker's hours, unless the worker is paused."""
+        """Start the next step now, even outside the worker's allowed hours of the day. A paused worker stays paused."""
         self._wake_requested = self._ignore_hours = True
         self._interrupt()
 
@@ -173,7 +175,9 @@ class WorkerRunner:
             rate_bytes=self._rate_bytes.per_s,
             last_error=self._named(self._error),
             last_error_s=now - self._failed_at if self._error else -1.0,
-            detail=self._named("; ".join(filter(None, (f"only at {self.hours} h" * bool(self.hours), stats.detail)))),
+            detail=self._named(
+                "; ".join(filter(None, (f"runs only in hours {self.hours}" * bool(self.hours), stats.detail)))
+            ),
         )
 
     # -- the loop
@@ -270,7 +274,10 @@ class WorkerPool:
     """
 
     def __init__(self, context: NodeContext, state: NodeState) -> None:
-        """Status changes are published on `context.events` as WorkerReported, at most once a second for each worker."""
+        """Create an empty pool of workers, whose settings are saved in `state`.
+
+        Status changes are published on `context.events` as WorkerReported, at most once a second for each worker.
+        """
         self._state, self._clock, self._events = state, context.clock, context.events
         self._runners: dict[str, WorkerRunner] = {}
         self._published: dict[str, WorkerStatus] = {}
