@@ -29,8 +29,8 @@ _IMPORTED_SECRET = re.compile(r"[ -~]{1,128}")
 def access_key_id(random: bytes, public: str = "") -> str:
     """Build an access key id from ID_RANDOM_BYTES random bytes.
 
-    `public` is empty for an ordinary key. For a grant of public access, it is the kind of access, which becomes part of
-    the id.
+    `public` is empty for an ordinary key. If the key stands for public (anonymous) access, `public` names the kind of
+    access, and becomes part of the id.
     """
     return (f"{PUBLIC_PREFIX}{public}-" if public else _ID_PREFIX) + base64.b32encode(random).decode()
 

@@ -46,7 +46,9 @@ _Pem, _Der = serialization.Encoding.PEM, serialization.Encoding.DER
 def node_id_of_public_key(public_key: bytes) -> NodeId:
     """Return the NodeId of a raw Ed25519 public key of 32 bytes."""
     if len(public_key) != PUBLIC_KEY_BYTES:
-        raise InvalidInput(f"a public key must have {PUBLIC_KEY_BYTES} bytes, not {len(public_key)}")
+        raise InvalidInput(
+            f"a node's public key is invalid: it must have {PUBLIC_KEY_BYTES} bytes, not {len(public_key)}"
+        )
     return NodeId(blake3(_SPKI_PREFIX + public_key).digest())
 
 
@@ -70,7 +72,7 @@ class Identity:
     def from_seed(cls, seed: bytes) -> Identity:
         """Build the identity for a 32-byte private key. Used for the recovery authority and in tests."""
         if len(seed) != SEED_BYTES:
-            raise InvalidInput(f"a private key must have {SEED_BYTES} bytes, not {len(seed)}")
+            raise InvalidInput(f"internal error: a private key must have {SEED_BYTES} bytes, not {len(seed)}")
         return cls._of(Ed25519PrivateKey.from_private_bytes(seed))
 
     @classmethod
@@ -97,10 +99,10 @@ class Identity:
         except (ValueError, TypeError, UnsupportedAlgorithm):
             raise InvalidInput("the identity file is damaged or was not written by dfs") from None
         if not isinstance(private, Ed25519PrivateKey):
-            raise InvalidInput("the identity file holds no Ed25519 key")
+            raise InvalidInput("the identity file is invalid: it holds no Ed25519 key")
         node_id = node_id_of_public_key(private.public_key().public_bytes_raw())
         if node_id_of_certificate(certificate) != node_id:
-            raise InvalidInput("the identity file's certificate belongs to another key")
+            raise InvalidInput("the identity file is invalid: its certificate belongs to another key")
         return cls(node_id, certificate, private)
 
     def sign(self, purpose: str, message: bytes) -> bytes:
@@ -113,7 +115,7 @@ def verify(public_key: bytes, purpose: str, message: bytes, signature: bytes) ->
     try:
         Ed25519PublicKey.from_public_bytes(public_key).verify(signature, _signed_bytes(purpose, message))
     except (InvalidSignature, ValueError):
-        raise InvalidInput(f"not a valid signature: {purpose}") from None
+        raise InvalidInput(f"a signed message of type {purpose!r} does not have a valid signature") from None
 
 
 def public_key_of_certificate(der: bytes) -> bytes:
@@ -123,18 +125,20 @@ def public_key_of_certificate(der: bytes) -> bytes:
     Dates are not checked, so that a machine without a working clock can still be repaired.
     """
     if len(der) > CERTIFICATE_BYTES_MAX:
-        raise InvalidInput(f"a certificate can have at most {CERTIFICATE_BYTES_MAX} bytes, not {len(der)}")
+        raise InvalidInput(
+            f"a node's certificate is too large: it can have at most {CERTIFICATE_BYTES_MAX} bytes, not {len(der)}"
+        )
     try:
         certificate = x509.load_der_x509_certificate(der)
         public = certificate.public_key()
         certificate.verify_directly_issued_by(certificate)
     except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm, x509.InvalidVersion):
-        raise InvalidInput("not a valid self-signed certificate") from None
+        raise InvalidInput("a node's certificate is malformed or not correctly self-signed") from None
     if not isinstance(public, Ed25519PublicKey):
-        raise InvalidInput("not a certificate of an Ed25519 key")
+        raise InvalidInput("a node's certificate is invalid: its key is not an Ed25519 key")
     # The number of unused bits before the signature is not signed, and the parser accepts several values.
     if not der.endswith(_SIGNATURE_HEADER + certificate.signature):
-        raise InvalidInput("the certificate is not in canonical encoding")
+        raise InvalidInput("a node's certificate is invalid: it is not in canonical encoding")
     return public.public_bytes_raw()
 
 
@@ -199,18 +203,20 @@ def unpack_addresses(data: bytes, count: int) -> tuple[tuple[str, ...], bytes]:
     addresses = []
     for _ in range(count):
         if not data or len(data) <= data[0]:
-            raise InvalidInput("a network address is truncated")
+            raise InvalidInput("malformed list of network addresses: an address is truncated")
         try:
             addresses.append(data[1 : 1 + data[0]].decode("ascii"))
         except UnicodeDecodeError:
-            raise InvalidInput("a network address must be plain ASCII") from None
+            raise InvalidInput("malformed list of network addresses: an address is not plain ASCII") from None
         data = data[1 + data[0] :]
     return check_addresses(tuple(addresses)), data
 
 
 def _record_bytes(public_key: bytes, addresses: tuple[str, ...], sequence: int) -> bytes:
     if not 0 <= sequence < 2**64:
-        raise InvalidInput(f"the sequence number of an address record must be 0 to 2^64 − 1, not {sequence}")
+        raise InvalidInput(
+            f"internal error: the sequence number of an address record must be 0 to 2^64 − 1, not {sequence}"
+        )
     return _RECORD.pack(RECORD_MARKER, public_key, sequence, len(addresses)) + pack_addresses(addresses)
 
 

@@ -61,7 +61,8 @@ class Invitation:
         check_addresses(self.addresses)
         if len(self.secret) != INVITATION_SECRET_BYTES:
             raise InvalidInput(
-                f"an invitation's secret must have {INVITATION_SECRET_BYTES} bytes, not {len(self.secret)}"
+                f"this invitation is invalid: its secret must have {INVITATION_SECRET_BYTES} bytes, not"
+                f" {len(self.secret)}"
             )
 
     def __repr__(self) -> str:
@@ -86,7 +87,7 @@ class Invitation:
         """
         text = "".join(line.split()).lower()
         if not text.startswith(PREFIX):
-            raise InvalidInput(f"an invitation starts with {PREFIX!r}; {_ASK_AGAIN}")
+            raise InvalidInput(f"this text is not an invitation: an invitation starts with {PREFIX!r}; {_ASK_AGAIN}")
         body = _decode_base32(text)
         if body[0] != _VERSION:
             raise InvalidInput(
@@ -130,7 +131,7 @@ def _decode_base32(text: str) -> bytes:
     """Decode an invitation, verify its checksum, and return the bytes before the checksum."""
     letters = text[len(PREFIX) :].upper()
     if len(letters) > LINE_CHARACTERS_MAX:
-        raise InvalidInput(f"this is too long for an invitation; {_ASK_AGAIN}")
+        raise InvalidInput(f"this text is too long for an invitation; {_ASK_AGAIN}")
     try:
         data = base64.b32decode(letters + "=" * (-len(letters) % 8))
     except (binascii.Error, ValueError):

@@ -59,11 +59,13 @@ class RecordReader:
         """
         header = bytes(record[:HEADER_BYTES])
         if header != _LENGTH.pack(len(target) + SEAL_OVERHEAD_BYTES) or len(record) != len(target) + OVERHEAD_BYTES:
-            raise SealBroken("an encrypted record from a peer has an unexpected length")
+            raise SealBroken("cannot decrypt chunk data from a peer: a record has an unexpected length")
         try:
             self._cipher.decrypt_into(_nonce(self._count), record[HEADER_BYTES:], header, target)
         except InvalidTag:
-            raise SealBroken("a record from a peer cannot be decrypted; it may have been altered in transit") from None
+            raise SealBroken(
+                "chunk data from a peer cannot be decrypted; it may have been altered in transit"
+            ) from None
         self._count += 1
 
 
@@ -71,7 +73,7 @@ def length_of(header: bytes | memoryview) -> int:
     """Return the content length of a record from its header. Raises SealBroken if the length is out of range."""
     (length,) = _LENGTH.unpack(header)
     if not SEAL_OVERHEAD_BYTES <= length <= RECORD_BYTES_MAX + SEAL_OVERHEAD_BYTES:
-        raise SealBroken(f"an encrypted record from a peer has an invalid length of {length} bytes")
+        raise SealBroken(f"cannot decrypt chunk data from a peer: a record has an invalid length of {length} bytes")
     return int(length) - SEAL_OVERHEAD_BYTES
 
 

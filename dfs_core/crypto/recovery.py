@@ -123,7 +123,7 @@ class RecoverySheet:
         """Parse a sheet from a file: text in any encoding, or an image that also contains the code as text."""
         text = data.replace(b"\0", b"").decode("latin-1")  # the code is ASCII; UTF-16 adds zeros
         if PREFIX not in text.lower() and (data.startswith(b"\x89PNG") or "<svg" in text[:500]):
-            raise InvalidInput("this picture holds the code only as a QR code: scan it, and enter the resulting text")
+            raise InvalidInput("this picture has the recovery code only as a QR code: scan it, and enter the text")
         return cls.parse(text)
 
 
@@ -186,7 +186,7 @@ def _mistake_in(text: str) -> str:
         named = "; ".join(f"{_describe_group(at // _GROUP)} has a {letters[at]!r}" for at in wrong[:_MISTAKES_NAMED])
         return f": {named}, but a code has only letters and the digits 2 to 7"
     if len(letters) in _CODE_LETTERS:
-        return ". Its length is right, so several letters must be wrong: compare each group with the sheet"
+        return ". The code has the right length, so several letters must be wrong: compare each group with the sheet"
     return ""
 
 
@@ -245,7 +245,8 @@ def seal_root(plain: bytes, *, secrets: ClusterSecrets, epoch: int, cluster: Clu
     """Encrypt the root chunk of snapshot `number`. Raises SealBroken if the epoch's secret is unknown."""
     if not 0 < len(plain) <= ROOT_BYTES_MAX - ROOT_OVERHEAD_BYTES:
         raise ValueError(
-            f"a snapshot's root chunk must have 1 to {ROOT_BYTES_MAX - ROOT_OVERHEAD_BYTES} bytes, not {len(plain)}"
+            f"internal error: a snapshot's root chunk must have 1 to {ROOT_BYTES_MAX - ROOT_OVERHEAD_BYTES} bytes, not"
+            f" {len(plain)}"
         )
     snapshot, context = secrets.snapshot(epoch), _root_context(epoch, cluster, number)
     seed = blake3(b"seed" + context + plain, key=snapshot).digest(length=SEED_BYTES)
@@ -260,7 +261,8 @@ def open_root(sealed: bytes | bytearray, *, secrets: ClusterSecrets, cluster: Cl
     """
     if len(sealed) < ROOT_OVERHEAD_BYTES:
         raise SealBroken(
-            f"the root chunk of a catalog snapshot must have at least {ROOT_OVERHEAD_BYTES} bytes, not {len(sealed)}"
+            f"a catalog snapshot is invalid: its root chunk has {len(sealed)} bytes, but needs at least"
+            f" {ROOT_OVERHEAD_BYTES}"
         )
     marker, epoch = _PREFIX.unpack_from(sealed)
     if marker != ROOT_MARKER:
@@ -273,7 +275,7 @@ def open_root(sealed: bytes | bytearray, *, secrets: ClusterSecrets, cluster: Cl
         )
     except InvalidTag:
         raise SealBroken(
-            f"the root chunk of catalog snapshot {number} cannot be decrypted with these secrets"
+            f"the root chunk of catalog snapshot {number} cannot be decrypted with the given cluster secrets"
         ) from None
 
 
@@ -309,9 +311,10 @@ def _root_secret(snapshot: bytes, context: bytes, seed: bytes) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotPointer:
-    """A record that says where to find a catalog snapshot: it has the address of the chunk that lists all the others.
+    """A record that says where to find a catalog snapshot.
 
-    A full node signs it with `signed`, and `decode` verifies the signature.
+    It holds the address of the snapshot's root chunk, which lists the snapshot's other chunks. A full node signs the
+    record with `signed`, and `decode` verifies the signature.
     """
 
     cluster: ClusterId

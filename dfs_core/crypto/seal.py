@@ -75,7 +75,7 @@ def seal(
     new one is allocated. Raises SealBroken if the epoch's secret is unknown.
     """
     if not 0 < len(plain) <= CHUNK_BYTES_MAX:
-        raise ValueError(f"a padded chunk must have 1 to {CHUNK_BYTES_MAX} bytes, not {len(plain)}")
+        raise ValueError(f"internal error: a padded chunk must have 1 to {CHUNK_BYTES_MAX} bytes, not {len(plain)}")
     header = _chunk_header(epoch, cluster_id)
     hasher = blake3(header, key=secrets.convergence(epoch))
     hasher.update(plain)
@@ -100,12 +100,13 @@ def open_chunk(
     size = padded_size(length)
     if len(data) != size + SEAL_OVERHEAD_BYTES:
         raise SealBroken(
-            f"a chunk of {length} bytes must have {size + SEAL_OVERHEAD_BYTES} bytes when encrypted, not {len(data)}"
+            f"cannot decrypt a chunk: it has {len(data)} bytes, but {length} bytes of content need"
+            f" {size + SEAL_OVERHEAD_BYTES}"
         )
     try:
         plain = AESGCM(secret).decrypt(_NONCE, data, _chunk_header(epoch, cluster_id))
     except InvalidTag:
-        raise SealBroken("a chunk cannot be decrypted with its secret") from None
+        raise SealBroken("a chunk cannot be decrypted: its secret is wrong or its data was altered") from None
     if plain.count(0, length) != size - length:
         raise SealBroken("a decrypted chunk is invalid: its padding is not all zeros")
     return memoryview(plain)[:length]
@@ -148,12 +149,13 @@ def open_manifest_part(
     """
     if len(sealed) < PART_OVERHEAD_BYTES:
         raise SealBroken(
-            f"an encrypted manifest part must have at least {PART_OVERHEAD_BYTES} bytes, not {len(sealed)}"
+            f"a file's manifest is invalid: an encrypted part has {len(sealed)} bytes, but needs at least"
+            f" {PART_OVERHEAD_BYTES}"
         )
     view = memoryview(sealed)
     marker, epoch = _PREFIX.unpack_from(view)
     if marker != PART_MARKER:
-        raise SealBroken("an encrypted manifest part has an unknown format; a newer dfs may have written it")
+        raise SealBroken("a file's manifest has an unknown format; a newer dfs may have written it")
     manifest = secrets.manifest(epoch)
     context = _part_context(epoch, cluster_id, key, version_id, part)
     seed = bytes(view[_PREFIX.size : _PREFIX.size + SEED_BYTES])
@@ -169,7 +171,7 @@ _LOG_KEY = "‛log"  # takes the place of the file key when a log entry is encry
 def seal_log_entry(plain: bytes, *, secrets: ClusterSecrets, cluster_id: ClusterId, index: int, term: int) -> bytes:
     """Encrypt a log entry's data, so that a witness (a voting vault) can store the entry but not read it.
 
-    This uses the scheme for manifest heads, with the entry's index and term in place of the version id.
+    It is encrypted like the first part of a manifest, with the entry's index and term in place of the version id.
     """
     position = VersionId(index.to_bytes(8, "big") + term.to_bytes(8, "big"))
     return seal_manifest_part(
@@ -178,7 +180,10 @@ def seal_log_entry(plain: bytes, *, secrets: ClusterSecrets, cluster_id: Cluster
 
 
 def open_log_entry(sealed: bytes, *, secrets: ClusterSecrets, cluster_id: ClusterId, index: int, term: int) -> bytes:
-    """Decrypt a log entry received from a witness. Raises SealBroken if it was modified or is a different entry."""
+    """Decrypt a log entry received from a witness (a voting vault).
+
+    Raises SealBroken if it was modified, or is not the entry with this `index` and `term`.
+    """
     position = VersionId(index.to_bytes(8, "big") + term.to_bytes(8, "big"))
     return open_manifest_part(sealed, secrets=secrets, cluster_id=cluster_id, key=_LOG_KEY, version_id=position, part=0)
 
@@ -202,7 +207,10 @@ def _chunk_header(epoch: int, cluster_id: ClusterId) -> bytes:
 
 
 def _part_context(epoch: int, cluster_id: ClusterId, key: str, version_id: VersionId, part: int) -> bytes:
-    """Build the associated data of a manifest part: the epoch, then cluster, key, version and part, length-prefixed."""
+    """Build the associated data that authenticates a manifest part.
+
+    It has the number of the cluster secret (`epoch`), then the cluster, key, version and part, each length-prefixed.
+    """
     name, cluster, version = key.encode(), cluster_id.digest, version_id.digest
     before = _BEFORE_KEY.pack(PART_MARKER, epoch, len(cluster), cluster, len(name))
     return before + name + _AFTER_KEY.pack(len(version), version, 4, part)

@@ -68,14 +68,20 @@ class ClusterSecrets:
 
     def __post_init__(self) -> None:
         if not 0 < len(self.epochs) <= EPOCHS_MAX:
-            raise InvalidInput(f"a cluster must have 1 to {EPOCHS_MAX} secret epochs, not {len(self.epochs)}")
+            raise InvalidInput(
+                f"the list of cluster secrets is invalid: it must have 1 to {EPOCHS_MAX} secrets, not"
+                f" {len(self.epochs)}"
+            )
         for number, secret in self.epochs.items():
             if not FIRST_EPOCH <= number <= EPOCH_MAX or type(secret) is not bytes or len(secret) != SECRET_BYTES:
                 raise InvalidInput(
-                    f"a cluster secret must have {SECRET_BYTES} bytes and an epoch of at least {FIRST_EPOCH}"
+                    f"a cluster secret is invalid: it must have {SECRET_BYTES} bytes and a version (epoch) of at least"
+                    f" {FIRST_EPOCH}"
                 )
         if self.current not in self.epochs:
-            raise InvalidInput(f"the current cluster secret (epoch {self.current}) is missing")
+            raise InvalidInput(
+                f"the list of cluster secrets is invalid: the current version (epoch {self.current}) is missing"
+            )
         object.__setattr__(self, "epochs", MappingProxyType(dict(sorted(self.epochs.items()))))
 
     def __repr__(self) -> str:
@@ -87,31 +93,52 @@ class ClusterSecrets:
         return cls({FIRST_EPOCH: random_bytes(SECRET_BYTES)}, FIRST_EPOCH)
 
     def convergence(self, epoch: int) -> bytes:
-        """Return the secret from which chunk secrets are derived. Raises SealBroken if the epoch is unknown."""
+        """Return the secret from which the chunks' own secrets are derived.
+
+        `epoch` is the number of the cluster secret to use. Raises SealBroken if that secret is unknown.
+        """
         return self._derived(_CONVERGENCE, epoch)
 
     def manifest(self, epoch: int) -> bytes:
-        """Return the secret from which manifest secrets are derived. Raises SealBroken if the epoch is unknown."""
+        """Return the secret from which the secrets that encrypt manifests are derived.
+
+        `epoch` is the number of the cluster secret to use. Raises SealBroken if that secret is unknown.
+        """
         return self._derived(_MANIFEST, epoch)
 
     def token(self, epoch: int) -> bytes:
-        """Return the key for content tokens (keyed file hashes). Raises SealBroken if the epoch is unknown."""
+        """Return the key for content tokens, the keyed hashes by which the catalog finds equal files.
+
+        `epoch` is the number of the cluster secret to use. Raises SealBroken if that secret is unknown.
+        """
         return self._derived(_TOKEN, epoch)
 
     def snapshot(self, epoch: int) -> bytes:
-        """Return the secret that protects the roots of catalog snapshots. Raises SealBroken if the epoch is unknown."""
+        """Return the secret that protects the root chunks of catalog snapshots.
+
+        `epoch` is the number of the cluster secret to use. Raises SealBroken if that secret is unknown.
+        """
         return self._derived(_SNAPSHOT, epoch)
 
     def authority_seed(self, epoch: int) -> bytes:
-        """Return the private key of the epoch's recovery authority. Raises SealBroken if the epoch is unknown."""
+        """Return the private key with which the owner of the recovery sheet authenticates (the recovery authority).
+
+        `epoch` is the number of the cluster secret to use. Raises SealBroken if that secret is unknown.
+        """
         return self._derived(_AUTHORITY, epoch)
 
     def access(self, epoch: int) -> bytes:
-        """Return the secret from which S3 secret access keys are derived. Raises SealBroken if the epoch is unknown."""
+        """Return the secret from which S3 secret access keys are derived.
+
+        `epoch` is the number of the cluster secret to use. Raises SealBroken if that secret is unknown.
+        """
         return self._derived(_ACCESS, epoch)
 
     def hash(self, epoch: int) -> bytes:
-        """Return the 32-byte hash that identifies the epoch's secret in the log. Raises SealBroken if it is unknown."""
+        """Return the 32-byte hash by which the log identifies cluster secret number `epoch`.
+
+        Raises SealBroken if that secret is unknown.
+        """
         return self._derived(_HASH, epoch)
 
     def _derived(self, context: str, epoch: int) -> bytes:
@@ -119,7 +146,9 @@ class ClusterSecrets:
         if derived is None:
             secret = self.epochs.get(epoch)
             if secret is None:
-                raise SealBroken(f"the data needs the cluster secret of epoch {epoch}, which this node does not hold")
+                raise SealBroken(
+                    f"cannot encrypt or decrypt data: this node does not hold version {epoch} of the cluster secret"
+                )
             derived = self._derived_cache[context, epoch] = blake3(secret, derive_key_context=context).digest()
         return derived
 
@@ -135,16 +164,16 @@ class ClusterSecrets:
         Raises InvalidInput if the document is damaged or of an unknown format. The message never contains a secret.
         """
         if not document.startswith(MARKER):
-            raise InvalidInput("the secrets document is damaged or was written by a newer dfs")
+            raise InvalidInput("the list of cluster secrets is damaged or was written by a newer dfs")
         least = len(document.rstrip(b"\0"))
         for end in range(least, min(len(document), least + _CHECK_BYTES) + 1):  # the checksum itself may end in zeros
             with suppress(msgspec.DecodeError):
                 found = _decoder.decode(memoryview(document)[len(MARKER) : end])
                 break
         else:
-            raise InvalidInput("the secrets document is damaged")
+            raise InvalidInput("the list of cluster secrets is damaged")
         if found.check != _checksum(found.current, found.epochs) or len(dict(found.epochs)) != len(found.epochs):
-            raise InvalidInput("the secrets document is damaged")
+            raise InvalidInput("the list of cluster secrets is damaged")
         return cls(dict(found.epochs), found.current)
 
 

@@ -28,7 +28,7 @@ class NameRecord:
     def signed(cls, identity: Identity, name: str, sequence: int) -> NameRecord:
         """Sign the name of `identity`. A record with a higher `sequence` replaces this record."""
         if len(name.encode()) > NODE_NAME_BYTES_MAX:
-            raise InvalidInput(f"a name can have at most {NODE_NAME_BYTES_MAX} bytes")
+            raise InvalidInput(f"the name of a node or operator can have at most {NODE_NAME_BYTES_MAX} bytes")
         unsigned = _HEAD.pack(MARKER, identity.public_key, sequence) + name.encode()
         return cls(identity.node_id, name, sequence, unsigned + identity.sign(_PURPOSE, unsigned))
 
@@ -44,5 +44,5 @@ class NameRecord:
         try:
             name = unsigned[_HEAD.size :].decode()
         except UnicodeDecodeError:
-            raise InvalidInput("a name must be valid UTF-8") from None
+            raise InvalidInput("malformed name record: the member's name is not valid UTF-8") from None
         return cls(node_id_of_public_key(public_key), name, sequence, data)

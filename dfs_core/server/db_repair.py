@@ -65,7 +65,9 @@ class CatalogMissing(Exception):
     """
 
     def __init__(self, index: int, term: int, entry_term: int = 0) -> None:
-        """`term` is the newest Raft term that this node's log has recorded."""
+        """`term` is the newest Raft term in this node's log. `index` and `entry_term` identify the entry that the
+        fetched catalog must include.
+        """
         super().__init__(index)
         self.index, self.term, self.entry_term = index, term, entry_term
 
@@ -109,7 +111,10 @@ class DatabaseRepairs:
         if path.parent != self._data_dir or path.name not in (*_REBUILDABLE, INCOMING_NAME):
             raise cause
         if len(self._repaired_at) >= REPAIRS_MAX:
-            problem = f"{cause}. This is repair {REPAIRS_MAX + 1} within an hour, so the disk is failing. Replace it"
+            problem = (
+                f"{cause}. This node's databases were damaged {REPAIRS_MAX + 1} times within an hour, so the disk is"
+                " failing. Replace it"
+            )
             raise StoreError(with_advice(problem, REJOIN_AS_NEW_NODE())) from cause
         self._repaired_at.append(now)
         _log.warning("%s. The node moves the file to quarantine/ and restarts with a new one", cause)
@@ -190,9 +195,11 @@ def _begin_log(path: Path, applier: Applier, full_nodes: Collection[NodeId]) -> 
         log.begin_after_loss(place, max(place.term, used) + TERMS_SKIPPED, voters, entries)
     _log.warning("the Raft log was recreated and begins after entry %d", place.index)
     if len(voters) > 1:
-        _log.warning("this node does not vote until it has caught up")
+        _log.warning("this node does not vote until it has caught up with the leader's log")
     else:
-        _log.warning("%d later entries were salvaged from the damaged log; any others are lost", len(entries))
+        _log.warning(
+            "%d entries that the catalog lacked were salvaged from the damaged log; any others are lost", len(entries)
+        )
 
 
 def _salvage_entries(path: Path, place: SnapshotPlace) -> list[LogEntry]:

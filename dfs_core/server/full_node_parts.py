@@ -124,7 +124,10 @@ class FullParts:
         return own_digests(self.applier)
 
     def aborted_upload_bytes(self) -> int:
-        """Return the size of the chunks that failed uploads have left behind, or 1 if it is not known yet."""
+        """Return the size of the chunks that failed uploads have left behind.
+
+        Returns 1 instead of 0 while an upload is still being discarded, because its size is not known yet.
+        """
         return self.aborted_uploads.left_over_bytes() or int(self.writer.is_discarding)
 
 

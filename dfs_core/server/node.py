@@ -192,7 +192,7 @@ class Node:
         opened = await full.lookup.find(key, version=version)
         content = b"".join([bytes(part) async for part in full.reader.stream(opened, 0, None)])
         if blake3(content).digest() != opened.head.content_hash:
-            raise IntegrityError(f"{key!r} does not have the hash it was stored with")
+            raise IntegrityError(f"{key!r} is damaged: its content does not have the hash it was stored with")
         return content
 
     async def invite(self, role: str, expires_s: float) -> str:

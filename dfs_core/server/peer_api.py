@@ -260,7 +260,7 @@ class CopiesApi:
         fence: Callable[[int], Awaitable[None]],
         hurry: Callable[[], Awaitable[None]],
     ) -> None:
-        """`fence(as_of)` returns once this node has carried out all deletions up to that log index."""
+        """`fence(as_of)` waits until this node has carried out all deletions up to the log index `as_of`."""
         self._node, self._members = context.node, context.members
         self._store, self._inventory, self._locks = store, inventory, locks
         self._pending_copies, self._release, self._report_damage = pending_copies, release, report_damage

@@ -32,7 +32,7 @@ class WitnessRole:
         self._problem = ""
 
     async def start(self) -> None:
-        """Open the log now if this vault has ever voted, because peers compare its term when it connects."""
+        """Open this vault's Raft log now if it has ever voted, because peers check the log's term when they connect."""
         if await asyncio.to_thread(has_voted, self._local.data_dir.path, self._local.state):
             await self._open()
         else:

@@ -106,7 +106,7 @@ class Dispatcher:
         handlers = handlers_of(part)
         duplicates = self._handlers.keys() & handlers.keys()
         if duplicates:
-            raise ValueError(f"two handlers for {duplicates}")
+            raise ValueError(f"internal error: two handlers for the request types {duplicates}")
         self._handlers.update(handlers)
 
     async def handle(self, exchange: Exchange) -> None:
@@ -120,7 +120,8 @@ class Dispatcher:
         handler = self._handlers.get(kind)
         if handler is None:
             raise NotAllowed(
-                self._redirection() or f"this node does not handle {kind.__name__}: use a full node that is ready"
+                self._redirection()
+                or f"this node does not handle {kind.__name__} requests: use a full node that is ready"
             )
         if exchange.link.peer is not None and kind not in ALLOWED_BEHIND:
             await self._wait_until_caught_up(exchange.link.hello.read_to)

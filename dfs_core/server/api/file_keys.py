@@ -406,7 +406,7 @@ class KeyListings:
         return LevelPage(entries, folders, last, stale, above)
 
     def _entries_above(self, key: str, prefix: str) -> list[KeyEntry]:
-        """Return the folder entries of all ancestors of `key` that begin with `prefix`."""
+        """Return the entries that hold the metadata of the folders above `key`, limited to those under `prefix`."""
         entries = [f"{key[: end + 1]}{FOLDER_PART}" for end, character in enumerate(key) if character == "/"]
         found = self._catalog.currents([entry for entry in entries if entry.startswith(prefix)])
         return [self._with_hash(version, {}) for version in found if version is not None]
@@ -594,7 +594,7 @@ class KeysApi(KeyListings):
         return known_normal_form(key, is_known)
 
     def _retry_cutoff_ms(self) -> int:
-        """Return the log time RETRY_WINDOW_S ago. A client may still be retrying any removal that is more recent."""
+        """Return the time RETRY_WINDOW_S ago by the log's clock. A client may still be retrying any later removal."""
         cluster = self._catalog.cluster()
         return max(cluster.log_ms - 1000 * RETRY_WINDOW_S, 0) if cluster else 0
 
@@ -602,7 +602,7 @@ class KeysApi(KeyListings):
     async def _copy_key(self, exchange: Exchange, request: CopyKey) -> None:
         target = check_key(request.target)
         if request.move and target == request.source:
-            raise InvalidInput("source and target are the same key")
+            raise InvalidInput("nothing to move: source and target are the same key")
         version_id = VersionId(request.id or self._token(VersionId.size))
         opened = await self._lookup.find_for_change(request.source, request.version)
         if request.move and opened.version.key != await self._to_remove(request.source):
@@ -619,7 +619,7 @@ Item = TypeVar("Item", bound=Version | str)
 
 def _check_limit(limit: int) -> None:
     if not 1 <= limit <= LIST_PAGE_MAX:
-        raise InvalidInput(f"a page must have 1 to {LIST_PAGE_MAX} entries")
+        raise InvalidInput(f"the limit of a listing must be 1 to {LIST_PAGE_MAX} entries per page")
 
 
 def _visible_page(
@@ -645,7 +645,7 @@ def _name(listed: Version | str) -> str:
 
 
 def _head_bytes(version: Version, heads: HeadCache) -> int:
-    """Return how many bytes the version's attributes add to its listing entry, estimated from its metadata (head)."""
+    """Estimate how many bytes a version's attributes add to its listing entry, from its stored metadata."""
     return heads[version.version_id][1] if version.version_id in heads else len(version.head)
 
 

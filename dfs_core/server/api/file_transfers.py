@@ -334,7 +334,7 @@ class DownloadApi:
     @answers(FindFiles)
     async def _find_files(self, exchange: Exchange, request: FindFiles) -> None:
         if not 0 < len(request.keys) <= LOOKUP_KEYS_MAX:
-            raise InvalidInput(f"a request can look up 1 to {LOOKUP_KEYS_MAX} files")
+            raise InvalidInput(f"malformed request: a batch lookup must name 1 to {LOOKUP_KEYS_MAX} files")
         found = await self._lookup.find_currents(request.keys)
         files = [*map(self._found_file, found)]
         if request.size_max:
@@ -381,9 +381,11 @@ class DownloadApi:
     @answers(RetrieveFiles)
     async def _retrieve_files(self, exchange: Exchange, request: RetrieveFiles) -> None:
         if not 0 < len(request.files) <= SMALL_FILES_MAX:
-            raise InvalidInput(f"a request can retrieve 1 to {SMALL_FILES_MAX} files")
+            raise InvalidInput(f"malformed request: a batch download must name 1 to {SMALL_FILES_MAX} files")
         if not 0 <= request.size_max <= BATCH_BYTES_MAX:
-            raise InvalidInput(f"a request can retrieve at most {BATCH_BYTES_MAX} bytes, not {request.size_max}")
+            raise InvalidInput(
+                f"malformed request: a batch download can have at most {BATCH_BYTES_MAX} bytes, not {request.size_max}"
+            )
         key = _folder_of([file.key for file in request.files])
         files = [(file.key, file.version) for file in request.files]
         size_max = request.size_max or len(files) * INLINE_BYTES_MAX
@@ -432,7 +434,9 @@ class FilesApi(DownloadApi):
     @answers(StoreFile)
     async def _store_file(self, exchange: Exchange, request: StoreFile) -> None:
         if not (0 if request.lent else -1) <= request.size <= FILE_BYTES_MAX:
-            raise InvalidInput(f"the size must be 0 to {FILE_BYTES_MAX} bytes, or -1 for a stream of unknown length")
+            raise InvalidInput(
+                f"the size of an upload must be 0 to {FILE_BYTES_MAX} bytes, or -1 for a stream of unknown length"
+            )
         if not 0 <= request.min_copies <= COPIES_MAX:
             raise InvalidInput(f"--min-copies must be between 1 and {COPIES_MAX}")
         if not request.lent:
@@ -479,7 +483,7 @@ class FilesApi(DownloadApi):
     @answers(DescribeStore)
     async def _describe_store(self, exchange: Exchange, request: DescribeStore) -> None:
         if request.id not in self._attributes:
-            raise NotFound("cannot set attributes: no upload with this id is in progress, or it does not accept any")
+            raise NotFound("cannot set an upload's attributes: it is not in progress, or does not accept attributes")
         await self._set_attributes(request.id, request.attributes)
         await exchange.respond(Done())
 
@@ -498,7 +502,9 @@ class FilesApi(DownloadApi):
             )
         size = sum(sizes)
         if min(sizes) < 0 or size > BATCH_BYTES_MAX:
-            raise InvalidInput(f"a request can store at most {BATCH_BYTES_MAX} bytes, not {size}")
+            raise InvalidInput(
+                f"malformed request: a batch upload can have at most {BATCH_BYTES_MAX} bytes, not {size}"
+            )
         if not request.sizes:
             await exchange.respond(await self._store_batch(exchange, request.files, sizes, contents))
             return

@@ -65,7 +65,8 @@ def _copies(scrape: Scrape) -> dict[str, float]:
 
 METRICS: dict[str, MetricDefinition] = {
     "dfs_health": MetricDefinition(
-        "0 HEALTHY, 1 DEGRADED, 2 AT RISK, 3 LOST", _unlabelled(lambda now: STATES.index(now.health))
+        "health of the cluster: 0 HEALTHY, 1 DEGRADED, 2 AT RISK, 3 LOST",
+        _unlabelled(lambda now: STATES.index(now.health)),
     ),
     "dfs_health_age_seconds": MetricDefinition(
         "age of the leader's last health report; -1 if there is none", _unlabelled(lambda now: now.health_age_s)
@@ -90,10 +91,10 @@ METRICS: dict[str, MetricDefinition] = {
         "chunks on no reachable vault; -1 if not counted", _unlabelled(lambda now: now.vaults.missing_chunks)
     ),
     "dfs_repair_left_copies": MetricDefinition(
-        "copies still to be made or moved", _unlabelled(lambda now: now.repair.left)
+        "chunk copies that repair still has to make or move", _unlabelled(lambda now: now.repair.left)
     ),
     "dfs_repair_left_bytes": MetricDefinition(
-        "bytes still to be copied or moved", _unlabelled(lambda now: now.repair.left_bytes)
+        "bytes that repair still has to copy or move", _unlabelled(lambda now: now.repair.left_bytes)
     ),
     "dfs_repair_bytes_per_second": MetricDefinition("current repair rate", _unlabelled(lambda now: now.repair.rate)),
     "dfs_repair_eta_seconds": MetricDefinition(

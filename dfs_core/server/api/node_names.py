@@ -208,7 +208,9 @@ class NamesApi:
             await self._set_own_name(name)
         elif not self._names.knows(node):
             raise Refused(
-                "old", f"{node.short} has never started, or runs a release without node names: start or upgrade it"
+                "old",
+                f"cannot rename {node.short}: it has never started, or runs a release without node names; start or"
+                " upgrade it",
             )
         else:
             try:

@@ -211,10 +211,10 @@ class SpaceReservations:
         return len(responded) == len(able) + 1
 
     async def _may_fit_soon(self, request: PromiseRoom, in_flux: int) -> bool:
-        """Return whether it is worth waiting for space for `request`.
+        """Return whether the upload in `request` might fit once space is freed, so that waiting is worthwhile.
 
-        That is the case if it would fit into the cluster's capacity when empty, plus the `in_flux` bytes that are being
-        written or deleted.
+        It might if it is no larger than the capacity of the empty cluster plus `in_flux`, the bytes that are currently
+        being written or deleted.
         """
         layout, reports = self._context.members.layout, self._reports()
         whole = await asyncio.to_thread(

@@ -73,7 +73,7 @@ class S3Api:
     @answers(ComposeFile)
     async def _compose_file(self, exchange: Exchange, request: ComposeFile) -> None:
         if not 0 < len(request.parts) <= PARTS_MAX:
-            raise InvalidInput(f"a file can be composed of 1 to {PARTS_MAX} parts")
+            raise InvalidInput(f"a multipart upload must have 1 to {PARTS_MAX} parts")
         attributes = attributes_of(request.attributes)
         key, version_id = check_key(request.key), VersionId(request.id)
         if attributes or len(request.parts) > 1:
@@ -137,7 +137,7 @@ class AccessApi:
     @answers(CreateAccess)
     async def _create(self, exchange: Exchange, request: CreateAccess) -> None:
         if request.prefix and not request.bucket:
-            raise InvalidInput("a prefix needs a bucket: add --bucket")
+            raise InvalidInput("an access key with a prefix also needs a bucket: add --bucket")
         secrets, given, sealed = self._secrets(), request.access_key_id, b""
         if given or request.secret_access_key:
             check_imported(given, request.secret_access_key)
@@ -224,7 +224,9 @@ class AccessApi:
             raise KeyNotFound(request.access_key_id, ADVICE)
         (key,) = found
         if (key.can or key.prefix) and not request.limits:
-            raise NotAllowed("this S3 gateway is too old to enforce the key's permissions: restart 'dfs-core serve'")
+            raise NotAllowed(
+                "this S3 gateway is too old to enforce the access key's permissions: restart 'dfs-core serve'"
+            )
         if key.sealed:
             secret = open_secret(
                 key.sealed, key_id=key.access_key_id, secrets=self._secrets(), cluster_id=self._cluster

@@ -99,8 +99,8 @@ class NodeInfo:
     def record_saved(self, snapshot: int, authority_epoch: int) -> None:
         """Update the status after this node has saved its disaster recovery data durably.
 
-        `snapshot` is the number of the newest catalog snapshot that it has a pointer to. `authority_epoch` is the
-        secret epoch of the recovery certificate that it has.
+        `snapshot` is the number of the newest catalog snapshot that this node has a pointer to. `authority_epoch` is
+        the version of the cluster secret whose recovery sheet this node now accepts.
         """
         self.snapshot, self.authority_epoch = snapshot, authority_epoch
 
@@ -396,7 +396,7 @@ class StatusApi:
     @answers(CancelTransfer)
     async def _cancel_transfer(self, exchange: Exchange, request: CancelTransfer) -> None:
         if not self._transfers.cancel(request.id):
-            raise NotFound(f"no transfer {request.id!r} is in progress")
+            raise NotFound(f"nothing to cancel: no transfer {request.id!r} is in progress")
 
     @staticmethod
     async def _register_client(exchange: Exchange, item: Item, registry: list[Item]) -> None:
@@ -554,5 +554,5 @@ class LinksApi:
             raise Refused(
                 "majority",
                 f"cannot ban {node.short}: this node would reach only {left} of {len(voters)} voters and needs "
-                f"{needed}; start the others first",
+                f"{needed}; start the offline voters first",
             )

@@ -36,7 +36,7 @@ class FolderCopiesApi:
     @answers(ChooseCopies)
     async def _choose(self, exchange: Exchange, request: ChooseCopies) -> None:
         if not 0 <= request.copies <= COPIES_MAX:
-            raise InvalidInput(f"a folder can have 1 to {COPIES_MAX} copies, not {request.copies}")
+            raise InvalidInput(f"a folder's target must be 1 to {COPIES_MAX} copies, not {request.copies}")
         path = await asyncio.to_thread(self._normal_form, request.path)
         chosen = await asyncio.to_thread(self._catalog.folder_copies)
         if request.copies or path in chosen:

@@ -194,7 +194,9 @@ def _privileges_hint() -> str:
         return ""
     if not is_limited:
         return ""
-    return ". As a service, dfs cannot run a 'mail' that needs Postfix or Exim: add the plain mail address instead"
+    return (
+        ". When dfs runs as a service, a 'mail' command cannot use Postfix or Exim: add the plain mail address instead"
+    )
 
 
 # The command is passed in the environment, which only this user can read; every user can read process arguments.

@@ -245,7 +245,7 @@ class Alerts:
         try:
             await self._merge_book(incoming)
         except DfsError as error:
-            _log.warning("cannot save the alerts: %s", error)
+            _log.warning("cannot save the list of alert receivers and sent alerts: %s", error)
 
     async def _merge_book(self, incoming: AlertBook) -> None:
         """Merge `incoming` into the book, save it, and start the deliveries that this node is responsible for.
@@ -338,7 +338,7 @@ class Alerts:
         runs_here = request.kind == "mail"
         digest = blake3(f"{request.kind} {address}".encode()).hexdigest(4)
         if len({each.id for each in self._receivers()} | {digest}) > RECEIVERS_MAX:
-            raise InvalidInput(f"the limit of {RECEIVERS_MAX} receivers is reached: remove one first")
+            raise InvalidInput(f"the limit of {RECEIVERS_MAX} alert receivers is reached: remove one first")
         made = Receiver(
             digest,
             request.kind,
@@ -393,7 +393,9 @@ class Alerts:
 
     async def _try_one(self, receiver: Receiver) -> AlertTried:
         if receiver.node and receiver.node != self._info.node.digest:
-            error = f"this command runs only on {self._info.names.label(NodeId(receiver.node))}: test it there"
+            error = (
+                f"this receiver's command runs only on {self._info.names.label(NodeId(receiver.node))}: test it there"
+            )
         else:
             error = await self._send(receiver, TEST, is_good=True)
         return AlertTried(receiver.id, receiver.kind, receiver.shown, error)

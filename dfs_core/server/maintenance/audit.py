@@ -97,9 +97,9 @@ class AuditService:
     async def only_on(self, node: NodeId, limit: int) -> ItemsListed:
         """Return up to `limit` versions that would be lost without `node`.
 
-        An empty `items` does not prove that `node` can be removed safely: the result's `key` must be empty too, or else
-        the search is incomplete. Raises NotLeader if the leader has not counted all copies yet, NoMajority if there is
-        no leader, and PeerError if a node did not respond.
+        The search may stop early, and then sets `key` in the result. Removing `node` is therefore safe only if both
+        `items` and `key` are empty. Raises NotLeader if the leader has not counted all copies yet, NoMajority if there
+        is no leader, and PeerError if a node did not respond.
         """
         return await self._query_leader(AskItems(limit=limit, only_on=str(node)), ONLY_ON_TIMEOUT_S)
 
@@ -115,7 +115,9 @@ class AuditService:
 
     async def _items(self, request: AskItems) -> ItemsListed:
         if not 0 < request.limit <= LIST_PAGE_MAX:
-            raise InvalidInput(f"a page must have 1 to {LIST_PAGE_MAX} items, not {request.limit}")
+            raise InvalidInput(
+                f"the limit of a listing must be 1 to {LIST_PAGE_MAX} items per page, not {request.limit}"
+            )
         lost: frozenset[bytes] = frozenset()
         if request.only_on:
             node = NodeId.parse(request.only_on)

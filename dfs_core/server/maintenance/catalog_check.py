@@ -37,10 +37,10 @@ _rebuilt_at: dict[Path, float] = {}  # by catalog; global, as a rebuild restarts
 
 
 def own_digests(applier: Applier) -> list[CatalogDigest]:
-    """Return this node's catalog digests for its status report.
+    """Return the digests (hashes of all rows) of this node's catalog, for its status report.
 
-    One is for the last applied log entry. The other is for the last of the log indexes at which all nodes compare their
-    digests.
+    There are up to two. One is taken at the last applied log entry. The other is taken at the latest checkpoint, a log
+    index at which all nodes compare their digests.
     """
     index = applier.applied_index
     found = {index: applier.digest_at(index), applier.last_compared[0]: applier.last_compared[1]}
@@ -108,11 +108,12 @@ class CatalogComparison:
         if now - _rebuilt_at.get(self._path, float("-inf")) >= REBUILD_INTERVAL_S:
             _rebuilt_at[self._path] = now
             raise record_damage(
-                self._path, f"this catalog differs from those of {len(others)} other nodes after log entry {index}"
+                self._path,
+                f"this node's catalog differs from those of {len(others)} other nodes after log entry {index}",
             )
         names = ", ".join(node.short for node in others)
         self._set_alarm(
-            f"the catalogs of this node and {names} differ, even after this one was rebuilt: {_DIVERGED_LOGS}"
+            f"the catalogs of this node and {names} differ, even after this node's was rebuilt: {_DIVERGED_LOGS}"
         )
 
     def _peer_digests(self) -> dict[int, dict[NodeId, bytes]]:
@@ -127,8 +128,8 @@ class CatalogComparison:
         await asyncio.to_thread(self._context.catalog.check)
         names = ", ".join(node.short for node in others)
         self._set_alarm(
-            f"the catalogs of this node and {names} differ after log entry {index}, but this one's rows match its"
-            f" digest. If {names} does not repair itself within minutes, then {_DIVERGED_LOGS}"
+            f"the catalogs of this node and {names} differ after log entry {index}, but this node found no damage in"
+            f" its own. If {names} does not repair itself within minutes, then {_DIVERGED_LOGS}"
         )
 
     def _set_alarm(self, difference: str) -> None:

@@ -340,7 +340,8 @@ class ChunkService:
     def _queue_missing_copy(self, address: Address, holder: NodeId) -> None:
         """Queue a repair for a copy that `holder` did not receive.
 
-        An intermittent node that is offline is skipped: the audit reports its missing chunks to it when it returns.
+        Nothing is queued if `holder` is offline and expected to be so at times, like a laptop. When such a node
+        returns, the audit tells it which chunks it lacks.
         """
         if holder not in self._members.layout.intermittent or holder in self._peers.alive():
             self.pending_copies.add(address, holder)

@@ -81,7 +81,9 @@ class HealthBoard:
             return self._leaderless()
         if silent_s < SILENT_S:
             return ""
-        return with_advice(f"no leader has reported for {silent_s:.0f} s", START(it="the full nodes"), RESTORE())
+        return with_advice(
+            f"no leader has reported to this vault for {silent_s:.0f} s", START(it="the full nodes"), RESTORE()
+        )
 
     async def run(self) -> None:
         """Notify watchers of each change in the health state until cancelled.

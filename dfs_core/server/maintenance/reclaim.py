@@ -71,7 +71,7 @@ class ReclaimApi:
     @answers(FreeSpace)
     async def _free(self, exchange: Exchange, request: FreeSpace) -> None:
         if unknown := [kind for kind in request.kinds if kind not in KINDS]:
-            raise InvalidInput(f"cannot free {unknown[0]!r}: it is not one of {', '.join(KINDS)}")
+            raise InvalidInput(f"unknown kind of data to free: {unknown[0]!r} is not one of {', '.join(KINDS)}")
         consensus = self._context.consensus
         if not consensus.leads:
             if consensus.leader is None:

@@ -121,7 +121,9 @@ class VersionRepairApi:
     async def _give_up(self, exchange: Exchange, request: GiveUpVersions) -> None:
         key = check_key(request.key)
         if not 0 < len(request.versions) <= LIST_PAGE_MAX or min(request.versions) < 1:
-            raise InvalidInput(f"the request must list 1 to {LIST_PAGE_MAX} version numbers, each at least 1")
+            raise InvalidInput(
+                f"a request to delete versions must list 1 to {LIST_PAGE_MAX} version numbers, each at least 1"
+            )
         await catch_up_or_fail(self._consensus)
         gone = await self._repairer.delete_versions(key, request.versions)
         if gone:

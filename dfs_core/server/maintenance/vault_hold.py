@@ -174,7 +174,8 @@ class VaultHold:
         }
         if offered > ceiling:
             found["capacity"] = with_advice(
-                f"the layout expects {offered >> 20:,} MiB here, but this vault stores at most {ceiling >> 20:,} MiB",
+                f"the layout gives this vault a capacity of {offered >> 20:,} MiB, but it stores at most"
+                f" {ceiling >> 20:,} MiB",
                 FIT_CAPACITY(node=self._info.node.short, mib=ceiling >> 20),
             )
         for kind, text in found.items():

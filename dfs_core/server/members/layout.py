@@ -170,7 +170,9 @@ class LayoutApi:
             member = before.member(node)
             assert member is not None
             if edit.state == "removed":
-                raise InvalidInput("remove a node with 'dfs-core remove', which first checks what would be lost")
+                raise InvalidInput(
+                    "a layout change cannot remove a node: use 'dfs-core remove', which first checks what would be lost"
+                )
             commands: list[AnyCommand] = [_command(self._token(16), member, edit)]
             now = after.member(node)
             assert now is not None
@@ -186,7 +188,7 @@ class LayoutApi:
 def rejection_reason(after: Layout) -> str:
     """Return why the layout `after` must be rejected, or "" if it is acceptable."""
     if not after.storing():
-        return "no node would be left to store chunks"
+        return "after this layout change, no node would be left to store chunks"
     return ""
 
 
@@ -199,14 +201,16 @@ def _edits(changes: Sequence[MemberChange]) -> dict[NodeId, MemberEdit]:
     for change in changes:
         node = NodeId.parse(change.node)
         if node in edits:
-            raise InvalidInput(f"{change.node[:12]} is named twice; give one change for each node")
+            raise InvalidInput(
+                f"node {change.node[:12]} is named twice in this layout change; give one change for each node"
+            )
         if change.state == "out":
             raise InvalidInput(
                 "the state 'out' is set by the cluster itself; use 'dfs-core drain' to move chunks off a node"
             )
         if change.capacity == 0:  # in the log, 0 means unchanged
             raise InvalidInput(
-                f"the capacity must be at least 1 byte; 'dfs-core drain {node.short}' moves all chunks off a node"
+                f"a node's capacity must be at least 1 byte; 'dfs-core drain {node.short}' moves all chunks off a node"
             )
         if change.away_s is not None and not 0 <= change.away_s <= AWAY_S_MAX:  # also refuses NaN
             raise InvalidInput(f"the time that a node may be offline must be at most {AWAY_S_MAX / 86400:.0f} days")

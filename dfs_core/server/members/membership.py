@@ -75,7 +75,7 @@ class RemovalCheck:
             raise Refused(
                 "majority",
                 with_advice(
-                    f"cannot remove {name}: too many other voters are offline, so nothing could be stored without it",
+                    f"cannot remove {name}: too many other voters are offline, so the cluster would lose its majority",
                     START(it="them"),
                 ),
             )
@@ -102,7 +102,9 @@ class RemovalCheck:
             raise Refused(
                 "one_copy",
                 with_advice(
-                    f"only one copy of each file would be left, but the target is {self._members.layout.copies}", ADD()
+                    f"without {name}, only one copy of each file would be left, but the target is"
+                    f" {self._members.layout.copies}",
+                    ADD(),
                 ),
             )
 

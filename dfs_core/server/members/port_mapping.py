@@ -88,7 +88,7 @@ class PortMapping:
         except (OSError, ValueError, LookupError, AttributeError, TypeError) as error:  # a router may return anything
             self.addresses = ()
             if str(error) != self._last_error:
-                _log.warning("cannot have the router forward a port to this node: %s", error)
+                _log.warning("could not set up port forwarding to this node on the router: %s", error)
             self._last_error = str(error)
             return False
         self._last_error = ""
@@ -113,7 +113,9 @@ class PortMapping:
 
         Raises OSError if all candidate ports are taken or the router refuses.
         """
-        refused = OSError(f"ports {self._port} to {self._port + PORTS_TRIED - 1} are forwarded to other machines")
+        refused = OSError(
+            f"the router's ports {self._port} to {self._port + PORTS_TRIED - 1} are forwarded to other machines"
+        )
         for outer in dict.fromkeys((self._external_port, *range(self._port, self._port + PORTS_TRIED))):
             try:
                 if await router.forward(outer, self._port):
@@ -133,9 +135,11 @@ def check_mapping(host: str) -> None:
     with suppress(ValueError):  # `host` is a host name
         address = ipaddress.ip_address(host)
         if address.version == 6 or address.is_loopback:
-            raise ConfigError(f"map_port needs a node that listens on IPv4, such as 0.0.0.0, and not on {host}")
+            raise ConfigError(
+                f"the setting map_port needs a node that listens on IPv4, such as 0.0.0.0, and not on {host}"
+            )
     if find_spec("async_upnp_client") is None:
-        raise ConfigError("map_port needs the package async-upnp-client: pip install async-upnp-client")
+        raise ConfigError("the setting map_port needs the package async-upnp-client: pip install async-upnp-client")
 
 
 async def find_router() -> UpnpRouter:
@@ -171,7 +175,10 @@ def check_router(location: str, sender: str) -> None:
         is_local = address.is_loopback or address.is_link_local or address.is_unspecified
         if address == ipaddress.ip_address(sender) and address.is_private and not is_local:
             return
-    raise OSError(f"ignoring a router: {host} is not a home network address, or not the one that responded ({sender})")
+    raise OSError(
+        f"ignoring a UPnP response from {sender}: the router address in it, {host}, is not the sender's or not on a"
+        " home network"
+    )
 
 
 class UpnpRouter:
@@ -196,7 +203,7 @@ class UpnpRouter:
         try:
             device = await UpnpFactory(RouterRequester(host), non_strict=True).async_create_device(location)
         except UpnpError as error:
-            raise OSError(f"cannot read the router's description: {error}") from error
+            raise OSError(f"cannot read the router's UPnP description: {error}") from error
         for service in device.all_services:
             if any(f":{name}:" in service.service_type for name in CONNECTIONS) and service.has_action(
                 "AddPortMapping"
@@ -233,7 +240,10 @@ class UpnpRouter:
         return False
 
     async def delete_mapping(self, outer: int, port: int) -> None:
-        """Delete the mapping of `outer` if it leads to `port` on this machine. Raises OSError if the request fails."""
+        """Stop forwarding the external port `outer`, if it leads to `port` on this machine.
+
+        Raises OSError if the request fails.
+        """
         if await self._owner(outer) == (self._own, port):
             await self._call("DeletePortMapping", outer)
 
@@ -256,6 +266,8 @@ class UpnpRouter:
         try:
             return await self._service.action(action).async_call(**values)
         except UpnpActionError as error:
-            raise RouterRefused(error.error_code or 0, f"the router refuses {action}: {error}") from error
+            raise RouterRefused(
+                error.error_code or 0, f"the router refuses the UPnP action {action}: {error}"
+            ) from error
         except UpnpError as error:
             raise OSError(f"the router does not respond: {error}") from error

@@ -71,14 +71,18 @@ _decoder = msgspec.msgpack.Decoder(list[_SavedIncarnation])
 
 
 class RollbackCheck:
-    """Refuse rolled-back or cloned peers by tracking their incarnations (starts), and notice if this node is refused.
+    """Refuse peers that were restored from a backup or cloned, and notice if other nodes refuse this one.
 
-    `check_hello` is called for the handshake of each new connection. `run` compares the known incarnations with the
-    peers' reports and saves changes.
+    Such peers are recognised by their incarnation number, a counter that increases with every start. `check_hello` is
+    called for the handshake of each new connection. `run` compares the known numbers with the peers' reports and saves
+    changes.
     """
 
     def __init__(self, state: NodeState, info: NodeInfo, nonce: bytes, members: MemberList) -> None:
-        """Load the saved incarnations. Does blocking I/O. `nonce` identifies this node's current incarnation."""
+        """Load the saved start counters (incarnations) of the peers. Does blocking I/O.
+
+        `nonce` identifies this run of the node, and distinguishes it from a clone with the same counter.
+        """
         self._state, self._info, self._nonce, self._members = state, info, nonce, members
         saved = _decoder.decode(state.get(INCARNATIONS_NAME) or b"\x90")
         signed = _signed_incarnations(state)
@@ -151,13 +155,15 @@ class RollbackCheck:
         )
 
     def alarms(self) -> list[str]:
-        """Return warnings that peers refuse this node, that it has a running clone, or that its log was abandoned or
-        split.
+        """Return this node's warnings about rollbacks, clones and forced recoveries.
+
+        They say that peers refuse this node, that a clone of it is running, or that a forced recovery has abandoned or
+        split its log.
         """
         return [*self._refusals, *filter(None, (self._clone, self._left_behind, self._split))]
 
     def voter_incarnations(self, voters: Sequence[bytes]) -> list[Met]:
-        """Return the incarnation of each voter that this node has seen, for its report to peers."""
+        """Return the latest start counter (incarnation) that this node has seen of each voter, to report to peers."""
         return [Met(node.digest, seen.boot, seen.nonce) for node, seen in self._incarnations.to_share(voters)]
 
     async def run(self, mesh: Mesh, clock: Clock) -> None:
@@ -185,7 +191,7 @@ class RollbackCheck:
                 await self._save(self._saved_at)
 
     def read_reports(self, mesh: Mesh) -> None:
-        """Update the known incarnations from the peers' reports, and check whether peers refuse this node."""
+        """Update the known start counters from the peers' reports, and check whether peers refuse this node."""
         for node, report in sorted(self._info.reports.items()):
             self._incarnations.record_progress(
                 node, report.boot, report.log_term, report.applied if report.log_term else 0
@@ -249,7 +255,10 @@ class RollbackCheck:
                 self._receive_about_itself(reporter, each)
             elif self._incarnations.learn(node, each.boot, each.nonce):
                 seen = self._incarnations.get(node)
-                reason = f"{REFUSED}{reporter.short} has seen incarnation {each.boot} of it, run by another process"
+                reason = (
+                    f"{REFUSED}{reporter.short} has seen another process run as the same node, with start counter"
+                    f" {each.boot}"
+                )
                 mesh.shut_out(node, seen.nonce if seen else b"", reason)
 
     def _receive_about_itself(self, reporter: NodeId, met: Met) -> None:
@@ -257,7 +266,7 @@ class RollbackCheck:
         if met.boot < boot or (met.boot, met.nonce) == (boot, self._nonce) or self._clone:
             return
         self._clone = (
-            f"{reporter.short} has seen incarnation {met.boot} of this node, but this process is incarnation {boot}:"
+            f"{reporter.short} has seen this node with start counter {met.boot}, but this process has {boot}:"
             " another process runs on a copy of this data directory. Stop one of the two, and never start it again"
         )
         _log.error("%s", self._clone)
@@ -279,7 +288,7 @@ class RollbackCheck:
 
 
 def _signed_incarnations(state: NodeState) -> dict[NodeId, int]:
-    """Return each peer's latest incarnation number, as proven by its signed address record."""
+    """Return each peer's latest start counter (incarnation), as proven by its signed address record."""
     records = []
     for data in state.address_records():
         with suppress(InvalidInput):

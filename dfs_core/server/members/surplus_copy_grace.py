@@ -85,6 +85,6 @@ class ReturnGrace:
 def _log_failure(done: asyncio.Future[None]) -> None:
     error = None if done.cancelled() else done.exception()
     if isinstance(error, DfsError):
-        _log.warning("cannot save the time at which a node returned: %s", error)
+        _log.warning("cannot save the time at which an offline node came back: %s", error)
     elif error is not None:
         raise error

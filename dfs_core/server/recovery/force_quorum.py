@@ -121,7 +121,9 @@ def _read_log(
     with closing(CatalogReader(data_dir / CATALOG_NAME)) as reader:
         layout, generation = reader.layout(), reader.generation()
     if node.digest not in voters:
-        raise InvalidInput("this node is not a voter and may lack the newest entries: run this on a surviving voter")
+        raise InvalidInput(
+            "this node is not a voter and may lack the newest log entries: run this on a surviving voter"
+        )
     full = [member.node for member in layout.members if member.listed and member.role == "full" and member.node != node]
     others = tuple(NodeId(voter) for voter in voters if voter != node.digest)
     witnesses = tuple(voter for voter in others if layout.has_role(voter, "vault"))
@@ -167,7 +169,10 @@ def _refusal(plan: Plan) -> str:
         return f"this node is the only voter: there is nothing to force{hint}"
     missing = plan.named(" ".join(f"--destroyed {node.short}" for node in plan.missing))
     witness = plan.named(", ".join(node.short for node in plan.witnesses if node in plan.missing))
-    hint = f"{witness} is a witness: if it can run, start it and this node, and nothing is lost. Otherwise: "
+    hint = (
+        f"{witness} is a witness (a vault that votes): if it can run, start it and this node, and nothing is lost."
+        " Otherwise: "
+    )
     return (hint if witness else "") + (
         "a voter that is still running may go on committing, which would split the cluster in two. Make sure that the"
         f" other voters never run again, and confirm that by adding: {missing}"

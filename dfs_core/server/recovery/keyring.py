@@ -50,9 +50,9 @@ def read_secrets(data_dir: SecretFiles, name: str) -> ClusterSecrets:
 
 
 class Keyring:
-    """The cluster secrets that a full node has, matched against the epochs (one per rotation) that the log lists.
+    """The cluster secrets that a full node has on disk, matched against those that the log lists.
 
-    The constructor and `save` do blocking I/O.
+    Each rotation adds a secret with the next number, called its epoch. The constructor and `save` do blocking I/O.
     """
 
     def __init__(self, data_dir: SecretFiles) -> None:
@@ -84,24 +84,24 @@ class Keyring:
 
     @property
     def missing_epoch(self) -> SecretEpochRecord | None:
-        """The current epoch if this node lacks its secret, otherwise None."""
+        """The log's record of the current cluster secret (epoch) if this node lacks that secret, otherwise None."""
         return self._epochs[-1] if self._lacking else None
 
     @property
     def current(self) -> int:
-        """The number of the current epoch, whether or not this node has its secret."""
+        """The number (epoch) of the current cluster secret, whether or not this node has that secret."""
         return self._lacking or self._secrets.current
 
     @property
     def confirmed(self) -> bool:
-        """Whether a user has confirmed the recovery sheet of the current epoch."""
+        """Whether a user has confirmed that the recovery sheet with the current cluster secret is in a safe place."""
         return bool(self._epochs) and self._epochs[-1].number == self.current and self._epochs[-1].confirmed
 
     @property
     def authority(self) -> tuple[int, bytes]:
-        """The current epoch's number, and the certificate that authenticates the holder of its recovery sheet.
+        """The current cluster secret's number, and the certificate that authenticates the holder of its recovery sheet.
 
-        The value is (0, b"") if the log has no epoch yet.
+        The value is (0, b"") if the log lists no secret yet.
         """
         return (self._epochs[-1].number, self._epochs[-1].authority) if self._epochs else (0, b"")
 
@@ -110,16 +110,16 @@ class Keyring:
         if self._lacking:
             raise Refused(
                 "epoch",
-                f"this node lacks the secret of epoch {self._lacking}, which new files need, and is fetching it from "
+                f"this node lacks version {self._lacking} of the cluster secret, which new files need, and is fetching"
+                " it from "
                 "another full node: try again soon, or store through another node",
             )
         return self._secrets
 
     def follow(self, epochs: Sequence[SecretEpochRecord]) -> bool:
-        """Update the keyring to match `epochs`, the secret epochs in the log with the current one last.
+        """Update the keyring to match `epochs`, the log's list of cluster secrets with the current one last.
 
-        Returns False if there was nothing to do. Raises StoreError if none of this node's secrets belongs to these
-        epochs.
+        Returns False if there was nothing to do. Raises StoreError if none of this node's secrets is on that list.
         """
         if tuple(epochs) == self._epochs and not self._lacking:
             return False

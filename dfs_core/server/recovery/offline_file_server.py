@@ -55,7 +55,11 @@ async def serve_snapshot(sheet: RecoverySheet, catalog: Path, chunks: ChunkSourc
     no_members = MemberList(MembersKnown(0, 1, []))
     describer = KeyDescriber(catalog=reader, chunks=cluster, members=no_members, full_nodes_up=lambda: 0)
     dispatcher = Dispatcher(
-        applied=lambda: 0, clock=clock, redirection=lambda: "this is a read-only snapshot of an earlier point in time"
+        applied=lambda: 0,
+        clock=clock,
+        redirection=lambda: (
+            "this request is not supported: these files are a read-only snapshot of an earlier point in time"
+        ),
     )
     dispatcher.add(KeyListings(log=cluster, catalog=reader, lookup=lookup, describer=describer))
     dispatcher.add(

@@ -88,7 +88,9 @@ class PointersApi:
         if self._follows_log:
             raise NotAllowed("the member list was refused: a full node accepts member lists only from its log")
         if request.members.revision < self._members.revision:
-            raise Refused("stale", f"this node has a newer member list, of revision {self._members.revision}")
+            raise Refused(
+                "stale", f"the member list was refused: this node has a newer one, of revision {self._members.revision}"
+            )
         if self._members.offer(request.members):
             self._events.record(
                 "warning", ("this node accepted a new member list from a holder of the recovery sheet's key")
@@ -155,9 +157,9 @@ class Introducer:
             try:
                 await self._send(address, number, vaults, Introduce(known, epoch, authority))
             except DfsError as error:
-                _log.debug("%s: the member list was not accepted: %s", address, error)
+                _log.debug("the vault at %s did not accept the new member list: %s", address, error)
                 continue
-            _log.info("%s: the vault accepted the new member list", address)
+            _log.info("the vault at %s accepted the new member list", address)
             return True
         return False
 
@@ -180,8 +182,9 @@ class Introducer:
             await link.close("introduced")
 
     async def _credentials(self, epoch: int) -> tuple[NodeId, ssl.SSLContext]:
-        """Return the id and a TLS context for connecting as the holder of the recovery sheet of secret epoch
-        `epoch`.
+        """Return the id and a TLS context for connecting as the holder of the recovery sheet.
+
+        `epoch` is the version of the cluster secret from which they are derived.
         """
         if epoch not in self._tls_contexts:
             identity = recovery_authority(self._keyring.secrets, epoch)
@@ -255,7 +258,7 @@ class RecoveryService:
         return [*own, self.introducer.run()] if self._introduces else own
 
     async def refresh(self) -> None:
-        """Reload the secret epochs and the GC pause from the catalog."""
+        """Reload from the catalog which cluster secrets exist, and whether garbage collection is paused."""
         epochs, log = await asyncio.to_thread(lambda: (self._catalog.secret_epochs(), self._catalog.generation()))
         self._update(epochs, log)
 
@@ -267,7 +270,7 @@ class RecoveryService:
         before = self.keyring.current
         self.keyring.follow(epochs)
         if self.keyring.current != before:
-            _log.info("secret epoch %d is now active", self.keyring.current)
+            _log.info("version %d of the cluster secret (epoch) is now active", self.keyring.current)
         self._info.secret_epoch, self._info.recovery_confirmed = self.keyring.current, self.keyring.confirmed
         epoch, authority = self.keyring.authority
         if authority:
@@ -303,7 +306,9 @@ class RecoveryService:
         return report.snapshot if report is not None and node in self._peers.alive() else 0
 
     def behind(self) -> list[NodeId]:
-        """Return the reachable peers that report an older snapshot pointer or secret epoch than this node has."""
+        """Return the reachable peers that lack this node's newest catalog snapshot pointer or cluster secret
+        version.
+        """
         alive, reports = self._peers.alive(), self._info.reports
         return [
             node
@@ -353,7 +358,9 @@ class RecoveryService:
     @answers(RotateSecret)
     async def _rotate(self, exchange: Exchange, _: RotateSecret) -> None:
         rotated = await self.rotation.rotate()
-        self._context.events.record("warning", f"secret epoch {rotated.epoch} began: print the new recovery sheet")
+        self._context.events.record(
+            "warning", f"the cluster secret was rotated to version {rotated.epoch}: print the new recovery sheet"
+        )
         await exchange.respond(rotated)
 
     @answers(TakeSnapshot)
@@ -395,7 +402,8 @@ class RecoveryService:
         self._check_full(exchange)
         if request.number <= self.keyring.current:
             raise Refused(
-                "epoch", f"the new secret is outdated: epoch {self.keyring.current} has already begun on this node"
+                "epoch",
+                f"the proposed cluster secret is outdated: this node already uses version {self.keyring.current}",
             )
         await asyncio.to_thread(self.keyring.save, request.number, request.secret)
 
@@ -404,11 +412,11 @@ class RecoveryService:
         self._check_full(exchange)
         secret = self.keyring.get(request.number, request.hash)
         if secret is None:
-            raise Refused("epoch", f"this node does not have the secret of epoch {request.number}")
+            raise Refused("epoch", f"this node does not have version {request.number} of the cluster secret (epoch)")
         await exchange.respond(SecretTold(secret))
 
     def _check_full(self, exchange: Exchange) -> None:
         peer = exchange.link.peer
         member = self._members.member(peer) if peer is not None else None
         if member is None or not member.holds_secrets:
-            raise NotAllowed("secrets are exchanged only with full nodes on the member list")
+            raise NotAllowed("request refused: cluster secrets are exchanged only with full nodes on the member list")

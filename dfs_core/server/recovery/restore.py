@@ -9,7 +9,7 @@
 
 The new node has a new identity. Its first log entries admit it and remove the full nodes that did not respond, so that
 none of them can return and commit entries; the user confirms this first. Vaults receive the new member list once the
-node runs (`Introducer` in `service.py`).
+node runs (`Introducer` in `recovery_readiness.py`).
 
 Existing files are never overwritten. The data directory's marker is written last, so an interrupted command can be run
 again. If the user declines, everything that was created is removed.
@@ -188,7 +188,7 @@ async def check_file(reader: FileReader, version: Version) -> None:
     async for part in reader.stream(opened, 0, None):
         whole.update(part)
     if whole.digest() != opened.head.content_hash:
-        raise IntegrityError(f"{version.key!r} does not match the hash it was stored with")
+        raise IntegrityError(f"{version.key!r} is damaged: its content does not match the hash it was stored with")
 
 
 SNAPSHOT_NAME = "snapshot.sqlite"  # in tmp/, during the download
@@ -409,7 +409,9 @@ async def _snapshots_until(
     await snapshots.find_snapshots(request.progress)
     if found := [state for state in reversed(snapshots.snapshots) if state.since_ms <= (request.at_ms or 0)]:
         return found
-    raise NotFound("these nodes have no snapshot that old: 'dfs-core recovery files' lists the available ones")
+    raise NotFound(
+        "these nodes have no snapshot as old as the requested time: 'dfs-core recovery files' lists the available ones"
+    )
 
 
 async def _before_removal(
@@ -476,12 +478,12 @@ def _write_new_log(
     found: _InstalledSnapshot,
     token: Callable[[int], bytes],
 ) -> None:
-    """Start a new log after the snapshot, which admits this node as the only voter and removes the lost nodes."""
+    """Start a new log after the snapshot. Its first entries make this node the only voter and remove the lost nodes."""
     lost, term = found.snapshot.lost, found.term
     with closing(CatalogReader(path / "catalog.sqlite")) as reader:
         layout, epochs, log = reader.layout(), reader.secret_epochs(), reader.generation()
     if not lost:
-        raise StoreError("the snapshot lists no full node, so it cannot come from a working cluster")
+        raise StoreError("cannot restore: the snapshot is invalid, because it lists no full node")
     base_index = first_free_index(found.index)
     generation = BeginGeneration(token(16), max(log.number, found.generation) + 1, token(16))
     commands: list[AnyCommand] = [

@@ -34,20 +34,20 @@ FETCH_PAUSE_S = 1.0
 
 
 class Rotation:
-    """Start new secret epochs, and fetch the current secret from other full nodes if this node missed a rotation."""
+    """Rotate the cluster secret, and fetch the current one from other full nodes if this node missed a rotation."""
 
     def __init__(self, context: FullContext, keyring: Keyring, refresh: Callable[[], Awaitable[None]]) -> None:
-        """`refresh` reloads the secret epochs from the catalog into the keyring."""
+        """`refresh` reloads the list of cluster secrets from the catalog into the keyring."""
         self._node, self._consensus, self._members = context.node, context.consensus, context.members
         self._peers, self._clock, self._token = context.peers, context.clock, context.token
         self._keyring, self._refresh = keyring, refresh
         self._lock = asyncio.Lock()
 
     async def rotate(self) -> SecretRotated:
-        """Start the next secret epoch. On return it is active, also on this node.
+        """Replace the cluster secret with a new one. On return the new secret is active, also on this node.
 
-        Raises NoMajority if too few voters could save the secret or commit the entry; the old epoch then stays active.
-        Raises Refused if another rotation happened concurrently.
+        Raises NoMajority if too few voters could save the secret or commit the log entry; the old secret then stays
+        active. Raises Refused if another rotation happened concurrently.
         """
         async with self._lock:
             await self._consensus.catch_up()
@@ -82,12 +82,12 @@ class Rotation:
         try:
             await self._peers.call(node, HoldSecret(number, secret), timeout_s=TRANSFER_TIMEOUT_S)
         except DfsError as error:
-            _log.info("%s did not receive the secret of epoch %d: %s", node.short, number, error)
+            _log.info("could not send %s version %d of the cluster secret (epoch): %s", node.short, number, error)
             return False
         return True
 
     async def run(self) -> None:
-        """Fetch the current epoch's secret from a peer whenever this node lacks it, until cancelled."""
+        """Fetch the current cluster secret from a peer whenever this node lacks it, until cancelled."""
         while True:
             lacking = self._keyring.missing_epoch
             if lacking is not None and await self._fetch(lacking):
@@ -107,11 +107,17 @@ class Rotation:
                 assert isinstance(response, SecretTold)
                 secrets = ClusterSecrets({epoch.number: response.secret}, epoch.number)
                 if secrets.hash(epoch.number) != epoch.hash:
-                    _log.warning("%s sent a wrong secret for epoch %d", node.short, epoch.number)
+                    _log.warning(
+                        "%s sent a wrong value for version %d of the cluster secret; it is ignored",
+                        node.short,
+                        epoch.number,
+                    )
                     continue
                 await asyncio.to_thread(self._keyring.save, epoch.number, response.secret)
             except DfsError as error:
-                _log.info("%s did not supply the secret of epoch %d: %s", node.short, epoch.number, error)
+                _log.info(
+                    "%s did not supply version %d of the cluster secret (epoch): %s", node.short, epoch.number, error
+                )
                 continue
             return True
         return False

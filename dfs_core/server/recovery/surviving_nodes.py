@@ -199,7 +199,7 @@ class Survivors:
     def revision(self) -> int:
         """The highest member list revision that the nodes report.
 
-        Implausibly high values are ignored as forged, because the new log must start above this one.
+        The restored cluster must continue above this revision, so implausibly high values are ignored as forged.
         """
         return max((known for each in self.found if (known := each.known.revision) < _REVISION_MAX), default=0)
 
@@ -327,5 +327,5 @@ def _decode_pointers(kept: RecoveryKept) -> list[SnapshotPointer]:
         try:
             found.append(SnapshotPointer.decode(data))
         except InvalidInput as error:
-            _log.warning("ignored an invalid snapshot pointer: %s", error)
+            _log.warning("ignored an invalid pointer to a catalog snapshot: %s", error)
     return found

@@ -87,7 +87,8 @@ class VaultSources:
     async def fetch(self, address: Address, *, verify: bool = True) -> bytes | bytearray:
         """Fetch an encrypted chunk from the first source that has it. If `verify` is set, check it against its address.
 
-        Raises ChunkNotFound if no source has it, or the error of a failed source that might have it.
+        Raises ChunkNotFound if no source has it. If a source failed and so might have it, that source's error is raised
+        instead.
         """
         failed: DfsError = ChunkNotFound(str(address), "none of the given vaults has it")
         for source in self._sources:
@@ -168,7 +169,7 @@ class VaultSnapshots:
             )
             if found is not None:
                 return found
-        raise IntegrityError("this snapshot root does not belong to this cluster")
+        raise IntegrityError("the root chunk of a catalog snapshot does not belong to this cluster")
 
     def _open(self, sealed: bytes | bytearray, number: int) -> Root:
         return open_snapshot_root(sealed, secrets=self._sheet.secrets, cluster=self._sheet.cluster, number=number)
@@ -267,7 +268,9 @@ class VaultSnapshots:
                     continue
                 return state, skipped
         first = datetime.fromtimestamp(self.snapshots[0].since_ms / 1000)
-        raise NotFound(f"no usable snapshot is that old: the oldest one is from {first:%Y-%m-%d %H:%M:%S}")
+        raise NotFound(
+            f"no usable snapshot is as old as the requested time: the oldest is from {first:%Y-%m-%d %H:%M:%S}"
+        )
 
 
 def overview_indexes(count: int) -> list[int]:
@@ -296,5 +299,5 @@ class _SizeLimitedFile:
     def write(self, data: bytes | memoryview) -> int:
         self._left -= len(data)
         if self._left < 0:
-            raise IntegrityError("the snapshot is larger than its declared size")
+            raise IntegrityError("the catalog snapshot is invalid: it is larger than its declared size")
         return self._file.write(data)
