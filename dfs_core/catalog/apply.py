@@ -220,8 +220,9 @@ class Applier:
         return 0
 
     def is_short(self, entries: Sequence[LogEntry]) -> bool:
-        """Return whether applying `entries` will be quick: they are small, the lock is free, and no checkpoint is
-        due.
+        """Return whether applying `entries` will be quick.
+
+        It is quick if they are small, no other thread is applying entries, and no SQLite checkpoint is due.
         """
         return (
             self._wal_pages < CHECKPOINT_PAGES
@@ -342,7 +343,9 @@ class Applier:
                     raise Refused("unfounded", "the cluster has not been created yet")
             return _HANDLERS[type(command)](context, command)
         except Refused as refused:
-            assert self._rows.writes == writes and not context.changes, "a refused command must not change the catalog"
+            assert self._rows.writes == writes and not context.changes, (
+                "internal error: a refused command changed the catalog"
+            )
             addresses = refused.addresses if isinstance(refused, ChunksCondemned) else []
             return Outcome(refused.reason, str(refused), 0, context.index, bytes.fromhex("".join(addresses)))
 

@@ -104,7 +104,7 @@ def create_cluster(context: ApplyContext, command: Found) -> Outcome:
         raise Refused("founded", "the cluster has already been created")
     require(len(command.cluster) == ClusterId.size, "malformed command: a cluster id must be 16 bytes")
     _check_member(command.founder)
-    require(command.founder.role == "full", "the first node must be a full node")
+    require(command.founder.role == "full", "the first node of a new cluster must be a full node")
     for name, value in (("copies", command.copies), ("chunk_bytes", command.chunk_bytes)):
         require(not (why := refusal(name, value)), why)
     context.rows.insert(CLUSTER, (1, command.cluster, command.founder.node, context.index))
@@ -130,7 +130,7 @@ def admit(context: ApplyContext, command: Admit) -> Outcome:
             raise Refused("removed", "this node was removed from the cluster; join again with an empty data directory")
         if member[_CERTIFICATE] != record.certificate:
             why = "spent" if spent is not None else "member"
-            raise Refused(why, "this node is already a member, with a different certificate")
+            raise Refused(why, "the joining node's id belongs to a member that has a different certificate")
     inviter = context.rows.get(MEMBER, command.invited_by)
     if spent is None and (inviter is None or inviter[_STATE] == REMOVED):
         raise Refused("inviter", "the inviter is not a member of the cluster; ask a member for a new invitation")
@@ -139,7 +139,10 @@ def admit(context: ApplyContext, command: Admit) -> Outcome:
     if command.level < level and not runs_no_node:  # above level 0, all full nodes know this field
         raise Refused("level", "the joining machine's dfs is too old for this cluster: upgrade it first")
     if level >= LEVEL_PERMISSIONS:  # older releases ignore this field
-        require(record.can in ("", *PERMISSIONS), f"an operator's permission must be one of {', '.join(PERMISSIONS)}")
+        require(
+            record.can in ("", *PERMISSIONS),
+            f"the permission granted to an operator must be one of {', '.join(PERMISSIONS)}",
+        )
     if spent is None:
         context.rows.insert(SPENT, (command.secret_hash, record.node, context.index))
     if member is not None:
@@ -156,18 +159,20 @@ def _record_grant(context: ApplyContext, subject: bytes, can: str, prefix: str, 
 
 def set_member(context: ApplyContext, command: SetMember) -> Outcome:
     """Change a member's zone, capacity or state."""
-    require(0 <= command.capacity <= CAPACITY_BYTES_MAX, f"a capacity must be 0 to {CAPACITY_BYTES_MAX} bytes")
+    require(0 <= command.capacity <= CAPACITY_BYTES_MAX, f"a node's capacity must be 0 to {CAPACITY_BYTES_MAX} bytes")
     require({command.state, command.expects} <= {"", *STATES}, f"a member's state must be one of {', '.join(STATES)}")
     _check_zone(command.zone)
     member = context.rows.get(MEMBER, command.node)
     if member is None:
-        raise Refused("unknown_node", "no member has this id; 'dfs-core peers' lists them")
+        raise Refused("unknown_node", "no member has the given node id; 'dfs-core peers' lists them")
     if member[_STATE] == REMOVED:
         if command.state == REMOVED:
             return context.applied()
-        raise Refused("removed", "this node was removed from the cluster; its id cannot be used again")
+        raise Refused("removed", "the node was removed from the cluster; its id cannot be used again")
     if command.expects not in ("", member[_STATE]):
-        raise Refused("state", f"the node's state has changed: it is now {member[_STATE]}, not {command.expects}")
+        raise Refused(
+            "state", f"the node's state changed in the meantime: it is now {member[_STATE]}, not {command.expects}"
+        )
     if command.state == REMOVED and member[_ROLE] == "full":
         (others,) = context.rows.execute(
             "SELECT count(*) FROM member WHERE role = 'full' AND state <> 'removed' AND node <> ?", (command.node,)
@@ -189,9 +194,10 @@ def set_member(context: ApplyContext, command: SetMember) -> Outcome:
 
 
 def _revoke_grants_of(context: ApplyContext, operator: bytes) -> None:
-    """Remove the operators that the removed `operator` invited, recursively, and delete the access keys of all of them.
+    """Revoke the access that a removed operator has granted to others.
 
-    Vaults that they invited are kept, since a vault may have the only copy of a chunk.
+    This removes the operators that it invited, recursively, and deletes the access keys that it or they created. Vaults
+    that they invited are kept, since a vault may have the only copy of a chunk.
     """
     revoked = [operator] if context.rows.counter("level") >= LEVEL_PERMISSIONS else []
     for creator in revoked:  # the list grows during the loop
@@ -251,8 +257,8 @@ def _check_member(record: MemberRecord) -> None:
         0 < len(record.certificate) <= CERTIFICATE_BYTES_MAX,
         f"malformed command: a certificate must have 1 to {CERTIFICATE_BYTES_MAX} bytes",
     )
-    require(record.role in ROLES, f"a role must be one of {', '.join(ROLES)}")
-    require(0 <= record.capacity <= CAPACITY_BYTES_MAX, f"a capacity must be 0 to {CAPACITY_BYTES_MAX} bytes")
+    require(record.role in ROLES, f"a member's role must be one of {', '.join(ROLES)}")
+    require(0 <= record.capacity <= CAPACITY_BYTES_MAX, f"a node's capacity must be 0 to {CAPACITY_BYTES_MAX} bytes")
     _check_zone(record.zone)
     require_valid(lambda: check_addresses(tuple(record.addresses)))
 
@@ -262,7 +268,7 @@ def _check_zone(zone: str) -> None:
     fits = len(zone.encode()) <= ZONE_BYTES_MAX and not any(
         ord(character) < 0x20 or 0x7F <= ord(character) < 0xA0 for character in zone
     )
-    require(fits, f"a zone must be at most {ZONE_BYTES_MAX} bytes of text without control characters")
+    require(fits, f"a zone's name must be at most {ZONE_BYTES_MAX} bytes of text without control characters")
 
 
 def raise_level(context: ApplyContext, command: RaiseLevel) -> Outcome:
@@ -279,7 +285,10 @@ def raise_level(context: ApplyContext, command: RaiseLevel) -> Outcome:
     if command.level <= level:
         raise Refused("level", f"the cluster is already at feature level {level}")
     if command.revision != context.rows.counter("layout"):
-        raise Refused("state", "the member list has changed, and a new member may not support this feature level")
+        raise Refused(
+            "state",
+            "the feature level was not raised: the member list has changed, and a new member may not support it",
+        )
     context.rows.set_counter("level", command.level)
     for added_at, tables in ADDED_TABLES.items():
         if level < added_at <= command.level:
@@ -303,12 +312,16 @@ def set_presence(context: ApplyContext, command: SetPresence) -> Outcome:
     """Set how long an intermittent node may be offline, and whether a vault is a witness. This changes the layout."""
     require_level(context, LEVEL_INTERMITTENT_NODES)
     require(
-        0 <= command.away_ms <= AWAY_S_MAX * 1000, f"a node may be offline for at most {AWAY_S_MAX / 86400:.0f} days"
+        0 <= command.away_ms <= AWAY_S_MAX * 1000,
+        f"the offline time allowed for an intermittent node must be at most {AWAY_S_MAX / 86400:.0f} days",
     )
     member = context.rows.get(MEMBER, command.node)
     if member is None or member[_ROLE] == "operator" or member[_STATE] == REMOVED:
-        raise Refused("unknown_node", "no node has this id; 'dfs-core peers' lists them")
-    require(not command.witness or member[_ROLE] == "vault", "only a vault can be a witness")
+        raise Refused("unknown_node", "no node has the given id; 'dfs-core peers' lists them")
+    require(
+        not command.witness or member[_ROLE] == "vault",
+        "only a vault can be a witness (the tie-breaking voter of two full nodes)",
+    )
     before = context.rows.get(PRESENCE, command.node)
     after = (command.node, command.away_ms, int(command.witness))
     if after == (before or (command.node, 0, 0)):
@@ -334,7 +347,7 @@ def grant_access(context: ApplyContext, command: GrantAccess) -> Outcome:
         require_valid(lambda: check_key(command.bucket))
         require("/" not in command.bucket, "a bucket name must not contain '/'")
     if context.rows.get(SECRET_EPOCH, command.epoch) is None:
-        raise Refused("epoch", f"there is no cluster secret with the epoch number {command.epoch}")
+        raise Refused("epoch", f"version {command.epoch} of the cluster secret (epoch) does not exist")
     taken = context.rows.execute(
         "SELECT 1 FROM access WHERE access_key_id = ? OR name = ?", (command.access_key_id, command.name)
     ).fetchone()
@@ -423,7 +436,9 @@ def secret_epoch(context: ApplyContext, command: SecretEpoch) -> Outcome:
     )
     (newest,) = context.rows.execute("SELECT coalesce(max(number), 0) FROM secret_epoch").fetchone()
     if command.number != newest + 1:
-        raise Refused("epoch", f"the newest secret epoch is {newest}, so the next one must be {newest + 1}")
+        raise Refused(
+            "epoch", f"cannot add version {command.number} of the cluster secret (epoch): the next must be {newest + 1}"
+        )
     context.rows.insert(SECRET_EPOCH, (command.number, command.hash, command.authority, 0, context.index))
     context.changes.append(RecoveryChanged())
     return context.applied()
@@ -433,7 +448,7 @@ def confirm_sheet(context: ApplyContext, command: ConfirmSheet) -> Outcome:
     """Record that the recovery sheet (the paper backup) of a cluster secret was printed. Idempotent."""
     epoch = context.rows.get(SECRET_EPOCH, command.epoch)
     if epoch is None:
-        raise Refused("epoch", f"there is no cluster secret with the epoch number {command.epoch}")
+        raise Refused("epoch", f"version {command.epoch} of the cluster secret (epoch) does not exist")
     if not epoch[_CONFIRMED]:
         context.rows.replace(SECRET_EPOCH, epoch, (*epoch[:_CONFIRMED], 1, *epoch[_CONFIRMED + 1 :]))
         context.changes.append(RecoveryChanged())
@@ -455,7 +470,7 @@ def keep_snapshot(context: ApplyContext, command: KeepSnapshot) -> Outcome:
     require(
         0 < command.page_count <= PAGES_MAX, f"malformed command: a snapshot must have 1 to {PAGES_MAX} manifest pages"
     )
-    require(bool(command.pages), "malformed command: it lacks the manifest page with the snapshot's root chunk")
+    require(bool(command.pages), "malformed command: a snapshot must list its root chunk in a manifest page")
     numbers = [page.number for page in command.pages]
     require(numbers == sorted(set(numbers)), "malformed command: manifest pages must be in order, without duplicates")
     for page in command.pages:
@@ -470,10 +485,12 @@ def keep_snapshot(context: ApplyContext, command: KeepSnapshot) -> Outcome:
         "malformed command: a snapshot must be encrypted with a cluster secret that the catalog knows",
     )
     if is_committed(context, command.snapshot_id):
-        raise Refused("committed", "this upload is already committed")
+        raise Refused("committed", "the snapshot's id already belongs to another snapshot or a version")
     newest = context.rows.counter("snapshot")
     if command.number != newest + 1:
-        raise Refused("snapshot", f"the newest snapshot is {newest}, so the next one must be {newest + 1}")
+        raise Refused(
+            "snapshot", f"cannot register catalog snapshot {command.number}: the next number must be {newest + 1}"
+        )
     adopt_pages(context, command.snapshot_id, command.pages, command.page_count, command.as_of)
     context.rows.set_counter("snapshot", command.number)
     context.rows.insert(
@@ -501,10 +518,12 @@ def drop_snapshot(context: ApplyContext, command: DropSnapshot) -> Outcome:
     """
     row = context.rows.get(SNAPSHOT, command.number)
     if row is None:
-        raise Refused("missing", f"there is no snapshot {command.number}")
+        raise Refused("missing", f"cannot delete catalog snapshot {command.number}: it does not exist")
     (newer,) = context.rows.execute("SELECT count(*) FROM snapshot WHERE number > ?", (command.number,)).fetchone()
     if newer < SNAPSHOTS_KEPT:
-        raise Refused("kept", f"snapshot {command.number} is one of the newest {SNAPSHOTS_KEPT} and must be kept")
+        raise Refused(
+            "kept", f"cannot delete catalog snapshot {command.number}: the newest {SNAPSHOTS_KEPT} must be kept"
+        )
     context.rows.delete(SNAPSHOT, row)
     report_unreferenced(context, delete_pages(context, row[SNAPSHOT.names.index("snapshot_id")]))
     context.changes.append(RecoveryChanged())

@@ -55,7 +55,7 @@ def require_valid(check: Callable[[], object]) -> None:
     try:
         check()
     except InvalidInput:
-        raise Refused("invalid", "the command contains an invalid value") from None
+        raise Refused("invalid", "the command contains an invalid key, name or network address") from None
 
 
 # -- Changes
@@ -193,8 +193,8 @@ class Outcomes:
     def add_ended(self, version_id: bytes, number: int, index: int, log_ms: int) -> None:
         """Store the outcome of the commit that created a version. Call this before the version is deleted.
 
-        While the version exists, that outcome is derived from it. Without the stored outcome, a retry of the commit
-        would create the version again.
+        While a version exists, it is itself the proof that its commit was applied. After its deletion, only the stored
+        outcome keeps a retry of the commit from creating the version again.
         """
         if self._rows.execute("SELECT 1 FROM outcome WHERE command = ?", (version_id,)).fetchone() is None:
             self.add(version_id, Outcome(version=number, revision=index), log_ms)
@@ -207,7 +207,7 @@ class Outcomes:
         """
         while self._oldest is not None and self._is_expired(*self._oldest, log_ms):
             row = self._rows.get(OUTCOME, self._oldest[0])
-            assert row is not None, "the oldest outcome must exist"
+            assert row is not None, "internal error: the oldest stored command outcome has no row"
             self._rows.delete(OUTCOME, row)
             self._oldest = self._rows.execute(
                 "SELECT ordinal, log_ms FROM outcome WHERE ordinal > ? ORDER BY ordinal LIMIT 1", (row[0],)

@@ -66,7 +66,7 @@ def refer(context: ApplyContext, command: Refer) -> Outcome:
     require(len(command.upload) == VersionId.size, "malformed command: an upload's id must be 16 bytes")
     check_page(command.page)
     if is_committed(context, command.upload):
-        raise Refused("committed", "this upload is already committed")
+        raise Refused("committed", "the upload with the given id has already been committed")
     copies = command.copies if rows.counter("level") >= LEVEL_FOLDER_COPIES else 0  # older releases ignore this field
     require(0 <= copies <= COPIES_MAX, f"the number of copies must be 0 to {COPIES_MAX}")
     fresh = new_pages(context, command.upload, [command.page], command.as_of, copies)
@@ -88,8 +88,8 @@ def abandon(context: ApplyContext, command: Abandon) -> Outcome:
     upload = context.rows.get(UPLOAD, command.upload)
     if upload is None:
         if is_committed(context, command.upload):
-            raise Refused("committed", "this upload is already committed")
-        raise Refused("missing", "no upload in progress has this id")
+            raise Refused("committed", "the upload with the given id has already been committed")
+        raise Refused("missing", "cannot abort the upload: no upload in progress has the given id")
     report_unreferenced(context, delete_pages(context, command.upload))
     _end_upload(context, command.upload, committed=False)
     return context.applied()
@@ -100,7 +100,7 @@ def commit(context: ApplyContext, command: Commit) -> Outcome:
     _check_commit(command, context.rows.counter("level"))
     # If a version had the command's own id, it would have been found as its outcome, and this would not run.
     if is_committed(context, command.version_id, as_version=command.version_id != command.id):
-        raise Refused("committed", "this upload is already committed")
+        raise Refused("committed", "the upload with the given id has already been committed")
     replaced = current_of(context, command.key)
     _check_expected(context, command, replaced)
     copies = effective_copies(context, command.key)
@@ -111,7 +111,7 @@ def commit(context: ApplyContext, command: Commit) -> Outcome:
     context.changes.append(KeyChanged(command.key, number, removed=False))
     if command.moves:
         source = current_of(context, command.source_key)
-        assert source is not None, "_check_expected has verified that the source version exists"
+        assert source is not None, "internal error: the source of a move vanished after it was checked"
         add_tombstone(context, command.source_key, source, command.wall_ms)
     return context.applied(number)
 
@@ -211,7 +211,7 @@ def end_version(context: ApplyContext, version: Row) -> list[bytes]:
         content_token_index.remove(rows, version)
         unreferenced = delete_pages(context, version[_VERSION_ID])
         head = rows.get(HEAD, version[1])
-        assert head is not None, "every version except a tombstone has a head"
+        assert head is not None, "internal error: a version has no manifest head"
         rows.delete(HEAD, head)
     if rows.counter("locked") and (lock := rows.get(LOCKED, version[1])) is not None:
         rows.delete(LOCKED, lock)
@@ -240,7 +240,7 @@ def report_unreferenced(context: ApplyContext, addresses: list[bytes]) -> None:
 
 def _end_upload(context: ApplyContext, upload: bytes, *, committed: bool) -> None:
     row = context.rows.get(UPLOAD, upload)
-    assert row is not None, "the caller has checked that the upload exists"
+    assert row is not None, "internal error: the upload to be ended is not in the catalog"
     context.rows.delete(UPLOAD, row)
     context.rows.count("uploads", -1)
     context.changes.append(UploadEnded(upload, committed))
@@ -257,7 +257,9 @@ def current_of(context: ApplyContext, key: str) -> tuple[int, int] | None:
 def _check_expected(context: ApplyContext, command: Commit, current: tuple[int, int] | None) -> None:
     number = current[0] if current is not None else 0
     if command.expects >= 0 and command.expects != number:
-        raise Refused("changed", f"the key's current version is {number}, not {command.expects}")
+        raise Refused(
+            "changed", f"the key was changed in the meantime: its current version is {number}, not {command.expects}"
+        )
     if not command.source_key:
         return
     source = context.rows.get(VERSION, command.source_key, command.source_version)
@@ -273,18 +275,21 @@ def _check_commit(command: Commit, level: int) -> None:
     head_bytes_max = HEAD_BYTES_MAX if level < LEVEL_S3 else LARGE_HEAD_BYTES_MAX
     require(len(command.version_id) == VersionId.size, "malformed command: a version id must be 16 bytes")
     require_valid(lambda: check_key(command.key))
-    require(0 <= command.size <= FILE_BYTES_MAX, f"a file must have 0 to {FILE_BYTES_MAX} bytes")
-    require(-INTEGER_MAX <= command.mtime_ns <= INTEGER_MAX, "a modification time must fit in 64 bits")
+    require(0 <= command.size <= FILE_BYTES_MAX, f"a file's size must be 0 to {FILE_BYTES_MAX} bytes")
+    require(-INTEGER_MAX <= command.mtime_ns <= INTEGER_MAX, "a file's modification time must fit in 64 bits")
     require(0 <= command.mode < 2**32, "a file mode must fit in 32 bits")
     require(0 <= command.wall_ms <= INTEGER_MAX, "malformed command: a timestamp must not be negative")
-    require(0 < len(command.content_token) <= 64, "malformed command: a content token must be 1 to 64 bytes")
+    require(0 < len(command.content_token) <= 64, "malformed command: a file's content hash must be 1 to 64 bytes")
     require(
         0 < len(command.head) <= head_bytes_max,
         f"malformed command: an encrypted manifest head must be 1 to {head_bytes_max} bytes",
     )
     require(len(command.stored_by) in (0, NodeId.size), "malformed command: a node id must be 32 bytes")
     require(0 <= command.page_count <= PAGES_MAX, f"malformed command: a manifest must have 0 to {PAGES_MAX} pages")
-    require(-1 <= command.expects <= INTEGER_MAX, "malformed command: an expected version must be at least -1")
+    require(
+        -1 <= command.expects <= INTEGER_MAX,
+        "malformed command: the expected version number must be -1 (any) or higher",
+    )
     numbers = [page.number for page in command.pages]
     require(len(set(numbers)) == len(numbers), "malformed command: manifest page numbers must be unique")
     for page in command.pages:
@@ -294,7 +299,7 @@ def _check_commit(command: Commit, level: int) -> None:
         require(0 < command.source_version <= INTEGER_MAX, "a version number must be at least 1")
     require(
         not command.moves or command.source_key not in ("", command.key),
-        "a move needs a source key that differs from its target",
+        "cannot move a file: the source key is missing or is the same as the target",
     )
 
 
@@ -314,17 +319,17 @@ def expire(context: ApplyContext, command: Expire) -> Outcome:
     numbers = command.numbers
     require(
         0 < len(numbers) <= EXPIRE_VERSIONS_MAX,
-        f"malformed command: it must list 1 to {EXPIRE_VERSIONS_MAX} versions to expire",
+        f"malformed command: the list of versions to expire must have 1 to {EXPIRE_VERSIONS_MAX} entries",
     )
     require(all(0 < number <= INTEGER_MAX for number in numbers), "a version number must be at least 1")
     expirable = set(expired(_history(context, command.key), _policy(context), context.log_ms))
     ending = [number for number in sorted(expirable.intersection(numbers)) if not is_locked(context, number)]
     if not ending:
-        raise Refused("kept", "these versions must still be kept, or were already deleted")
+        raise Refused("kept", "no old version was deleted: the listed versions must still be kept, or are gone")
     unreferenced: list[bytes] = []
     for number in ending:
         version = context.rows.get(VERSION, command.key, number)
-        assert version is not None, "the version was just read from the key's history"
+        assert version is not None, "internal error: a version in the key's history has no row"
         unreferenced += end_version(context, version)
     report_unreferenced(context, unreferenced)
     return context.applied()
@@ -408,14 +413,20 @@ def _check_as_of(context: ApplyContext, pages: Sequence[ManifestPage], as_of: in
     - A chunk may have been deleted after `as_of` and then stored again by an upload with a smaller write quorum. That
       upload would have cleared the deletion record, but may have left too few copies.
     """
-    require(0 <= as_of < context.index, "malformed command: as_of must be the index of an earlier log entry")
+    require(
+        0 <= as_of < context.index,
+        "malformed command: the log index at which the upload checked its chunks (as_of) is not in the past",
+    )
     if as_of < context.rows.counter("horizon"):
         raise ChunksCondemned(
-            "stale", "the uploader checked its chunks too long ago; it must check again that they still exist"
+            "stale",
+            "the upload's chunks may have been garbage-collected since the uploader checked them; it must check again",
         )
     if as_of < context.rows.counter("condemned_at") and had_smaller_quorum(context, pages, copies):
         raise ChunksCondemned(
-            "stale", "another upload may have replaced a chunk with too few copies; the uploader must check again"
+            "stale",
+            "a chunk of this upload may have been deleted and then stored again with too few copies;"
+            " the uploader must check its chunks again",
         )
     if not context.rows.counter("condemned"):
         return
@@ -451,7 +462,11 @@ def adopt_pages(
         highest = max(highest, stored_highest)
     # Page numbers are distinct and start at 1: if their count equals the highest number, none is missing.
     if known_pages + len(fresh) != page_count or highest != page_count:
-        raise Refused("pages", f"the manifest has {page_count} pages, but {known_pages + len(fresh)} were received")
+        raise Refused(
+            "pages",
+            f"cannot complete the upload: its manifest has {page_count} pages, but {known_pages + len(fresh)}"
+            " were received",
+        )
     chunks = known_chunks + store_pages(context, version_id, fresh, copies)
     if upload is not None:
         _end_upload(context, version_id, committed=True)

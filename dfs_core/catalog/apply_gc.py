@@ -39,7 +39,7 @@ def condemn(context: ApplyContext, command: Condemn) -> Outcome:
     count, rest = divmod(len(command.addresses), Address.size)
     require(
         rest == 0 and 0 < count <= CONDEMN_CHUNKS_MAX,
-        f"malformed command: it must list 1 to {CONDEMN_CHUNKS_MAX} chunks to delete",
+        f"malformed command: a deletion must list 1 to {CONDEMN_CHUNKS_MAX} chunks",
     )
     addresses = split_addresses(command.addresses)
     require(
@@ -54,7 +54,7 @@ def condemn(context: ApplyContext, command: Condemn) -> Outcome:
     proposed_sizes = dict(zip(addresses, command.sizes, strict=True))
     taken = take_unreferenced(context, addresses)
     if not taken:
-        raise Refused("referenced", "all of these chunks are still referenced")
+        raise Refused("referenced", "no chunk was marked for deletion: all proposed chunks are still referenced")
     sizes = {address: proposed_sizes[address] if known is None else known for address, known in taken.items()}
     clear_deletion_records(context, list(sizes))  # the new record replaces an older one
     for address, size in sizes.items():
@@ -83,10 +83,12 @@ def forget(context: ApplyContext, command: Forget) -> Outcome:
     rows = context.rows
     require(
         0 < command.horizon <= rows.counter("condemned_at"),
-        "malformed command: cannot drop deletion records beyond the newest one",
+        "malformed command: the log index up to which to drop the records of deleted chunks is out of range",
     )
     if command.horizon <= rows.counter("horizon"):
-        raise Refused("forgotten", "the deletion records up to this log index were already dropped")
+        raise Refused(
+            "forgotten", "nothing to do: the records of chunks deleted up to the given log index were already dropped"
+        )
     rows.set_counter("horizon", command.horizon)
     query = f"SELECT * FROM condemned WHERE log_index <= ? ORDER BY log_index, address LIMIT {_QUERY_ROWS}"
     while found := rows.execute(query, (command.horizon,)).fetchall():
@@ -131,7 +133,9 @@ def begin_generation(context: ApplyContext, command: BeginGeneration) -> Outcome
     )
     newest = _newest_generation(context)
     if command.number != newest + 1:
-        raise Refused("generation", f"the log's generation is {newest}, so the next one must be {newest + 1}")
+        raise Refused(
+            "generation", f"cannot record forced recovery number {command.number}: the next number must be {newest + 1}"
+        )
     context.rows.insert(GENERATION, (command.number, command.generation_id, 0, context.index))
     context.changes.append(RecoveryChanged())
     return context.applied()
@@ -141,7 +145,11 @@ def lift_hold(context: ApplyContext, command: LiftHold) -> Outcome:
     """Resume garbage collection, which the latest forced recovery has paused. Idempotent."""
     row = context.rows.get(GENERATION, command.number)
     if row is None or command.number != _newest_generation(context):
-        raise Refused("generation", f"the log's generation is {_newest_generation(context)}, not {command.number}")
+        raise Refused(
+            "generation",
+            f"cannot resume deletions: the latest forced recovery is number {_newest_generation(context)},"
+            f" not {command.number}",
+        )
     if not row[_LIFTED]:
         context.rows.replace(GENERATION, row, (*row[:_LIFTED], 1, *row[_LIFTED + 1 :]))
         context.changes.append(RecoveryChanged())

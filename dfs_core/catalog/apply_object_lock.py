@@ -25,11 +25,16 @@ def mark_removed(context: ApplyContext, command: MarkRemoved) -> Outcome:
     require_level(context, LEVEL_OBJECT_LOCK)
     require_valid(lambda: check_key(command.key))
     require(0 <= command.wall_ms <= INTEGER_MAX, "malformed command: a timestamp must not be negative")
-    require(-1 <= command.expects <= INTEGER_MAX, "malformed command: an expected version must be at least -1")
+    require(
+        -1 <= command.expects <= INTEGER_MAX,
+        "malformed command: the expected version number must be -1 (any) or higher",
+    )
     current = current_of(context, command.key)
     number = current[0] if current is not None else 0
     if command.expects >= 0 and command.expects != number:
-        raise Refused("changed", f"the key's current version is {number}, not {command.expects}")
+        raise Refused(
+            "changed", f"the key was changed in the meantime: its current version is {number}, not {command.expects}"
+        )
     return context.applied(add_tombstone(context, command.key, current, command.wall_ms))
 
 
@@ -38,9 +43,12 @@ def lock_version(context: ApplyContext, command: LockVersion) -> Outcome:
     require_level(context, LEVEL_OBJECT_LOCK)
     require_valid(lambda: check_key(command.key))
     require(0 < command.number <= INTEGER_MAX, "a version number must be at least 1")
-    require(command.mode in ("", GOVERNANCE, COMPLIANCE, UNCHANGED), "a lock's mode must be governance or compliance")
     require(
-        0 <= command.until_ms <= INTEGER_MAX and 0 <= command.for_ms <= FOR_MS_MAX, "a lock must end within 1000 years"
+        command.mode in ("", GOVERNANCE, COMPLIANCE, UNCHANGED), "the Object Lock mode must be governance or compliance"
+    )
+    require(
+        0 <= command.until_ms <= INTEGER_MAX and 0 <= command.for_ms <= FOR_MS_MAX,
+        "an Object Lock must end within 1000 years",
     )
     require(command.hold in (-1, 0, 1), "a legal hold must be 0 (off), 1 (on) or -1 (unchanged)")
     version = context.rows.get(VERSION, command.key, command.number)

@@ -151,7 +151,10 @@ def had_smaller_quorum(context: ApplyContext, pages: Sequence[ManifestPage], cop
 
 
 def recount_if_changed(context: ApplyContext, key: str, version_id: bytes, copies: int, pages: int) -> None:
-    """Schedule a recount of `key` if its number of copies changed during the upload of this version."""
+    """Schedule an update of the target number of copies for the chunks of a version that was just uploaded.
+
+    Does nothing unless the number of copies set for `key` changed during the upload.
+    """
     if copies or context.rows.counter(PAGE_COPIES.name):
         query = "SELECT copies, count(*) FROM page_copies WHERE version_id = ? GROUP BY copies"
         found = context.rows.execute(query, (version_id,)).fetchall()

@@ -135,7 +135,7 @@ class LogStore:
             self.close()
             raise record_damage(
                 self._path,
-                f"it ends at entry {reached.entry} in term {reached.term}, but had already reached entry"
+                f"the log now ends at entry {reached.entry} in term {reached.term}, but earlier it had reached entry"
                 f" {before.entry} in term {before.term}",
             )
         self.lost_term = before.term if before is not None and is_new else 0  # the last term of a previous, lost log
@@ -185,7 +185,7 @@ class LogStore:
             if found == data:
                 return
             if self._last_index != 0 or found != Configuration().encode():
-                raise StoreError(f"{self._path} already belongs to a cluster")
+                raise StoreError(f"cannot create a cluster: the log {self._path} already belongs to a cluster")
             self._writer.execute("UPDATE cut SET configuration = ?", (data,))
 
     def begin_after_loss(
@@ -222,7 +222,10 @@ class LogStore:
             self._write_end_markers(self.reached)
 
     def _mark_incomplete(self, term: int, voters: Collection[bytes]) -> None:
-        """Record that the log is incomplete until it has an entry of `term`. Runs in the caller's transaction."""
+        """Record that this log may lack entries that the node has acknowledged, until it gets an entry of `term`.
+
+        Runs in the caller's transaction.
+        """
         self._writer.execute(_LOST)
         self._writer.execute("INSERT OR REPLACE INTO lost VALUES (1, ?, ?)", (term, b"".join(sorted(voters))))
 
@@ -273,11 +276,11 @@ class LogStore:
         if not first_index - 1 <= applied <= last_index:
             raise record_damage(
                 self._path,
-                f"it holds entries {first_index} to {last_index}, but the catalog has applied {applied}:"
+                f"the log holds entries {first_index} to {last_index}, but the catalog has applied entry {applied}:"
                 " files in the data directory were lost or replaced",
             )
         if term > max([before_term, *(each for _, each in terms)]) + TERM_JUMP_MAX:
-            raise record_damage(self._path, f"its term {term} is impossibly high")
+            raise record_damage(self._path, f"the log's Raft term {term} is impossibly high")
         history = [(first_index - 1, before), *changes]
         kept = [place for place, (index, _) in enumerate(history) if index <= applied][-1]
         return LoadedLog(
@@ -319,7 +322,7 @@ class LogStore:
                 f" {self.first_index} to {self._last_index}"
             )
         if any(later.index != earlier.index + 1 for earlier, later in pairwise(entries)):
-            raise ValueError("entries are not contiguous")
+            raise ValueError("internal error: the log entries to be written are not contiguous")
 
     def _replace_from(self, entries: Sequence[LogEntry]) -> int:
         """Write `entries`, replacing all from their first index on. Return by how many bytes the log grew.

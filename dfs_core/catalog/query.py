@@ -239,13 +239,19 @@ class CatalogReader:
         return row[0] if row else 0
 
     def stored_since(self, at: int) -> int:
-        """Return how many version numbers were assigned after log index `at`, excluding the gaps left by recoveries."""
+        """Return how many versions and tombstones were created after log index `at`.
+
+        This counts version numbers, leaving out those that were skipped when the cluster was restored from a snapshot.
+        """
         newest, before = self.newest_version(), self.newest_version(at)
         jumps = (lost for lost in self.counts().lost if before < lost.first and lost.last < newest)
         return newest - before - sum(lost.last + 1 - lost.first for lost in jumps)
 
     def newest_stored_ms(self) -> int:
-        """Return when the newest version was stored, by the storing node's clock, or 0 if none. Scans all versions."""
+        """Return the wall clock time at which the newest version was stored, or 0 if there is none.
+
+        The time is by the clock of the node that stored it. Scans all versions.
+        """
         with self._borrowed() as connection:
             (newest,) = connection.execute("SELECT max(stored_ms) FROM version").fetchone()
         return newest or 0
@@ -558,7 +564,10 @@ class CatalogReader:
             return connection.execute(query, (first, last, limit)).fetchall()
 
     def chunked_versions(self, key: str, number: int, limit: int) -> Sequence[ChunkedVersion]:
-        """Return up to `limit` versions that have chunks, following (`key`, `number`) in that order."""
+        """Return up to `limit` versions whose content is stored in chunks, ordered by key and version number.
+
+        The listing starts after version `number` of `key`.
+        """
         query = (
             "SELECT key, number, version_id, size, chunks FROM version"
             " WHERE (key, number) > (?, ?) AND page_count > 0 ORDER BY key, number LIMIT ?"
@@ -618,10 +627,10 @@ class CatalogReader:
             return by_address(connection, "SELECT address, log_index FROM condemned", addresses)
 
     def next_horizon(self, up_to: int) -> int:
-        """Return the log index up to which the next `Forget` command should drop deletion records, or 0 if there are
-        none.
+        """Return the log index up to which garbage collection should next drop its records of deleted chunks.
 
-        The index is at most `up_to`, and low enough that the command drops a bounded number of records.
+        The index is at most `up_to`, and low enough that one `Forget` command drops a bounded number of records.
+        Returns 0 if there are no records to drop.
         """
         with self._borrowed() as connection:
             rows = connection.execute(
@@ -778,10 +787,10 @@ class ClusterInfo:
 
 
 def _lost_versions(counters: Mapping[str, int]) -> tuple[VersionsLost, ...]:
-    """Return the ranges of version numbers that were lost in recoveries, in order.
+    """Return the ranges of version numbers that were lost when the cluster was restored from snapshots, in order.
 
-    If there are any, one more range is appended, for all numbers far above the newest version. Such a number can only
-    come from another restore of this cluster, which was itself lost before other nodes contacted it.
+    If there are any, a final range covers all numbers far above the newest version. A node or client can know such a
+    number only if the cluster was also restored elsewhere, and that restored cluster was lost in turn.
     """
     found = sorted(
         VersionsLost(first, int(match[2]) - 1, first - 1 if match[1] == LOST_BEFORE else 0)
@@ -814,7 +823,7 @@ class Counts:
 
     @property
     def files(self) -> int:
-        """The number of files, which is the number of keys without the hidden ones."""
+        """The number of files: all current keys except folder entries and the parts of multipart uploads."""
         return self.keys - self.hidden
 
 

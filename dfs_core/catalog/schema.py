@@ -322,7 +322,10 @@ class Rows:
             self.replace(table, old, row)
 
     def digest_changed(self, by: int) -> None:
-        """Add `by` to the digest and count a write. `References` calls this for the rows that it writes itself."""
+        """Add `by` to the catalog's digest, and increment the count of writes.
+
+        `References` calls this, because it writes its rows without going through this class.
+        """
         self._digest = (self._digest + by) % MODULUS
         self.writes += 1
 

@@ -125,7 +125,10 @@ VERSIONS_GAP = 10 * GAP
 
 
 def first_free_index(seen: int) -> int:
-    """Return the log index for a restored catalog: the next multiple of GAP above `seen`, the highest known index."""
+    """Return the log index at which a restored cluster continues, so that no index of the lost log is reused.
+
+    It is the next multiple of GAP above `seen`, the highest index known from the lost log.
+    """
     return (seen // GAP + 1) * GAP
 
 

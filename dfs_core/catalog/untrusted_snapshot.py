@@ -53,7 +53,7 @@ def check_untrusted(path: Path) -> None:
     with _opened(path) as connection:
         (result,) = connection.execute("PRAGMA quick_check(1)").fetchone()
         if result != "ok":
-            raise IntegrityError(f"it is damaged: {result}")
+            raise IntegrityError(f"the catalog snapshot is damaged: {result}")
     Applier(path).close()  # adds the indexes that older releases did not create
 
 
@@ -74,7 +74,7 @@ def _check_statements(path: Path) -> None:
         for (statement,) in connection.execute("SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL"):
             if statement not in _known_statements():
                 raise IntegrityError(
-                    f"its SQL schema contains something that dfs never creates: {str(statement)[:80]!r}"
+                    f"the snapshot's SQL schema contains something that dfs never creates: {str(statement)[:80]!r}"
                 )
 
 

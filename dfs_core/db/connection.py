@@ -231,7 +231,10 @@ def _check_wal(connection: apsw.Connection, path: Path) -> None:
 
 
 def _check_length(connection: apsw.Connection, path: Path) -> None:
-    """Raise FileDamaged if the file is truncated. SQLite would read the missing pages as zeros, unverified."""
+    """Raise FileDamaged if the database file is truncated.
+
+    Without this check, SQLite would read the missing pages as zeros and report no error.
+    """
     page_bytes, pages = (int(str(connection.execute(f"PRAGMA {name}").get)) for name in ("page_size", "page_count"))
     missing = set(range(path.stat().st_size // page_bytes + 1, pages + 1)) - {_LOCK_PAGE_OFFSET // page_bytes + 1}
     wal = path.with_name(f"{path.name}-wal")
@@ -240,7 +243,7 @@ def _check_length(connection: apsw.Connection, path: Path) -> None:
             missing -= {number for number, _ in log.pages()}
     if missing:
         connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
-        raise record_damage(path, f"its end is missing ({len(missing)} pages)")
+        raise record_damage(path, f"the end of the file is missing ({len(missing)} pages)")
 
 
 def _with_checksums(connection: apsw.Connection, path: Path) -> apsw.Connection:

@@ -107,7 +107,9 @@ class ChunkStore(Protocol):
         copy. This default reads the complete chunk.
         """
         if start < 0 or length < 0:
-            raise ValueError(f"start and length must be at or above 0, got {start} and {length}")
+            raise ValueError(
+                f"cannot read part of a chunk: start and length must be at or above 0, got {start} and {length}"
+            )
         return (await self.get(address, verify=False))[start : start + length]
 
     async def get_many(self, addresses: Sequence[Address], size_max: int = sys.maxsize) -> list[bytes | None]:
@@ -244,7 +246,7 @@ def reserve_bytes(capacity_bytes: int) -> int:
 
 
 def free_above_reserve(disk: os.statvfs_result, capacity_bytes: int) -> int:
-    """Return the free disk space minus the reserve.
+    """Return the free disk space, minus the reserve that a chunk store of this capacity must leave free.
 
     Returns 0 if few inodes are left, since tiny files can use up the inodes before the disk is full.
     """

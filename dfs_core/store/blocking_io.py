@@ -38,7 +38,10 @@ class AddressLocks:
         self.addresses: set[Address] = set()
 
     def locked(self, address: Address, begin: Callable[[], None]) -> contextlib.AbstractContextManager[None]:
-        """Lock an address. `begin` is called first, with the condition held; if it raises, nothing is locked."""
+        """Lock a chunk address against other threads.
+
+        `begin` is called just before, while the condition variable is held. If it raises, the address is not locked.
+        """
         return self.all_locked({address}, begin)
 
     @contextlib.contextmanager

@@ -254,7 +254,10 @@ class DataDir:
                 return
         if self.read_secret(kind, name) != content:
             if self._marker is not None:
-                raise StoreError(f"{path} exists with different content and is never overwritten: it may be damaged")
+                raise StoreError(
+                    f"cannot write the secret {path}: the file exists with different content, so it may be damaged;"
+                    " it is never overwritten"
+                )
             raise StoreError(
                 f"{path} is left from an interrupted 'init' or 'join' and is never overwritten. To resume a join, run"
                 f" it again with the same invitation; otherwise remove {self._path} and start over"
@@ -275,7 +278,7 @@ class DataDir:
         Raises StoreFull if the disk is full, in which case the old content is kept.
         """
         if name in _OWN or name == MARKER_NAME or not _NAME.fullmatch(name):
-            raise ValueError(f"invalid document name: {name!r}")
+            raise ValueError(f"internal error: invalid name for a file in the data directory: {name!r}")
         self._write_locked(self._path / name, content)
 
     def write_backup_copy(self, name: str, content: bytes) -> None:
@@ -296,7 +299,7 @@ class DataDir:
 
     def _write_atomically(self, path: Path, content: bytes) -> None:
         if not self._open:
-            raise ValueError("the data directory is closed")
+            raise ValueError("internal error: cannot write a file: the data directory is closed")
         _write_atomically(self._path, path, content, self._disk)
 
 

@@ -48,7 +48,10 @@ class DeletionHoldStore(ChunkStore):
     def __init__(
         self, store: ChunkStore, index: DeletionHoldIndex, clock: Clock, *, ceiling_bytes: int | None = None
     ) -> None:
-        """`close` also closes `store` and `index`. `ceiling_bytes` is the highest capacity that may be set."""
+        """Wrap `store` with a deletion hold. Closing the wrapper also closes `store` and `index`.
+
+        `ceiling_bytes` is the highest capacity that may be set.
+        """
         self._store, self.index, self._clock, self.ceiling_bytes = store, index, clock, ceiling_bytes
         self._up_before_s, self._started_at = index.up_s, clock.now()
         self._wall_ahead_s: float | None = None  # wall clock minus running time, at the last save
@@ -259,7 +262,9 @@ class DeletionHoldStore(ChunkStore):
                     continue
                 await self.save()
             except StoreError as error:
-                _log.warning("cannot save the vault's running time: %s", error)
+                _log.warning(
+                    "cannot save the vault's running time, by which deletion holds expire; will retry: %s", error
+                )
             try:  # even if saving failed: a full disk needs this most
                 if deleted := await self.free():
                     freed(deleted)

@@ -103,7 +103,10 @@ class DeletionHoldIndex(SharedDatabase):
             self.hold_s = hold_s
 
     def set_snapshot(self, number: int, up_s: float) -> None:
-        """Record that snapshot `number` is the newest, as of running time `up_s`. Does nothing if already recorded."""
+        """Record that catalog snapshot `number` is the newest one, unless that is already recorded.
+
+        `up_s` is the current time, in seconds for which the vault has run.
+        """
         if number != self.snapshot:
             with self._changing():
                 self._connection.execute("UPDATE life SET snapshot = ?, snapshot_s = ?", (number, up_s))
@@ -243,7 +246,10 @@ class DeletionHoldIndex(SharedDatabase):
         self.add_roots([(root, up_s, RootArrival(size_bytes, wall_s))])
 
     def add_roots(self, arrived: Iterable[tuple[Address, float, RootArrival]]) -> None:
-        """Record the arrivals of several snapshot roots, each given as (address, running time, arrival)."""
+        """Record when the root chunks of several catalog snapshots arrived on this vault.
+
+        Each item is (the chunk's address, the vault's running time at its arrival, its size and wall clock time).
+        """
         with self._changing():
             run = self._connection.execute
             for root, up_s, arrival in arrived:

@@ -221,7 +221,10 @@ class DiskReserve:
         return True
 
     def _fill(self, file: int) -> None:
-        """Allocate the file's space. ZFS stores preallocated ranges and zeros as holes, so there write random bytes."""
+        """Allocate disk space for the reserve file.
+
+        On ZFS this writes random bytes, because preallocated ranges and zeros take no space there.
+        """
         if hasattr(os, "posix_fallocate"):
             try:
                 os.posix_fallocate(file, 0, self._size_bytes)

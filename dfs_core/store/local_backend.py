@@ -178,7 +178,7 @@ class FileChunkStore(ChunkStore):
 
     async def list(self, after: Address | None, limit: int) -> list[tuple[Address, int]]:
         if limit < 1:
-            raise ValueError(f"cannot list chunks: the page size limit must be at least one chunk, not {limit}")
+            raise ValueError(f"cannot list chunks: the argument 'limit' must be at least one chunk, not {limit}")
         return await finish_in_thread(self._chunks.page, after, limit)
 
     def set_capacity(self, capacity_bytes: int) -> None:

@@ -73,7 +73,7 @@ class MemoryChunkStore(ChunkStore):
 
     async def list(self, after: Address | None, limit: int) -> list[tuple[Address, int]]:
         if limit < 1:
-            raise ValueError(f"cannot list chunks: the page size limit must be at least one chunk, not {limit}")
+            raise ValueError(f"cannot list chunks: the argument 'limit' must be at least one chunk, not {limit}")
         stored = sorted(self.chunks)
         start = 0 if after is None else bisect_right(stored, after)
         return [(address, len(self.chunks[address])) for address in stored[start : start + limit]]

@@ -111,7 +111,7 @@ class NodeState:
             return None
         value, seal = row
         if seal is not None and seal != _hash(value):  # older releases write no hash
-            raise record_damage(self.file.path, f"the document {name!r} does not match its checksum")
+            raise record_damage(self.file.path, f"the stored value {name!r} does not match its checksum")
         return bytes(value)
 
     def put(self, name: str, value: bytes) -> None:
@@ -211,7 +211,7 @@ class NodeState:
     def add_running_time(self, elapsed_s: float) -> None:
         """Add `elapsed_s`, measured by the monotonic clock, to the running time, and delete expired invitations."""
         if not elapsed_s >= 0:
-            raise ValueError(f"elapsed time must not be negative, got {elapsed_s}")
+            raise ValueError(f"internal error: the node's elapsed running time must not be negative, got {elapsed_s}")
         with self.file.writing() as connection:
             connection.execute("UPDATE life SET up_s = up_s + ?", (elapsed_s,))
             connection.execute("DELETE FROM invitation WHERE expires_at_up_s <= (SELECT up_s FROM life)")
@@ -293,7 +293,8 @@ _DOUBLINGS_MAX = 32  # 2**32 exceeds every limit
 class ResyncQueue:
     """The persistent queue of missing chunk copies that this node should create.
 
-    All methods do blocking I/O and may be called from any thread. Durability and errors are as for `NodeState`.
+    An *item* is a pair of a chunk's address and the node that should get a copy (its holder). All methods do blocking
+    I/O and may be called from any thread. Durability and errors are as for `NodeState`.
     """
 
     def __init__(self, state: NodeState) -> None:
@@ -350,7 +351,9 @@ class ResyncQueue:
             return []
 
     def done(self, items: Sequence[Item]) -> None:
-        """Delete these items, because the holders now have their copies or no longer need them. Idempotent."""
+        """Remove these chunk copies from the resync queue, because they now exist or are no longer needed.
+        Idempotent.
+        """
         deltas: Counter[int] = Counter()
         self._counts()
         with self._file.writing() as connection:
@@ -364,7 +367,7 @@ class ResyncQueue:
         self.requeue(items)
 
     def forget(self, addresses: Sequence[Address]) -> None:
-        """Delete the items of these chunks, for all holders."""
+        """Remove these chunks from the resync queue, whichever nodes they were to be copied to."""
         with self._file.reading() as connection:
             items = [
                 (address, NodeId(holder))
@@ -375,7 +378,7 @@ class ResyncQueue:
             self.done(items)
 
     def failed(self, address: Address, holder: NodeId, now: float, error: str) -> None:
-        """Record a failed attempt, and double the item's backoff."""
+        """Record that copying a chunk to the node `holder` failed, and double the delay before the next attempt."""
         key = (address.digest, holder.digest)
         with self._file.writing() as connection:
             row = connection.execute("SELECT attempts FROM resync WHERE address = ? AND holder = ?", key).fetchone()
@@ -389,7 +392,7 @@ class ResyncQueue:
         self.requeue([(address, holder)])
 
     def postpone(self, holder: NodeId, now: float, error: str) -> None:
-        """Record a failed attempt for all due items of an unreachable holder, in one transaction."""
+        """Record a failed attempt, in one transaction, for all due copies to the unreachable node `holder`."""
         wait = (now, RESYNC_BACKOFF_S_MAX, RESYNC_BACKOFF_S_MIN, _DOUBLINGS_MAX)
         values = (now, *wait, error[:_ERROR_CHARACTERS_MAX], now, holder.digest)
         copy_counts = self._copy_counts(0, COPIES_MAX)
@@ -420,11 +423,14 @@ class ResyncQueue:
                 )
 
     def length(self, least: int = 0, most: int = COPIES_MAX) -> int:
-        """Return the number of items for chunks with `least` to `most` copies, including items in progress."""
+        """Return the length of the resync queue, counting only chunks that currently have `least` to `most` copies.
+
+        Items in progress are included.
+        """
         return sum(count for copies, count in self._counts().items() if least <= copies <= most)
 
     def oldest(self, now: float, least: int = 0, most: int = COPIES_MAX) -> float | None:
-        """Return the age in seconds of the oldest item for chunks with `least` to `most` copies, or None."""
+        """Return the age in seconds of the oldest queued item whose chunk has `least` to `most` copies, or None."""
         ages: list[float] = []
         for copies in self._copy_counts(least, most):
             with self._file.reading() as connection:
@@ -445,16 +451,17 @@ class ResyncQueue:
             return dict(self._cached_counts)
 
     def _update_counts(self, deltas: Mapping[int, int]) -> None:
-        """Update the cached item counts. `deltas` maps a number of copies to the change in its count of items."""
+        """Update the cached queue lengths, of which there is one for chunks with 0 copies, one for 1 copy, and so on.
+
+        `deltas` maps each number of copies to the change in that length.
+        """
         with self._counts_lock:
-            assert self._cached_counts is not None, "the counts must be loaded before the queue is changed"
+            assert self._cached_counts is not None, "internal error: the resync queue changed before it was counted"
             for copies, count in deltas.items():
                 self._cached_counts[copies] = self._cached_counts.get(copies, 0) + count
 
     def _copy_counts(self, least: int, most: int) -> list[int]:
-        """Return, in ascending order, each number from `least` to `most` that is some queued chunk's number of
-        copies.
-        """
+        """Return the distinct numbers of copies that queued chunks have, in ascending order, from `least` to `most`."""
         return sorted(copies for copies, count in self._counts().items() if count and least <= copies <= most)
 
     def _handle_clock_set_back(self, now: float) -> None:

@@ -60,7 +60,7 @@ class ObjectClient(Protocol):
     """
 
     def begin(self) -> None:
-        """Prepare for use. Called once this node is known to own the location, before any chunk is accessed."""
+        """Prepare the client for use. Called after this node's ownership is verified, before any chunk is accessed."""
 
     def get(self, name: str, limit_bytes: int) -> bytes | None:
         """Return an object's content, or None if it does not exist.
@@ -78,7 +78,7 @@ class ObjectClient(Protocol):
         """Return an object's size in bytes, or None if it does not exist."""
 
     def fsync(self, name: str) -> None:
-        """Make sure that an object from before the node's last restart is durable. Newer objects already are."""
+        """Make an object durable that was written before the node's last restart. Newer objects are already durable."""
 
     def put(self, name: str, data: Buffer) -> None:
         """Create or replace an object atomically."""
@@ -181,7 +181,7 @@ def claim(url: ObjectUrl, node: str) -> bool:
 
 
 def release_claim(url: ObjectUrl, node: str) -> None:
-    """Undo `claim`: delete the owner file if it names `node`."""
+    """Give up the claim of `node` on a location in object storage, by deleting the owner file if it names `node`."""
     objects = open_client(url)
     owner = owner_of(objects)
     if owner is not None and owner.node == node:
@@ -283,7 +283,7 @@ class ObjectChunkStore(ChunkStore):
 
     async def list(self, after: Address | None, limit: int) -> list[tuple[Address, int]]:
         if limit < 1:
-            raise ValueError(f"cannot list chunks: the page size limit must be at least one chunk, not {limit}")
+            raise ValueError(f"cannot list chunks: the argument 'limit' must be at least one chunk, not {limit}")
         while page := await finish_in_thread(self._chunks.page, after, limit):
             settled = [await self._confirmed(entry) for entry in page]
             held = [(entry.address, entry.size_bytes) for entry in settled if entry is not None]

@@ -48,7 +48,7 @@ class DirectoryClient:
                 return None
             size_bytes = os.fstat(file.fileno()).st_size
             if size_bytes > limit_bytes:
-                raise ValueError(f"{name} has {size_bytes} bytes")
+                raise ValueError(f"the object {name} is too large: {size_bytes} bytes, but the limit is {limit_bytes}")
             return _read(file)
 
     def get_range(self, name: str, start: int, length: int) -> bytes | None:

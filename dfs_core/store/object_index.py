@@ -115,7 +115,7 @@ class ObjectIndex(SharedDatabase):
     # -- reconciling with a listing of the service
 
     def begin_listing(self) -> None:
-        """Start a new listing, discarding the chunks passed to `add_listed` so far."""
+        """Prepare for a new listing of the object storage, by emptying the temporary table that `add_listed` fills."""
         with self.reading():
             self._connection.execute("DROP TABLE IF EXISTS temp.found")
             self._connection.execute(_FOUND)

@@ -58,7 +58,9 @@ class ServiceClient:
         def read() -> bytes:
             response = obstore.get(self._store, name)
             if response.meta["size"] > limit_bytes:
-                raise ValueError(f"{name} has {response.meta['size']} bytes")
+                raise ValueError(
+                    f"the object {name} is too large: {response.meta['size']} bytes, but the limit is {limit_bytes}"
+                )
             return bytes(response.bytes())
 
         try:

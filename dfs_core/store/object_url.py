@@ -91,7 +91,9 @@ class ObjectUrl:
             raise InvalidInput("the path of the object storage URL must not contain '.' or '..'")
         if parts.scheme == "file":
             if parts.netloc or options or not names:
-                raise InvalidInput("the URL of a directory must look like file:///mnt/disk: three slashes, no options")
+                raise InvalidInput(
+                    "a file:// URL for object storage must look like file:///mnt/disk: three slashes, no options"
+                )
             return cls(text, directory=Path("/", *names))
         if not bucket:
             raise InvalidInput(f"the object storage URL names no bucket or container; use {FORMS}")
@@ -220,11 +222,11 @@ def _check_options(service: str, options: Mapping[str, str]) -> None:
     if service == "az" and not options.get("account"):
         raise InvalidInput("an Azure URL must name its storage account: az://CONTAINER/PREFIX?account=NAME")
     if options.get("credentials", CREDENTIALS[0]) not in CREDENTIALS:
-        raise InvalidInput(f"the option 'credentials' must be one of {', '.join(CREDENTIALS)}; {HINTS[service]}")
+        raise InvalidInput(f"the URL option 'credentials' must be one of {', '.join(CREDENTIALS)}; {HINTS[service]}")
     if "endpoint" in options:
         endpoint = urlsplit(options["endpoint"])
         odd = endpoint.username is not None or endpoint.password is not None or endpoint.query or endpoint.fragment
         if endpoint.scheme not in ("http", "https") or not endpoint.hostname or odd:
             raise InvalidInput(
-                "the option 'endpoint' must be https://HOST[:PORT] or http://HOST[:PORT], without credentials"
+                "the URL option 'endpoint' must be https://HOST[:PORT] or http://HOST[:PORT], without credentials"
             )

@@ -149,9 +149,9 @@ class Packs:
                 self._drop(duplicates)
 
     def _prefer_intact(self, digest: bytes) -> None:
-        """For a chunk that is in several packs, make sure that an intact copy is not the next to be dropped.
+        """Make sure that an intact copy survives when the duplicates of a chunk in several packs are deleted.
 
-        Duplicates are dropped from the front of the index, so the first copy is moved to the end if it is intact.
+        Duplicates are deleted in index order, so if the first copy is intact, it is moved to the end of the index.
         """
         location = self._index.find(digest)
         if location and _read_intact(self._packs[location.pack].path, location.size, location.at, digest) is not None:
@@ -448,7 +448,7 @@ class Packs:
                 self._compacting = None
 
     def _drop(self, digests: Collection[bytes]) -> None:
-        """Delete one copy of each of these chunks: remove it from the index and write its tombstone."""
+        """Delete one copy of each of these chunks: remove it from the index and record it in `packs/deleted`."""
         if not digests:
             return
         self._deletions.prepare(len(digests))

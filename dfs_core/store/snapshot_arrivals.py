@@ -49,7 +49,7 @@ class ArrivalFiles:
 
     @property
     def are_complete(self) -> bool:
-        """Whether every snapshot root on this vault has an arrival file."""
+        """Whether the arrival of every catalog snapshot on this vault is recorded by a file in snapshots/."""
         return self._all.is_file()
 
     def read(self) -> dict[Address, RootArrival]:
@@ -63,7 +63,7 @@ class ArrivalFiles:
         return found
 
     def add(self, root: Address, arrival: RootArrival) -> None:
-        """Record the arrival of a snapshot root."""
+        """Record when the root chunk of a catalog snapshot arrived on this vault."""
         with suppress(OSError):
             path = self._directory / str(root)
             self.begin()
@@ -72,16 +72,16 @@ class ArrivalFiles:
             os.utime(path, (arrival.wall_s, arrival.wall_s))
 
     def remove(self, root: Address) -> None:
-        """Remove the arrival file of a root that was deleted."""
+        """Delete the file that records the arrival of a snapshot's root chunk, after that chunk was deleted."""
         with suppress(OSError):
             (self._directory / str(root)).unlink()
 
     def begin(self) -> None:
-        """Create the directory. The record counts as unfinished until `finish` is called."""
+        """Create the snapshots/ directory. Its list of arrivals counts as unfinished until `finish` is called."""
         with suppress(OSError):
             self._directory.mkdir(mode=0o700, exist_ok=True)
 
     def finish(self) -> None:
-        """Mark the record as complete: every snapshot root now has an arrival file."""
+        """Record that snapshots/ is complete: it now has a file for every catalog snapshot on this vault."""
         with suppress(OSError):
             self._all.touch(mode=0o600)

@@ -195,7 +195,9 @@ class Lane:
         reply = self._reply(request, timeout_s)
         size = getattr(reply, "size", -1)
         if not 0 <= size <= size_max:
-            raise ConnectionError(f"malformed reply: it announces {size} bytes, but the limit is {size_max}")
+            raise ConnectionError(
+                f"malformed reply: the peer announced {size} bytes of data, but at most {size_max} are allowed"
+            )
         data = bytearray(size)
         self._fill(memoryview(data))
         return reply, data
@@ -212,7 +214,9 @@ class Lane:
         if isinstance(reply, Failed):
             raise from_wire(reply.code, reply.text, reply.facts, node=self.link.name)
         if request.reply is None or not isinstance(reply, Message) or not isinstance(reply, request.reply):
-            raise ConnectionError(f"{type(reply).__name__} is not a valid reply to {type(request).__name__}")
+            raise ConnectionError(
+                f"malformed reply: {type(reply).__name__} is not a valid reply to {type(request).__name__}"
+            )
         return reply
 
     def _receive(self) -> msgspec.Struct:
@@ -253,7 +257,7 @@ class Lane:
         while buffer:
             size = self._connection.recv_into(buffer, 0, socket.MSG_WAITALL)
             if not size:
-                raise ConnectionError("the other side closed it")
+                raise ConnectionError("the other side closed the data connection")
             buffer = buffer[size:]
 
 
@@ -458,12 +462,15 @@ class LanePool:
             self._fail_waiters(lanes)
 
     def _fail_waiters(self, lanes: _Lanes) -> None:
-        """If the link has no lane open or being dialled, make all waiting requests fall back to the link."""
+        """Make requests that wait for a data connection use the main link, if no data connection is open or opening."""
         while not lanes.open and lanes.wake_waiter(None):
             pass
 
     async def _close_idle_lanes(self, link: Link, lanes: _Lanes) -> None:
-        """Periodically close the link's idle lanes, and close all its free lanes when the link closes."""
+        """Periodically close the link's data connections (lanes) that have not been used since the previous check.
+
+        When the link closes, close all those that are not carrying a request.
+        """
         ended = asyncio.ensure_future(link.wait_closed())
         try:
             while not ended.done():
@@ -567,7 +574,7 @@ class LaneServer:
     """The accepting side of lanes (connections for chunk data): issues tokens to peers and serves their requests."""
 
     def __init__(self, handler: Handler) -> None:
-        """`handler` handles all requests except AskLane."""
+        """Create a server that answers requests for a new data connection (AskLane) and passes others to `handler`."""
         self._handler = handler
         self._offers: dict[bytes, _Offer] = {}
         self._lanes: set[Lane] = set()
@@ -631,7 +638,11 @@ class LaneServer:
     async def _serve(self, lane: Lane, request: msgspec.Struct) -> None:
         reason = refusal(lane.link.role, request)
         if reason or not isinstance(request, StoreChunk | StoreChunks | FetchChunk | FetchChunks):
-            _log.warning("%s: refused: %s", lane.link.address, reason or f"{type(request).__name__} over a lane")
+            _log.warning(
+                "%s: refused: %s",
+                lane.link.address,
+                reason or f"{type(request).__name__} is not allowed on a data connection",
+            )
             await lane.send(Failed("not_allowed", reason or "this kind of request is not allowed on a data connection"))
             raise LaneLost("the peer sent a request that is not allowed on a data connection")
         lane.busy = True

@@ -175,7 +175,9 @@ class Exchange(BaseExchange):
             raise from_wire(reply.code, reply.text, reply.facts, node=self.link.name)
         expected: type[msgspec.Struct] | None = getattr(self.request, "reply", None)
         if not isinstance(reply, Message) or (expected is not None and not isinstance(reply, expected)):
-            raise RemoteProtocolError(f"{type(reply).__name__} is not a valid reply to {type(self.request).__name__}")
+            raise RemoteProtocolError(
+                f"malformed reply: {type(reply).__name__} is not a valid reply to {type(self.request).__name__}"
+            )
         return reply
 
     async def interim(self) -> Message | None:
@@ -351,7 +353,7 @@ class Responder:
             self._link.send_reply(opened, Failed("not_allowed", reason), last=True)
             return None
         if len(self._tasks) >= 2 * self._link.connection.ours.requests_max:
-            self._link.drop("the requester sends and cancels requests faster than their handlers can stop")
+            self._link.drop("too many cancelled requests are still running: requests are sent and cancelled too fast")
             return None
         exchange = Exchange(self._link, opened, message)
         task = asyncio.get_running_loop().create_task(run_handler(exchange, self._handler))
@@ -384,11 +386,11 @@ async def run_handler(exchange: Exchange, handler: Handler) -> None:
     except DfsError as error:
         exchange.handler_failed(error)
     except asyncio.CancelledError:
-        exchange.handler_failed(Cancelled("the request was stopped"))
+        exchange.handler_failed(Cancelled("the request was stopped before the node had finished handling it"))
         raise
     except Exception:  # noqa: BLE001 - the requester must get a reply even if the handler has a bug
         _log.exception("%s: %s failed", exchange.link.address, type(exchange.request).__name__)
-        exchange.handler_failed(DfsError("an internal error; the node's log has the details"))
+        exchange.handler_failed(DfsError("the request failed with an internal error; the node's log has the details"))
 
 
 def _refusal(role: str, message: msgspec.Struct) -> str:

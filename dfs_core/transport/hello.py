@@ -108,7 +108,9 @@ def encode_hello(hello: Hello) -> bytes:
     """Encode the payload of a HELLO frame. Raises ValueError if an oversized address record makes it too large."""
     payload = _encoder.encode(hello)
     if len(payload) > HELLO_BYTES_MAX:
-        raise ValueError(f"a HELLO may have at most {HELLO_BYTES_MAX} bytes, but this one has {len(payload)}")
+        raise ValueError(
+            f"this node's handshake message (HELLO) has {len(payload)} bytes, but at most {HELLO_BYTES_MAX} are allowed"
+        )
     return payload
 
 
@@ -130,18 +132,21 @@ def negotiate(dialler: Hello, listener: Hello, *, dialled: bool) -> LinkTerms:
     protocol = min(dialler.protocol_max, listener.protocol_max)
     if protocol < max(dialler.protocol_min, listener.protocol_min):
         raise HelloRefused(
-            f"no protocol in common: {dialler.protocol_min}…{dialler.protocol_max} "
+            f"no protocol in common: the two sides support the versions {dialler.protocol_min}…{dialler.protocol_max} "
             f"and {listener.protocol_min}…{listener.protocol_max}; upgrade the older of the two"
         )
     codec = next((name for name in dialler.codecs if name in listener.codecs), None)
     if codec is None:
-        raise HelloRefused(f"no codec in common: {dialler.codecs[:8]} and {listener.codecs[:8]}")
+        raise HelloRefused(
+            f"no codec in common: the two sides support the message encodings {dialler.codecs[:8]}"
+            f" and {listener.codecs[:8]}"
+        )
     if dialler.cluster != listener.cluster and (dialler.purpose == "peer" or dialler.cluster):
-        raise HelloRefused("a node of another cluster")
+        raise HelloRefused("the other side is a node of another cluster")
     if theirs.frame_bytes_max < _FRAME_BYTES_MIN or theirs.message_bytes_max < _MESSAGE_BYTES_MIN:
-        raise HelloRefused("the frame or message size limit in the handshake is too small")
+        raise HelloRefused("malformed handshake: the announced frame or message size limit is too small")
     if not 0 < theirs.stream_credit <= _CREDIT_MAX or theirs.requests_max < 1:
-        raise HelloRefused("the flow control limits in the handshake are invalid")
+        raise HelloRefused("malformed handshake: the announced flow control limits are invalid")
     return LinkTerms(
         protocol=protocol,
         codec=codec,

@@ -113,7 +113,7 @@ class Link:
     @property
     def hello(self) -> Hello:
         """The other side's HELLO."""
-        assert self.connection.hello is not None, "a link must not be used before its handshake"
+        assert self.connection.hello is not None, "internal error: a link was used before its handshake"
         return self.connection.hello
 
     @property
@@ -123,7 +123,7 @@ class Link:
 
     @property
     def slow_s(self) -> float:
-        """An estimate of a slow round trip, in seconds: the usual round trip time plus its variation."""
+        """A pessimistic estimate of the round trip time, in seconds: the usual time plus its variation."""
         return self.connection.deadlines.slow_s
 
     @property
@@ -170,7 +170,9 @@ class Link:
                 try:
                     return await exchange.wait_reply()
                 except asyncio.CancelledError:
-                    await exchange.reset(Cancelled("the requester stopped waiting"))
+                    await exchange.reset(
+                        Cancelled("the request was cancelled: its sender stopped waiting for the reply")
+                    )
                     raise
         except TimeoutError:
             raise PeerTimeout(self.name, f"no answer within {timeout_s:g} s") from None
@@ -256,7 +258,7 @@ class Link:
 
     def _check_hello(self, hello: Hello) -> str:
         if self.peer is not None and hello.node != self.peer.digest:
-            return "the node id in its HELLO does not match its certificate"
+            return "the node id sent in the handshake (HELLO) does not match its certificate"
         return self._judge(hello)
 
     # -- for exchanges
@@ -289,7 +291,7 @@ class Link:
             async with awake_timeout(stall_s):
                 await waiting
         except TimeoutError:
-            raise PeerTimeout(self.name, f"its stream made no progress for {stall_s:g} s") from None
+            raise PeerTimeout(self.name, f"the data transfer made no progress for {stall_s:g} s") from None
 
     def _check_open(self) -> None:
         if self.ended:

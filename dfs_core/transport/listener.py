@@ -281,7 +281,7 @@ class Listener:
             raise PeerUnreachable(address, "its certificate is not in the member list")
         if via is not None and role not in ("full", "vault"):
             transport.abort()
-            raise PeerUnreachable(address, f"the role {role!r} may not connect through a relay")
+            raise PeerUnreachable(address, f"a peer with the role {role!r} may not connect through a relay")
         hello = callbacks.hello()
         link = Link(
             wire,
@@ -320,7 +320,7 @@ def _check_purpose(theirs: Hello, role: str) -> str:
     """Return a reason to reject the HELLO if its `purpose` does not match the peer's role, or "" if it matches."""
     purposes = {"full": "peer", "vault": "peer", "operator": "control", "joiner": "join", RECOVERY: "control"}
     if theirs.purpose != purposes.get(role):
-        return f"a connection of the kind {theirs.purpose!r} is not allowed for the role {role!r}"
+        return f"a peer with the role {role!r} may not open a {theirs.purpose!r} connection"
     return ""
 
 
@@ -497,7 +497,7 @@ class TlsNetwork:
     async def take_relayed(self, tunnel: Exchange) -> None:
         """Accept a connection that a relay forwards over the exchange `tunnel`, and serve it until it ends."""
         if not self._listeners or tunnel.link.peer is None:
-            raise NotAllowed("this node accepts no connections")
+            raise NotAllowed("cannot accept a relayed connection: this node accepts no connections")
         near, far = socket_pair()
         self._listeners[0].take_relayed(far, tunnel.link.peer)
         await tunnel.respond(Done())

@@ -59,10 +59,14 @@ async def fetch_bytes(link: Link, request: Message, *, size_max: int, timeout_s:
         reply = await exchange.reply(timeout_s=timeout_s)
         size = getattr(reply, "size", -1)
         if not 0 <= size <= size_max:
-            raise RemoteProtocolError(f"malformed reply: it announces {size} bytes, but the limit is {size_max}")
+            raise RemoteProtocolError(
+                f"malformed reply: the peer announced {size} bytes of data, but at most {size_max} are allowed"
+            )
         data = bytearray(size)
         if await exchange.read_into(data) != size or await exchange.read(1):
-            raise RemoteProtocolError(f"malformed reply: it announces {size} bytes, but a different number arrived")
+            raise RemoteProtocolError(
+                f"malformed reply: the peer announced {size} bytes of data, but sent more or fewer"
+            )
         return reply, data
 
 
@@ -124,7 +128,7 @@ class PeerLink:
     via: NodeId | None = None  # the member that relays the link
 
 
-BANNED = "it is banned on this node for a while (ban_peer)"
+BANNED = "it is banned on this node for a while ('dfs-core peers ban')"
 NO_MEMBER = PeerLink("unknown", -1, -1, 0, 0, "it is not a member", "")
 
 
@@ -321,7 +325,7 @@ class Mesh:
         for node in changed & self._peers.keys():
             self._remove_peer(self._peers.pop(node))
         for client in [link for link in self._client_links if link.peer in changed]:
-            client.drop("it is no longer a member")
+            client.drop("the node is no longer a member of the cluster")
         for node, member in listed.items():
             if node == self._here or member.role == "operator":
                 continue
@@ -340,7 +344,7 @@ class Mesh:
         self._trust()
         for client in [link for link in self._client_links if link.role == RECOVERY]:
             if client.peer is None or self._role(client.peer) != RECOVERY:
-                client.drop("its recovery sheet was replaced by a newer one")
+                client.drop("the recovery sheet used for this connection was replaced by a newer one")
 
     def _trust(self) -> None:
         # Removed members also pass the TLS handshake, so that the reply to their HELLO can report their removal.
@@ -433,7 +437,9 @@ class Mesh:
         return frozenset(node for node, peer in self._peers.items() if peer.up(now))
 
     def returning(self) -> frozenset[NodeId]:
-        """Return the members that are not alive but are expected back soon, having only just been lost or added."""
+        """Return the members that are not reachable now but are expected soon, such as those just disconnected or
+        added.
+        """
         now = self._clock.now()
         return frozenset(node for node, peer in self._peers.items() if peer.returning(now))
 
@@ -453,7 +459,7 @@ class Mesh:
         return 0 if link is None else link.hello.protocol_max
 
     def slow_s(self, node: NodeId) -> float:
-        """Return the estimated duration of a slow round trip to `node` in seconds, or 0.0 if there is no link."""
+        """Return a pessimistic estimate of the round trip time to `node` in seconds, or 0.0 if there is no link."""
         link = self.link(node)
         return 0.0 if link is None else link.slow_s
 
@@ -555,11 +561,11 @@ class Mesh:
         relay = self.link(link.via) if link.via is not None else None
         if link.via is not None:
             if relay is None or link.peer is None:
-                raise PeerUnreachable(link.name, "the node that relays to it is unreachable")
+                raise PeerUnreachable(link.name, "the relay through which this peer is connected is unreachable")
             return self._network.socket_through(await open_tunnel(relay, link.peer))
         addresses = self._listens_at(link)
         if not addresses:
-            raise PeerUnreachable(link.name, "it has no known address")
+            raise PeerUnreachable(link.name, "no network address is known for it")
         host, port = split_host_port(addresses[0])
         return await open_socket(host, port, name=link.name, timeout_s=HELLO_TIMEOUT_S)
 
@@ -628,7 +634,7 @@ class Mesh:
     async def _dial_any(self, peer: Peer) -> bool:
         addresses = tuple(dict.fromkeys((*self.addresses(peer.node), *peer.suggested)))
         if not addresses:
-            peer.error = "it has no known address"
+            peer.error = "no network address is known for it"
         for address in addresses:
             peer.address = address
             try:
@@ -646,7 +652,7 @@ class Mesh:
 
     async def reach(self, node: NodeId) -> DialResult:
         """Test whether `node` can be dialled at one of its addresses, even if a link to it already exists."""
-        failure = "it has no known address"
+        failure = "no network address is known for it"
         for address in self.addresses(node):
             try:
                 link = await self._network.dial(address, self._callbacks, expected=node, role=self._role)
@@ -715,7 +721,7 @@ class Mesh:
             self._adopt(link)
             return
         if link.peer is not None and self._role(link.peer) != link.role:
-            link.drop("it is no longer a member")
+            link.drop("the node is no longer a member of the cluster")
             return
         self._client_links.add(link)
         self._spawn(self._watch_client_link(link), "guest")
@@ -729,7 +735,7 @@ class Mesh:
         assert link.peer is not None
         peer = self._peers.get(link.peer)
         if peer is None or self._role(link.peer) != link.role or self._closed:
-            link.drop("it is no longer a member")
+            link.drop("the node is no longer a member of the cluster")
             return
         if peer.banned_s(self._clock.now()) > 0:  # banned after its HELLO was checked
             link.drop(BANNED)
@@ -785,15 +791,15 @@ class Mesh:
             idle_checks = idle_checks + 1 if link.idle else 0
         peer = self._peers.get(link.peer) if link.peer is not None else None
         if peer is None or peer.link is not link:  # it is in use again if the other link has closed
-            link.drop("another connection to the same node is in use")
+            link.drop("closing a duplicate connection: another one to the same node is in use")
 
     def _remove_peer(self, peer: Peer) -> None:
         for task in (peer.dialling, peer.relay_search):
             if task is not None:
                 task.cancel()
         for link in list(peer.links):
-            link.drop("it is no longer a member")
-            self._on_link_closed(peer, link, "it is no longer a member")
+            link.drop("the node is no longer a member of the cluster")
+            self._on_link_closed(peer, link, "the node is no longer a member of the cluster")
 
     def _spawn(self, work: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None]:
         task = asyncio.get_running_loop().create_task(work, name=name)
@@ -804,5 +810,5 @@ class Mesh:
     def _done(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
-            message = f"a task of the mesh failed: {task.get_name()}"
+            message = f"internal error: a task that maintains peer connections failed: {task.get_name()}"
             task.get_loop().call_exception_handler({"message": message, "exception": error, "task": task})

@@ -86,7 +86,9 @@ def next_state(state: State, happened: Input) -> State:
     try:
         return TRANSITIONS[state, happened]
     except KeyError:
-        raise RemoteProtocolError(f"protocol violation: {happened.name} is not allowed while {state.name}") from None
+        raise RemoteProtocolError(
+            f"protocol violation: {happened.name} is not allowed while the connection is {state.name}"
+        ) from None
 
 
 class OpenExchange:
@@ -233,7 +235,7 @@ class Exchanges:
     def open_theirs(self, id_: int, incoming: ReceiveStream, outgoing: SendStream) -> OpenExchange:
         """Open an exchange for a request from the peer. Raises RemoteProtocolError if the peer may not use this id."""
         if self._is_ours(id_) or id_ <= self._last_theirs:
-            raise RemoteProtocolError(f"it sent a request with the id {id_}, which it may not use")
+            raise RemoteProtocolError(f"protocol violation: a request has the id {id_}, which its sender may not use")
         self._last_theirs = id_
         exchange = self._open[id_] = OpenExchange(id_, ours=False, incoming=incoming, outgoing=outgoing)
         self.theirs_count += 1
@@ -243,7 +245,7 @@ class Exchanges:
         """Return the exchange with this id, or None if it has ended. Raises RemoteProtocolError if it never existed."""
         exchange = self._open.get(id_)
         if exchange is None and id_ > (self._next_id - 2 if self._is_ours(id_) else self._last_theirs):
-            raise RemoteProtocolError(f"it sent a frame for the request {id_}, which does not exist")
+            raise RemoteProtocolError(f"protocol violation: a frame belongs to the request {id_}, which does not exist")
         return exchange
 
     def remove(self, exchange: OpenExchange) -> None:
@@ -396,7 +398,7 @@ class Deadlines:
             self._frame_due = now + self._timing.frame_s
 
     def on_hello(self) -> None:
-        """Record that the peer's HELLO arrived. From now on the silence timeout applies instead."""
+        """Record that the peer's HELLO arrived, so that the handshake timeout ends and the idle timeout applies."""
         self._hello_due = None
 
     def on_pong(self, token: bytes, now: float) -> None:
@@ -418,9 +420,9 @@ class Deadlines:
         if due is not None and (late_s := now - max(due, checked_at)) > _SUSPENDED_S:
             self._extend_deadlines(late_s + _SUSPENDED_S)  # plus a moment to read what arrived in the meantime
         if self._hello_due is not None and now >= self._hello_due:
-            return f"no HELLO within {self._timing.hello_s:g} s"
+            return f"the handshake timed out: no HELLO within {self._timing.hello_s:g} s"
         if self._frame_due is not None and now >= self._frame_due:
-            return f"a frame took longer than {self._timing.frame_s:g} s"
+            return f"the connection is too slow: a frame took longer than {self._timing.frame_s:g} s to arrive"
         if self._hello_due is None and self._timing.ping_s is not None and now >= self._silent_due:
             return f"no response for {now - self.received_at - self._suspended_s:.0f} s"
         return ""
@@ -440,10 +442,10 @@ class Deadlines:
 
     @property
     def slow_s(self) -> float:
-        """The estimated duration of a slow round trip, in seconds.
+        """A pessimistic estimate of the round trip time, in seconds.
 
-        A frame that is still arriving delays the next message, so the estimate is at least the time that it has taken
-        so far.
+        A frame that is still arriving delays the next message, so the estimate is at least as long as that frame has
+        taken so far.
         """
         began = self.received_at if self._frame_due is None else self._frame_due - (self._timing.frame_s or 0.0)
         return max(self.trips.slow_s, self.received_at - began)
@@ -673,26 +675,26 @@ class Connection:
         next_state(self.state, _INPUTS.get(kind, Input.FRAME))  # only a check; the complete frame changes the state
         if kind == Kind.MESSAGE and header.size > self.ours.message_bytes_max:
             raise RemoteProtocolError(
-                f"a message of {header.size} bytes exceeds the limit of {self.ours.message_bytes_max}"
+                f"protocol violation: a message has {header.size} bytes; the limit is {self.ours.message_bytes_max}"
             )
         if kind != Kind.DATA:
             return None
         if header.size > self.ours.frame_bytes_max:
             raise RemoteProtocolError(
-                f"a DATA frame of {header.size} bytes exceeds the limit of {self.ours.frame_bytes_max}"
+                f"protocol violation: a DATA frame has {header.size} bytes; the limit is {self.ours.frame_bytes_max}"
             )
         exchange = self.exchanges.find(header.id)
         if exchange is None:
             return None
         if exchange.ours and not exchange.replied:
-            raise RemoteProtocolError("it sent data before the reply")
+            raise RemoteProtocolError("protocol violation: the peer sent data before the reply")
         exchange.incoming.begin_frame(header.size, last=bool(header.flags & END))
         return exchange.incoming
 
     def on_data(self, header: Header, *, whole: bool, moved: bool) -> None:
-        """Handle received payload of a DATA frame.
+        """Handle the arrival of some or all of a DATA frame's payload.
 
-        `whole` is true if the frame is now complete, and `moved` if the stream's reader can continue.
+        `whole` is true if the frame is now complete. `moved` is true if a reader waiting on the stream can continue.
         """
         exchange = self.exchanges.find(header.id)
         if exchange is None:
@@ -755,13 +757,13 @@ class Connection:
         if exchange is None:
             return
         if not exchange.ours:
-            raise RemoteProtocolError("it sent a reply to its own request")
+            raise RemoteProtocolError("protocol violation: the peer sent a reply to its own request")
         if flag == MessageFlag.INTERIM:
             exchange.incoming.message_received(header.size)
             self._events.append(InterimReceived(exchange, self._decode(payload), header.size))
             return
         if exchange.replied:
-            raise RemoteProtocolError("it sent a second reply to one request")
+            raise RemoteProtocolError("protocol violation: the peer sent a second reply to one request")
         exchange.replied = True
         self._events.append(ReplyReceived(exchange, self._decode(payload)))
         if last:
@@ -770,7 +772,9 @@ class Connection:
 
     def _on_request(self, id_: int, message: msgspec.Struct, *, last: bool) -> None:
         if self.exchanges.theirs_count >= self.ours.requests_max:
-            raise RemoteProtocolError(f"it sent more than {self.ours.requests_max} concurrent requests")
+            raise RemoteProtocolError(
+                f"protocol violation: the peer sent more than {self.ours.requests_max} concurrent requests"
+            )
         exchange = self.exchanges.open_theirs(id_, *self._streams(ours=False, last=last))
         self._events.append(RequestReceived(exchange, message))
 
@@ -780,7 +784,7 @@ class Connection:
             return
         exchange.outgoing.credit += size
         if exchange.outgoing.credit > _CREDIT_MAX:
-            raise RemoteProtocolError("it granted too much flow control credit for a stream")
+            raise RemoteProtocolError("protocol violation: the peer granted too much flow control credit for a stream")
         self._outbox.add_stream(exchange)
         self._events.append(CreditReceived(exchange))
 
@@ -813,7 +817,9 @@ class Connection:
             raise LocalProtocolError(f"internal error: no message can be sent while the link is {self.state.name}")
         payload = self._codec.encode(message)
         if len(payload) > self._terms.send_message_bytes_max:
-            raise LocalProtocolError(f"a message of {len(payload)} bytes exceeds the other side's limit")
+            raise LocalProtocolError(
+                f"cannot send a message of {len(payload)} bytes: it exceeds the other side's limit"
+            )
         return payload
 
     def _decode(self, payload: memoryview) -> msgspec.Struct:

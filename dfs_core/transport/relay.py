@@ -84,10 +84,10 @@ class RelayServer:
         requester, link = exchange.link.peer, self._link_to(node)
         if link is None or not supports_relay(link):
             raise PeerUnreachable(
-                str(node), "the relay has no direct connection to it, or its dfs is too old for relaying"
+                str(node), "the relay has no direct connection to this peer, or the peer's dfs is too old for relaying"
             )
         if self._relayed.total() >= RELAYS_MAX or self._relayed[requester] >= RELAYS_PER_MEMBER:
-            raise NotAllowed("too many relayed connections are open")
+            raise NotAllowed("cannot relay another connection: too many relayed connections are open")
         self._relayed[requester] += 1
         try:
             async with await open_tunnel(link, node) as onward:

@@ -23,9 +23,11 @@ RECOVERY = "recovery"  # the owner of the recovery sheet, which holds the recove
 def refusal(role: str, message: msgspec.Struct) -> str:
     """Return why a peer with this role may not send this message, or "" if it may."""
     if role == "operator" and senders_of(type(message)) == LOCAL:
-        return f"{type(message).__name__} is not for operators: run this command on the machine of a full node"
+        return (
+            f"the request {type(message).__name__} is not for operators: run this command on the machine of a full node"
+        )
     if role not in senders_of(type(message)):
-        return f"{type(message).__name__} is not allowed for the role {role!r}"
+        return f"the message {type(message).__name__} is not allowed for the role {role!r}"
     if role == "operator" and isinstance(message, Invite) and message.role == "full":
         return (
             "an operator cannot invite a full node, because that would give away the cluster's secrets; use a full node"

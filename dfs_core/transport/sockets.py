@@ -116,7 +116,7 @@ class Wire(asyncio.BufferedProtocol):
         self._early_bytes += nbytes
         if self._early_bytes == len(self._early):
             self._early_bytes = 0
-            self.abort("it sent too much data before the handshake")
+            self.abort("the peer sent too much data before the handshake")
 
     def eof_received(self) -> None:
         """Let asyncio close the transport: half-closed links are not supported."""

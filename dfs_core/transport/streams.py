@@ -111,9 +111,11 @@ class ReceiveStream:
         Raises RemoteProtocolError if the frame exceeds the sender's credit, or the stream has already ended.
         """
         if self.ending:
-            raise RemoteProtocolError("it sent data after the end of a stream")
+            raise RemoteProtocolError("protocol violation: the peer sent data after the end of a stream")
         if size > self.credit:
-            raise RemoteProtocolError(f"it sent {size} bytes on a stream with flow control credit for {self.credit}")
+            raise RemoteProtocolError(
+                f"protocol violation: the peer sent {size} bytes on a stream with flow control credit for {self.credit}"
+            )
         self.credit -= size
         self.ending = last
 
@@ -208,9 +210,9 @@ class ReceiveStream:
         self.credit, self._window = min(self.credit, window), min(self._window, window)
 
     def credit_due(self) -> int:
-        """Return the credit to grant to the sender now, and count it as granted.
+        """Return the flow control credit to grant to the sender now, and count it as granted.
 
-        Returns 0 until more than half of the window has been read, and once the stream is ending.
+        Returns 0 if at most half of the window has been read since the last grant, or if the stream is ending.
         """
         if self.ending or self._unreturned <= self._window // 2:
             return 0
@@ -226,7 +228,9 @@ class ReceiveStream:
         The message may overdraw the credit. Raises RemoteProtocolError if no credit was left at all.
         """
         if self.credit <= 0:
-            raise RemoteProtocolError("it sent an interim message without flow control credit")
+            raise RemoteProtocolError(
+                "protocol violation: the peer sent an interim message without flow control credit"
+            )
         self.credit -= size
 
     def message_read(self, size: int) -> None:
@@ -251,9 +255,9 @@ class FrameSink(Protocol):
         ...
 
     def on_data(self, header: Header, *, whole: bool, moved: bool) -> None:
-        """Handle received payload of a DATA frame.
+        """Handle the arrival of some or all of a DATA frame's payload.
 
-        `whole` is true if the frame is now complete, and `moved` if the stream's reader can continue.
+        `whole` is true if the frame is now complete. `moved` is true if a reader waiting on the stream can continue.
         """
         ...
 

@@ -60,9 +60,9 @@ def _is_usable(number: int, *, for_reading: bool) -> bool:
 
 
 def _placeholder_stream(number: int) -> io.TextIOWrapper:
-    """Return a placeholder stream for the closed descriptor `number`.
+    """Return a placeholder for the standard stream with the descriptor `number`, which was closed at startup.
 
-    The descriptor is occupied, so that no file opened later can get its number.
+    This also occupies the descriptor, so that no file opened later can get its number.
     """
     # Opened in the wrong direction, so that using the descriptor directly fails.
     opened = os.open(os.devnull, os.O_WRONLY if number == 0 else os.O_RDONLY)

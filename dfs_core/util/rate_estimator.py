@@ -63,6 +63,6 @@ class Rate(msgspec.Struct, frozen=True):
         return max(size - self.total, 0) / self.per_s
 
     def stalled_s(self, now: float) -> float | None:
-        """Return how long the counter has not grown, or None if that is too short to mention."""
+        """Return the seconds since the counter last grew, or None if that pause is too short to report as a stall."""
         still = now - self.moved_at
         return still if still >= STALLED_S else None
