@@ -36,11 +36,11 @@ SEE_HEALTH = Advice("'dfs-core health' shows why; try again, or use another full
 FORCE_NOW = Advice("stop a remaining full node and run 'dfs-core recovery force-quorum' there")
 FORCE = Advice(f"if you cannot bring {{it}} back, {FORCE_NOW.template}")
 RESTORE = Advice("if no full node is left, run 'dfs-core recovery restore' on a new machine to restore from the vaults")
-ALLOW_OFFLINE = Advice("'dfs-core layout set {node} --away 3d'")
+ALLOW_OFFLINE = Advice("let the node be offline for days: 'dfs-core layout set {node} --away 3d'")
 
 # a node was rejected or removed, or runs another version of dfs
 REJOIN = Advice(
-    "stop it, let this machine join again with an empty data directory ('dfs-core invite' on another full node,"
+    "stop the node, let this machine join again with an empty data directory ('dfs-core invite' on another full node,"
     " 'dfs-core join' here), then run 'dfs-core remove {node}'"
 )
 FORCE_FIRST = Advice(
@@ -51,43 +51,43 @@ REJOIN_AS_NEW_NODE = Advice(
     "let this machine join again with an empty data directory ('dfs-core invite' on another full node, 'dfs-core join'"
     " here), then 'dfs-core remove' the old node there. Keep the old directory until 'dfs-core health' says HEALTHY"
 )
-MOVE_AWAY = Advice("move its data directory away, then 'dfs-core join' into an empty one")
+MOVE_AWAY = Advice("move the node's data directory away, then run 'dfs-core join' with an empty one")
 FORCE_AGAIN = Advice("run 'dfs-core recovery force-quorum' again, then start the node")
 RESTORE_SECRETS = Advice(
     "print the recovery sheet on another full node ('dfs-core recovery show'), then run 'dfs-core recovery restore"
     " SHEET --data-dir {folder}' here, with that sheet as SHEET"
 )
-GET_NEW_INVITATION = Advice("ask for a new one: 'dfs-core invite' on a node of the cluster")
+GET_NEW_INVITATION = Advice("ask for a new invitation: 'dfs-core invite' on a node of the cluster")
 UPGRADE = Advice("upgrade {it}")
 
 # too few copies or votes
 ADD = Advice("add a node: 'dfs-core invite'")
 ADD_OR_FEWER = Advice("add a node, or keep fewer copies ('dfs-core settings copies {copies}')")
-MORE_COPIES = Advice("'dfs-core settings copies {copies}'")
-ADD_TWO = Advice("add two more: 'dfs-core invite --count 2'")
+MORE_COPIES = Advice("keep more copies: 'dfs-core settings copies {copies}'")
+ADD_TWO = Advice("add two more nodes: 'dfs-core invite --count 2'")
 ADD_VAULT = Advice("'dfs-core invite --role vault' adds one")
-ADD_WITNESS = Advice("'dfs-core invite --role witness'")
-LET_VOTE = Advice("'dfs-core layout set {vault} --witness'")
+ADD_WITNESS = Advice("add a witness as an extra voter: 'dfs-core invite --role witness'")
+LET_VOTE = Advice("let the vault vote: 'dfs-core layout set {vault} --witness'")
 LET_ANOTHER_VOTE = Advice(
     "to let another witness vote, run 'dfs-core layout set {node} --no-witness' on a full node, then 'dfs-core invite"
     " --role witness'"
 )
 FOLLOW_HEALTH = Advice("do what 'dfs-core health' says, then try again")
 DRAIN = Advice("first run 'dfs-core drain {node}'")
-FORCE_REMOVE = Advice("if you cannot bring {it} back, these files are already lost; --force removes it anyway")
+FORCE_REMOVE = Advice("if you cannot bring {it} back, these files are already lost; --force removes the node anyway")
 RETRY_SOON = Advice("try again in a moment")
 SEE_HEALTH_ITEMS = Advice("'dfs-core health --items' lists the files")
-SEE_STATUS = Advice("'dfs-core status' there says why")
+SEE_STATUS = Advice("go to that node: 'dfs-core status' there says why")
 FIND_DISK = Advice("reconnect any disk that you removed; 'dfs-core lost' lists the files")
 RESTORE_LOST = Advice(
     "reconnect any disk that you removed, or store an intact original again ('dfs-core store'); 'dfs-core lost KEY"
-    " --version N --from FILE' restores an older version from a copy; if there is none, 'dfs-core lost --give-up'"
-    " deletes what cannot be read"
+    " --version N --from FILE' repairs an older version from a local copy; if you have no copy, 'dfs-core lost"
+    " --give-up' deletes what cannot be read"
 )
-LIFT = Advice("if no files are missing, 'dfs-core recovery lift' ends the pause")
+LIFT = Advice("if no files are missing, 'dfs-core recovery lift' resumes garbage collection")
 RESUME = Advice("'dfs-core workers resume {name}' resumes it")
 ALLOW = Advice("'dfs-core peers allow {node}' lifts the ban")
-KEEP_SHEET = Advice("print it ('dfs-core recovery show'), then run 'dfs-core recovery confirm'")
+KEEP_SHEET = Advice("print the sheet ('dfs-core recovery show'), then run 'dfs-core recovery confirm'")
 
 # access from other machines and programs
 GET_CERTIFICATE = Advice("an operator certificate is needed: ask for 'dfs-core invite --role operator'")
@@ -96,9 +96,9 @@ MAKE_KEY = Advice("'dfs-core access create NAME' creates one")
 # disks and files of this machine
 FREE_SPACE = Advice("'dfs-core free' shows what can be deleted; or add a disk, or a node ('dfs-core invite')")
 FREE_DISK = Advice("delete other files on this node's disk; the node then resumes by itself")
-FIT_CAPACITY = Advice("'dfs-core layout set {node} --capacity {mib}M'")
+FIT_CAPACITY = Advice("correct the layout: 'dfs-core layout set {node} --capacity {mib}M'")
 SEE_HELD = Advice(
-    "add a vault ('dfs-core invite --role vault'), or wait for the hold to end ('dfs-core held' shows when)"
+    "add a vault ('dfs-core invite --role vault'), or wait for the deletion hold to end ('dfs-core held' shows when)"
 )
 HOLD = Advice('set hold = "30d" in {file}, then restart the node')
 REPLACE_DISK = Advice("if more damaged copies are found, replace the disk")
@@ -108,7 +108,7 @@ RUN_AS = Advice("run this command as {user}")
 STOP_AS = Advice("as {user}, run 'dfs-core local down --root {root}', then as root 'chown -R {me} {root}'")
 FASTER_DISK = Advice("a slow disk delays every upload: use an SSD, and check for other programs that write a lot")
 INSTALL_APSW = Advice("install apsw from a wheel ('pip install --only-binary :all: apsw')")
-REMOVE_PASSWORD = Advice("use a key without a password: 'openssl pkey -in {key} -out NEW.pem' writes it")
+REMOVE_PASSWORD = Advice("use a copy without the password; create it with 'openssl pkey -in {key} -out NEW.pem'")
 
 # clock, network and service of this machine
 SET_CLOCK = Advice("sync the clock with a time server: sudo timedatectl set-ntp true")
@@ -116,11 +116,11 @@ OPEN_PORT = Advice(
     "no action is needed behind a home router; for a more direct route, open TCP port {port} in the router and"
     " firewall, or set the right 'advertise' in {file}"
 )
-USE_DYNAMIC_DNS = Advice("also give it a dynamic DNS name: see 'A port that the router opens' in setting-up.md")
-INSTALL_SERVICE = Advice("'dfs-core service install' lets the system start it")
+USE_DYNAMIC_DNS = Advice("also give this node a dynamic DNS name: see 'A port that the router opens' in setting-up.md")
+INSTALL_SERVICE = Advice("'dfs-core service install' makes the system start the node")
 SEE_SERVICE = Advice("see 'dfs-core service status'")
 SEE_FOLDERS = Advice("'dfs-core folder list' on that machine shows which command to run")
-STORE_AGAIN = Advice("fix the cause and run it again; 'dfs-core queue remove {job}' removes the job")
+STORE_AGAIN = Advice("fix the cause and run that command again, or drop the job: 'dfs-core queue remove {job}'")
 
 
 def with_advice(problem: str, *steps: str) -> str:

@@ -278,7 +278,7 @@ class NotLeader(DfsError):
     fields = ("leader",)
 
     def __init__(self, leader: str = "") -> None:
-        super().__init__(f"not the leader{'; the leader is ' + leader[:12] if leader else ''}")
+        super().__init__(f"the node is not the leader{'; the leader is ' + leader[:12] if leader else ''}")
         self.leader = leader
 
 

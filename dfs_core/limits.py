@@ -147,14 +147,24 @@ SNAPSHOTS_KEPT = 7  # catalog snapshots retained, with their chunks and a pointe
 INVITATIONS_OPEN_MAX = 1000
 
 assert CHUNK_BYTES_MIN <= CHUNK_BYTES_DEFAULT <= CHUNK_BYTES_MAX
-assert INLINE_BYTES_MAX <= TAIL_BYTES_MIN, "the inline limit must not exceed the smallest padded chunk"
-assert ENTRY_BYTES_MAX + 64 * KIB <= MESSAGE_BYTES_MAX, "the largest log entry must fit in one message"
-assert HEAD_BYTES_MAX >= 2 * INLINE_BYTES_MAX, "an inlined file must fit in its manifest head"
-assert LARGE_HEAD_BYTES_MAX >= HEAD_BYTES_MAX + 4 * ATTRIBUTES_BYTES_MAX + 14 * PARTS_MAX, "manifest head too small"
-assert STREAM_CREDIT_BYTES >= 2 * FRAME_BYTES_MAX, "a stream's credit must allow two frames in flight"
-assert RESERVE_BYTES_MIN >= 2 * SEALED_BYTES_MAX, "the disk reserve must hold two of the largest chunks"
-assert LOOKUP_KEYS_MAX * (KEY_BYTES_MAX + INLINE_BYTES_MAX + 4 * ATTRIBUTES_BYTES_MAX) <= MESSAGE_BYTES_MAX, "all fit"
-assert SEND_QUEUE_BYTES_MAX >= 2 * MESSAGE_BYTES_MAX, "the send queue must hold two of the largest messages"
-assert LINK_SILENT_S >= DOWN_AFTER_S, "a silent link must stay open until its peer counts as down"
-assert UPLOAD_WINDOW_BYTES >= 2 * SEALED_BYTES_MAX, "the upload window must hold two of the largest chunks"
-assert PING_INTERVAL_S < SUSPECT_AFTER_S < DOWN_AFTER_S, "one late ping must not make a node suspect"
+assert INLINE_BYTES_MAX <= TAIL_BYTES_MIN, "INLINE_BYTES_MAX is larger than the smallest padded chunk"
+assert ENTRY_BYTES_MAX + 64 * KIB <= MESSAGE_BYTES_MAX, "MESSAGE_BYTES_MAX is too small for the largest log entry"
+assert HEAD_BYTES_MAX >= 2 * INLINE_BYTES_MAX, "HEAD_BYTES_MAX is too small for a file that is stored inline"
+assert LARGE_HEAD_BYTES_MAX >= HEAD_BYTES_MAX + 4 * ATTRIBUTES_BYTES_MAX + 14 * PARTS_MAX, (
+    "LARGE_HEAD_BYTES_MAX is too small for a file with the most attributes and parts"
+)
+assert STREAM_CREDIT_BYTES >= 2 * FRAME_BYTES_MAX, "STREAM_CREDIT_BYTES is too small for two frames in flight"
+assert RESERVE_BYTES_MIN >= 2 * SEALED_BYTES_MAX, "RESERVE_BYTES_MIN is too small for two of the largest chunks"
+assert LOOKUP_KEYS_MAX * (KEY_BYTES_MAX + INLINE_BYTES_MAX + 4 * ATTRIBUTES_BYTES_MAX) <= MESSAGE_BYTES_MAX, (
+    "MESSAGE_BYTES_MAX is too small for the reply to the largest lookup"
+)
+assert SEND_QUEUE_BYTES_MAX >= 2 * MESSAGE_BYTES_MAX, (
+    "SEND_QUEUE_BYTES_MAX is too small for two of the largest messages"
+)
+assert LINK_SILENT_S >= DOWN_AFTER_S, (
+    "LINK_SILENT_S is too short: a connection would close before its peer counts as down"
+)
+assert UPLOAD_WINDOW_BYTES >= 2 * SEALED_BYTES_MAX, "UPLOAD_WINDOW_BYTES is too small for two of the largest chunks"
+assert PING_INTERVAL_S < SUSPECT_AFTER_S < DOWN_AFTER_S, (
+    "SUSPECT_AFTER_S must lie between PING_INTERVAL_S and DOWN_AFTER_S"
+)

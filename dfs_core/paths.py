@@ -204,7 +204,7 @@ def _local_node(root: Path) -> SelectedNode:
     if not nodes and _exists(operator_dir()):
         return SelectedNode((), "to reach a remote cluster with your operator certificate, add --connect HOST:PORT")
     if not nodes:
-        return SelectedNode((), f"{MAKE_NODE()}, or try it out with 'dfs-core local up'")
+        return SelectedNode((), f"{MAKE_NODE()}, or try dfs out with 'dfs-core local up'")
     sockets = tuple(find_control_socket(node) for node in nodes)
     return SelectedNode(sockets, "start the local cluster with 'dfs-core local up'", nodes[0])
 
@@ -222,7 +222,7 @@ def _how_to_start(data_dir: Path) -> str:
         for inside in (data_dir / DATA_NAME, data_dir / "node"):
             if _exists(inside / MARKER_NAME):
                 return f"wrong directory: the node's data directory is {inside}"
-        return f"there is no node in that directory: mount its disk, or {MAKE_NODE()}"
+        return f"there is no node in that directory: mount the directory's disk, or {MAKE_NODE()}"
     if (root := local_cluster_of(data_dir)) is not None:
         return START_NODE(command=f"local up{_option_unless_default('--root', root, local_root)}")
     return START_NODE(command=f"node{_option_unless_default('--data-dir', data_dir, node_data_dir)}")

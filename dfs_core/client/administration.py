@@ -107,8 +107,9 @@ class AdministrationCalls(Calls):
     async def set_copies(self, path: str, copies: int) -> None:
         """Set the number of copies for a folder or a single file. With 0, it inherits the parent folder's number.
 
-        The closest enclosing folder with a number applies to a file. Copies are added and deleted in the background.
-        Raises InvalidInput if the number is not allowed, and Refused if a node runs an older release.
+        A file without a number of its own uses that of the nearest parent folder that has one. Copies are added and
+        deleted in the background. Raises InvalidInput if the number is not allowed, and Refused if a node runs an older
+        release.
         """
         await self._call(ChooseCopies(path, copies), Done, protocol=PROTOCOL_FOLDER_COPIES)
 

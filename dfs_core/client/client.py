@@ -555,7 +555,7 @@ class Client(HistoryCalls, AdministrationCalls):
         ]
 
     async def settle(self, store_id: bytes) -> StoreSettled:
-        """Return whether the upload with this id was committed. If it was not, this call prevents any later commit."""
+        """Return whether the upload with the id `store_id` was committed. If it was not, it now never will be."""
         return await self._call(SettleStore(store_id), StoreSettled, timeout_s=REQUEST_TIMEOUT_S)
 
     # -- downloads

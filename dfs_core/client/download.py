@@ -414,7 +414,9 @@ def _hash(hasher: blake3, block: bytes | memoryview) -> asyncio.Future[blake3] |
 def check_received(entry: KeyEntry, digest: str) -> None:
     """Raise IntegrityError if `digest`, the hash of the received data, differs from the stored file's hash."""
     if digest != entry.hash:
-        raise IntegrityError(f"{entry.key!r}: the received data is corrupt (hash {entry.hash[:16]}…); do not use it")
+        raise IntegrityError(
+            f"{entry.key!r}: the received data is corrupt (expected hash {entry.hash[:16]}…); do not use it"
+        )
 
 
 # Calls a function with the client's connection, and retries with a new connection if that one is lost.
@@ -469,9 +471,9 @@ async def retrieve_to(
 
 
 def _choose_target(place: Place, follow: bool, afterwards: Afterwards) -> tuple[Target, FinalName | None]:
-    """Resolve any symlinks in the download's destination, and return it with the final name to give the file.
+    """Resolve any symlinks in the download's destination. Return the destination and the file's `FinalName`.
 
-    The name is None if the destination is a device or fifo, or an existing file that must be kept.
+    The `FinalName` is None if the destination is a device or fifo, or an existing file that must be kept.
     """
     target = resolve_target(place.path, follow=follow)
     if not target.special:
@@ -711,4 +713,6 @@ async def retrieve_special(
             if not delivery.done:
                 raise
             # Blame the path, not the node: callers retry errors of the node, and would write the beginning twice.
-            raise PeerUnreachable(str(path), f"received only the first {delivery.done:,} bytes ({error})") from error
+            raise PeerUnreachable(
+                str(path), f"the download stopped after the first {delivery.done:,} bytes ({error})"
+            ) from error

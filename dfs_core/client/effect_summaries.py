@@ -105,7 +105,7 @@ def effect_of_copies(now: FolderCopies, copies: int, possible: int) -> str:
     """
     achievable = min(copies, possible)
     more = now.bytes * achievable - now.disk_bytes
-    space = f"Up to {format_size(more)} more is used" if more > 0 else f"Up to {format_size(-more)} is freed"
+    space = f"Disk usage {'grows' if more > 0 else 'falls'} by up to {format_size(abs(more))}"
     space = space if more else "Disk usage stays the same"
     actual = now.disk_bytes // now.bytes if now.bytes else now.copies
     have = f"{now.path} ({format_size(now.bytes)}) has {f'{actual} of ' if actual < now.copies else ''}"

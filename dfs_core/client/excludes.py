@@ -35,7 +35,7 @@ class Excluded(NamedTuple):
 
 
 class _Patterns(NamedTuple):
-    """The patterns that apply below the directory `folder`. They are stored last first, since the last match wins."""
+    """The exclude patterns that apply below the directory `folder`, in reverse order because the last match wins."""
 
     folder: str
     patterns: Sequence[Pattern]
@@ -66,7 +66,7 @@ class Rules(NamedTuple):
         """Return the rules for the tree at `folder`. Raises InvalidInput if a pattern in `excluded` is invalid."""
         for one in (*excluded.patterns, *excluded.includes):
             if one in ("!", "!/"):
-                raise InvalidInput(f"not a valid pattern: {one!r} names nothing")
+                raise InvalidInput(f"invalid exclude or include pattern {one!r}: a name must follow the '!'")
         own = (_Patterns(folder, _parsed(excluded.patterns)),) if excluded.patterns else ()
         included = _Patterns(folder, _parsed(excluded.includes)) if excluded.includes else None
         return cls((), own, excluded.caches, included)

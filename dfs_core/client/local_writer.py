@@ -189,7 +189,7 @@ class PartialFile:
             with where_supported():
                 fsync_file(self._descriptor)
             if self._aborted:  # cancelled during the fsync: the caller would never learn that the file exists
-                raise Cancelled(f"{self.target}: nothing was written")
+                raise Cancelled(f"{self.target}: the download was cancelled; nothing was written")
             self.target = put(self.path) if put is not None else self.path.replace(self.target)
             self._close()
             (afterwards or Afterwards()).named(self.target)
@@ -255,9 +255,9 @@ def _lock(descriptor: int) -> bool:
 
 
 def _open_locked(path: Path) -> tuple[int, bool] | None:
-    """Open and lock `path`, creating it if necessary. Returns None if another process holds the lock.
+    """Open and lock `path`, creating it if necessary. Return the descriptor and whether it is locked.
 
-    Otherwise returns the descriptor and whether it is locked, which is false if the file system has no locks.
+    It is left unlocked if the file system does not support locks. Returns None if another process holds the lock.
     """
     while True:
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
@@ -294,7 +294,7 @@ class Afterwards:
         self.named_in(*split_path(target))
 
     def named_in(self, folder: str, name: str) -> None:
-        """Clean up after the file `name` was created in the directory `folder`, as `named` does for a path."""
+        """Fsync the directory `folder` (now or in `settle`), and delete the temporary files of its new file `name`."""
         if self._defer_fsync:
             self._unsynced.add(folder)
         else:
@@ -419,7 +419,7 @@ _NO_HARD_LINKS = frozenset(
 
 
 class FinalName:
-    """The final name of a downloaded file, and the rename to it. All methods do blocking I/O."""
+    """Chooses the final name of a downloaded file, and renames the file to it. All methods do blocking I/O."""
 
     def __init__(self, path: Path, alternatives: Iterator[Path] | None, afterwards: Afterwards | None = None) -> None:
         self.path, self.afterwards = path, afterwards
@@ -429,7 +429,7 @@ class FinalName:
 
     @classmethod
     def choose(cls, target: Path, place: Place, afterwards: Afterwards | None = None) -> FinalName:
-        """Choose the name according to `place.if_exists`: `target` itself, or the first free numbered name.
+        """Choose a downloaded file's name as `place.if_exists` says: `target`, or the first free numbered name.
 
         Raises FileThere if the target exists and may be neither replaced nor numbered.
         """

@@ -147,10 +147,12 @@ class Operator:
 def _operator_error(address: str, error: PeerUnreachable) -> PeerUnreachable:
     """Reword a connection error for an operator, naming the address that was dialled."""
     if isinstance(error.__cause__, ssl.SSLCertVerificationError):
-        return NotAdmitted(address, "the node belongs to another cluster, or this operator's member list is too old")
+        return NotAdmitted(address, "the node belongs to another cluster, or this client's list of members is too old")
     _, refused, why = error.reason.partition(REFUSED)
     if refused:
         return NotAdmitted(address, f"the node rejected this operator: {why.partition(';')[0]}")
     if isinstance(error, NotAdmitted):
-        return NotAdmitted(address, "the node disconnected after the handshake; it may not know this operator")
+        return NotAdmitted(
+            address, "the node disconnected after the handshake; it may not know this operator's certificate"
+        )
     return PeerUnreachable(address, error.reason)

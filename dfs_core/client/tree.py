@@ -362,7 +362,7 @@ def stat_path(path: str, key: str, how: Walked = Walked()) -> Found | Problem:  
         return Problem(path, FileUnusable(path, reason), key)
     kind = stat.S_IFMT(file_stat.st_mode)
     if kind == stat.S_IFDIR and not entry_of_folder:
-        text = "a symlink to a directory, which is not followed; '--links keep' stores the symlink"
+        text = "is a symlink to a directory, which dfs does not follow; '--links keep' stores the symlink"
         return Problem(path, FileUnusable(path, text), key)
     if kind not in _STORED_KINDS and not entry_of_folder:
         return Problem(path, FileUnusable(path, f"{_kind(file_stat.st_mode)}, not a regular file"), key)

@@ -105,7 +105,7 @@ class StreamSource:
             sent += len(block)
             yield block
         if self.size not in (-1, sent):
-            raise FileChanged(f"the stream ended after {sent} of {self.size} bytes; nothing was stored")
+            raise FileChanged(f"the upload's stream ended after {sent} of {self.size} bytes; nothing was stored")
 
     async def close(self) -> None:
         closing = getattr(self._stream, "aclose", None)
@@ -525,10 +525,10 @@ async def derive(link: Link, request: ComposeFile | CopyKey, client: OutcomeQuer
 
 
 async def _settle(request: StoreFile | ComposeFile | CopyKey, lost: PeerError, client: OutcomeQueries) -> FileStored:
-    """Find out whether a request succeeded although its connection was lost, retrying until a node replies.
+    """Find out whether a request that creates a version succeeded, after its connection was lost.
 
-    Returns the result if the new version was committed. Otherwise, this permanently prevents the commit and raises
-    PeerUnreachable.
+    Retries until a node replies, and returns the result if the version was committed. Otherwise the cluster makes sure
+    that it never will be, and this raises PeerUnreachable.
     """
     unknown = OutcomeUnknown(request.id.hex())
     settled = await retry_until_reply(lambda: client.settle(request.id), unknown, lost)

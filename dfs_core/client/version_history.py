@@ -136,7 +136,9 @@ class HistoryCalls(Calls):
                 if not entry.removed:
                     if removed:
                         return entry.version
-                    raise InvalidInput(f"{key!r} is not removed; name a version ('dfs-core history' lists them)")
+                    raise InvalidInput(
+                        f"{key!r} is not removed; specify the version to restore ('dfs-core history' lists them)"
+                    )
                 removed = True
         raise NotFound(f"{key!r} was removed, and no earlier version of it is left")
 

@@ -364,7 +364,10 @@ class LocalCluster:
         record = record_of(wish, self.root)
 
         async def line() -> str:
-            """Return the invitation for the stdin of `dfs-core join`. On the command line, any user could read it."""
+            """Return the invitation to write to the stdin of `dfs-core join`.
+
+            It is not passed as an argument, because other users could then read it in the process list.
+            """
             text = (await asyncio.shield(lines))[at]
             report(record.name, "joining")
             return text

@@ -14,13 +14,13 @@ SYNCS = 5
 SYNC_BYTES = 4096
 
 # File system types on which a node's data is at risk, each as (problem, advice).
-_NETWORK = ("it is on another machine: locks and fsync may be unreliable there", "use a disk of this machine")
-_MEMORY = ("it is in memory: everything is gone after a restart", "use a disk")
+_NETWORK = ("the file system is on another machine: locks and fsync may be unreliable", "use a disk of this machine")
+_MEMORY = ("the file system is in memory: a reboot erases the node's data", "use a disk")
 _NO_PERMISSIONS = (
-    "it has no file permissions: every user of this machine can read the node's secrets",
+    "the file system has no file permissions: every user of this machine can read the node's secrets",
     "use ext4, xfs, btrfs or APFS",
 )
-_LAYER = ("it is a container's own layer, which is deleted with the container", "mount a volume for the directory")
+_LAYER = ("the file system belongs to a container and is deleted with it", "mount a volume for the data directory")
 UNSUITABLE = {
     **dict.fromkeys(("tmpfs", "ramfs"), _MEMORY),
     **dict.fromkeys(("vfat", "msdos", "exfat", "ntfs", "ntfs3", "fuseblk"), _NO_PERMISSIONS),
@@ -37,7 +37,8 @@ def mount_problem(mount: Mount) -> tuple[str, str]:
     if mount.kind in UNSUITABLE:
         return UNSUITABLE[mount.kind]
     if _NO_FLUSH_OPTIONS & mount.options:
-        return "with its mount options, a power cut loses flushed data", "mount it without 'nobarrier' or 'barrier=0'"
+        problem = "the mount options disable disk flushes, so a power cut can lose data"
+        return problem, "mount the file system without 'nobarrier' or 'barrier=0'"
     return "", ""
 
 

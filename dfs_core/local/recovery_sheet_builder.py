@@ -47,7 +47,8 @@ def _read(cluster: str, data_dir: Path, epochs: list[SecretEpochRecord]) -> Reco
     keyring.follow(epochs)
     if keyring.missing_epoch is not None:
         raise InvalidInput(
-            f"this node lacks the secret of epoch {keyring.missing_epoch.number}; run the command on another full node"
+            f"this node lacks version {keyring.missing_epoch.number} of the cluster secret (epoch); run the command on"
+            " another full node"
         )
     return RecoverySheet(ClusterId.parse(cluster), keyring.secrets)
 

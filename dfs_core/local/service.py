@@ -194,7 +194,7 @@ class SystemdUnit:
         if done is None or done.returncode:
             stderr = done.stderr.strip().splitlines()[-1:] if done else []
             hint = "" if self._system else "; log in directly, not with su or sudo"
-            hint += ", or install it with --system" if hint and self._of_node else ""
+            hint += ", or install the service with --system" if hint and self._of_node else ""
             failed = f"'{' '.join(command)}' failed: {stderr[0] if stderr else 'no answer'}"
             raise NodeFailed(self.path.name, failed + (hint if stderr and "bus" in stderr[0].lower() else ""))
         return done.stdout
@@ -263,7 +263,7 @@ class LaunchdJob:
             raise NodeFailed(
                 self._label,
                 f"macOS runs a user's services only after a desktop login, and {_user_name()} has no desktop session"
-                + (": install it with --system" if self._of_node else ""),
+                + (": install the service with --system" if self._of_node else ""),
             ) from None
 
     def remove(self) -> bool:
@@ -411,7 +411,7 @@ def _folders_unit(plan: FoldersPlan) -> list[str]:
 def _quoted(word: str) -> str:
     """Quote and escape one word for use in a unit file."""
     if "\n" in word:
-        raise InvalidInput(f"a path in a service must not contain a line break: {word!r}")
+        raise InvalidInput(f"cannot install the service: the path {word!r} contains a line break")
     word = word.replace("%", "%%")
     if _PLAIN.fullmatch(word):
         return word

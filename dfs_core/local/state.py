@@ -335,7 +335,7 @@ def free_bytes(folder: Path) -> int:
 
 def _name_problem(name: str, root: Path, nodes: Collection[NodeRecord]) -> str:
     if not _NAME.fullmatch(name) or len(name) > NAME_LENGTH_MAX:
-        return f"use up to {NAME_LENGTH_MAX} letters, digits, '.', '_' or '-', and begin with a letter or digit"
+        return f"a name must be up to {NAME_LENGTH_MAX} letters, digits, '.', '_' or '-'; start with a letter or digit"
     # Some file systems are case-insensitive, so N1 and n1 would collide.
     if any(node.name.casefold() == name.casefold() for node in nodes):
         return f"a node named {name} already exists; choose another name"
@@ -350,7 +350,7 @@ def _directory_problem(directory: Path, name: str, root: Path, nodes: Collection
         if directory == taken or taken in directory.parents:
             return f"this is the directory of {node.name}; choose a new or empty one"
         if directory in taken.parents and directory != root:
-            return f"this directory contains {node.name}; choose a new or empty one"
+            return f"this directory contains node {node.name}; choose a new or empty one"
     if directory == root or directory in root.parents:
         return "this directory contains the cluster's own files; choose a new or empty one"
     try:
@@ -359,15 +359,15 @@ def _directory_problem(directory: Path, name: str, root: Path, nodes: Collection
     except FileNotFoundError:
         return _creation_problem(directory)
     except NotADirectoryError:
-        return "this is a file; choose a new or empty directory"
+        return "this path is a file; choose a new or empty directory"
     except OSError as error:
-        return f"it cannot be read: {error.strerror or error}"
+        return f"this directory cannot be read: {error.strerror or error}"
     if foreign:
-        return f"it is not empty (it contains {foreign[0]!r}); choose a new or empty directory"
+        return f"this directory is not empty (it contains {foreign[0]!r}); choose a new or empty one"
     if made:
-        return "it already contains a node; choose a new or empty directory"
+        return "this directory already contains a node; choose a new or empty one"
     if not os.access(directory, os.W_OK | os.X_OK):
-        return "no permission to write there; choose another directory"
+        return "no permission to write to this directory; choose another one"
     return ""
 
 
@@ -399,9 +399,9 @@ def _capacity_problem(capacity: int) -> str:
     if not capacity:
         return ""
     if capacity < CHUNK_BYTES_MAX:
-        return f"smaller than the largest chunk ({CHUNK_BYTES_MAX >> 20} MiB); enter for example 500G or 1.5T"
+        return f"the capacity is smaller than the largest chunk ({CHUNK_BYTES_MAX >> 20} MiB); try 500G or 1.5T"
     if capacity > CAPACITY_BYTES_MAX:
-        return "larger than any disk; enter for example 500G or 1.5T"
+        return "the capacity is larger than any disk; try 500G or 1.5T"
     return ""
 
 

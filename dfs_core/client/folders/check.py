@@ -56,7 +56,7 @@ async def check_folder(
     links = SymlinkPolicy.KEEP if how.keep_links else CHECK.links
 
     def classify(pair: Pair) -> tuple[Pair, bool] | None:
-        """Return `pair` and whether the local file matches the stored version for certain, without being read.
+        """Return `pair`, and whether the stat cache proves that its local file matches its stored version.
 
         Returns None for a directory.
         """

@@ -15,7 +15,7 @@ class Direction(StrEnum):
 
 
 class ReadPolicy(Enum):
-    """The choice of which local files to read and hash when they have the same size as their stored version."""
+    """Says which local files are read and hashed, among those that have the same size as their stored version."""
 
     POSSIBLY_CHANGED = auto()
     ALL = auto()

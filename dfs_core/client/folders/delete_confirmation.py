@@ -26,8 +26,8 @@ class DeleteConfirmation:
     def covers(self, keys: Collection[str]) -> bool:
         """Return whether the user has confirmed the deletion of all these keys.
 
-        The first call must pass exactly a confirmed set. Later calls may pass any subset of it, since some of the files
-        may have been deleted in the meantime.
+        At first, `keys` must equal a set that the user confirmed. Once a set has matched, its subsets match too, since
+        some of the files may have been deleted in the meantime.
         """
         if keys_digest(keys) in self._digests:
             self._confirmed_keys.update(keys)

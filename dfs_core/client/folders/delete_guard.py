@@ -170,7 +170,7 @@ class DeleteGuard:
             state = "was mounted after" if mount in after else "is not mounted, but was mounted during"
             if before == after:
                 state = "may be a different disk than in"
-            text = f"{state} the last run, and lacks {_format_count(gone)}. Nothing was changed there"
+            text = f"{state} the last run, and lacks {_format_count(gone)}. Nothing on that disk was synced"
             error = self._build_error(mount, text, gone, "--yes")
             if self._folder.is_relative_to(mount):
                 return GuardResult(steps, skipped, error, known)
@@ -179,7 +179,8 @@ class DeleteGuard:
             self.skipped_prefixes.add(self._key_of(mount))
         excluded = [step for step in steps if _was_excluded(step)]
         if excluded and not self._confirmed and not self._confirmation.covers(_keys(excluded)):
-            reason = f"{self._format_files(excluded)} were excluded at the last run, so they stay on the other side"
+            files = self._format_files(excluded)
+            reason = f"{files} are gone on one side, but stay on the other because they were excluded at the last run"
             text, effect = (
                 f"{reason}. To remove them, run sync once with --yes",
                 f"remove {_format_count(excluded)} on the other side, too",

@@ -82,9 +82,9 @@ class NameMapper:
         return f"{new}/{part}" if await self._is_free(f"{new}/{part}", key) else key, None
 
     async def _is_free(self, stored: str, key: str) -> bool:
-        """Return whether the key `stored` may be matched with the local file whose path gives `key`.
+        """Return whether a local file may be matched with the stored key `stored`. `key` is derived from its path.
 
-        It may not if a different local file is spelled like `stored`.
+        Returns False if another local file has exactly the spelling of `stored`, since the key belongs to that file.
         """
         if stored == key:
             return True
@@ -97,9 +97,9 @@ class NameMapper:
         return Path(self._root.path, *map(file_name, key[len(self._root.key) + 1 :].split("/")))
 
     async def _matching_prefixes(self, key: str) -> tuple[list[str], str]:
-        """Return the key prefixes that may correspond to the local directory `key`, and the one for new files.
+        """Find the key prefixes in the cluster that may be spellings of the local directory `key`.
 
-        The prefix with the exact spelling comes first in the list.
+        Returns them, with the exact spelling first, and the prefix under which new files are to be stored.
         """
         if key != self._folder[0]:
             root = new = self._root.key
@@ -175,9 +175,9 @@ class LocalNameFinder:
 
 
 def _existing_variant(path: Path, forms: Iterable[str]) -> Path | None:
-    """Return the existing sibling of `path` that is named like one of `forms`. Does blocking I/O.
+    """Return an existing path that differs from `path` only by having one of `forms` as its last component.
 
-    Returns None if there is none, or if `path` itself exists.
+    Returns None if there is none, or if `path` itself exists. Does blocking I/O.
     """
     if os.path.lexists(path):
         return None

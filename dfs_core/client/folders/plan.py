@@ -427,10 +427,10 @@ class Planner:
         return found
 
     def _known_from_stat_cache(self, steps: Sequence[Step]) -> dict[str, ContentMatch]:
-        """Look up the files that have no record from an earlier sync in the stat cache, which `store -r` also fills.
+        """Use the stat cache to compare the files that no earlier sync has recorded. Does blocking I/O.
 
-        Returns `ContentMatch.SURE` by key for each file that the cache proves equal to its stored version. Does
-        blocking I/O.
+        `store -r` may have put them in the cache. Returns `ContentMatch.SURE` by key for each file that the cache
+        proves equal to its stored version.
         """
         return {
             key: ContentMatch.SURE

@@ -142,7 +142,7 @@ class DirectoryMaker:
                 path.unlink()
                 path.mkdir(_temporary_permissions(permissions))
             else:
-                raise FileThere(str(path), "a directory of the download has the same name") from None
+                raise FileThere(str(path), "the download needs to create a directory with this name") from None
         if stored_mode is None:  # no stored permissions: the user's umask applies
             return
         with where_supported():

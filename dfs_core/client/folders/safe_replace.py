@@ -166,7 +166,7 @@ async def _rename_clashing_key(run: SyncRun, renamed: set[str], step: Step) -> N
 
 
 def _files_among(run: SyncRun, keys: Collection[str]) -> list[tuple[Path, str]]:
-    """Return the path and key of each of these folders whose name is taken on disk by a file."""
+    """Find the folders among `keys` whose name is taken on disk by a file. Return the path and key of each."""
     found = []
     for key in sorted(keys):
         with contextlib.suppress(InvalidInput, OSError):

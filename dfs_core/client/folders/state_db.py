@@ -263,11 +263,11 @@ class SyncBaseEntry(KnownFile):
         return self if self.ctime_ns < UNKNOWN_NS else self._replace(ctime_ns=UNKNOWN_NS)
 
     def without_version(self) -> SyncBaseEntry:
-        """Return a copy of this entry with its stored version and ctime unknown, and with `shared` cleared."""
+        """Return a copy of this entry that has no stored version or ctime, and does not say that both sides had it."""
         return self.without_ctime()._replace(version=0, shared=False)
 
     def after_rollback(self, numbers: VersionsLost) -> SyncBaseEntry:
-        """Return the entry to use when the cluster was restored to an earlier state and has lost this version.
+        """Return a corrected copy of this entry, for a version that the cluster lost in a recovery.
 
         The next sync must not mistake the loss for a deliberate removal, so `shared` is cleared. `version` becomes a
         negative number that encodes the last version number that survived; `is_newer_than` decodes it.
@@ -275,11 +275,11 @@ class SyncBaseEntry(KnownFile):
         return self.without_version()._replace(version=-numbers.kept - 1 if numbers.kept else 0)
 
     def is_newer_than(self, entry: KeyEntry) -> bool:
-        """Return whether the cluster lost this version in a recovery, and `entry` is an older version that survived."""
+        """Return whether the version recorded here was lost in a recovery, and `entry` is an older, surviving one."""
         return entry.version < -self.version
 
     def is_version_reused(self, entry: KeyEntry | None) -> bool:
-        """Return whether `entry` has this version number but a different size, which shows that the number was reused.
+        """Return whether the cluster reused the version number recorded here: `entry` has it, with a different size.
 
         After a recovery, nodes of releases before 0.8.0 assign version numbers a second time.
         """
@@ -299,7 +299,7 @@ class SyncBaseEntry(KnownFile):
 
     @property
     def was_excluded(self) -> bool:
-        """Whether the file was excluded at the last run, so that the user may have deleted it only to save space."""
+        """Whether the exclude rules left the file out of the last sync. Its deletion then needs confirmation."""
         return self.ctime_ns == EXCLUDED_NS
 
     @property

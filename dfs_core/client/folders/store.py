@@ -365,7 +365,10 @@ class FolderUploader:
                 self._watcher.failed(Problem(found.path, error, found.key))
 
     async def _store_each(self, batch: Sequence[UploadCandidate]) -> None:
-        """Upload small files concurrently in separate requests, which can carry `min_copies`. The node batches them."""
+        """Upload small files concurrently, one request each, because a batch request cannot specify `min_copies`.
+
+        The node then batches them itself.
+        """
         async with self._batch_slots if len(batch) > 1 else contextlib.nullcontext():
             await run_concurrently(as_async(batch), self._store, BATCH_FILES)
 

@@ -165,7 +165,7 @@ class Synchroniser:
         return found
 
     async def _find_key(self) -> NodeStatus:
-        """Switch `root.key` to the Unicode form that the key prefix has in the cluster, and return the node's status.
+        """Change `root.key` to its spelling (Unicode normal form) in the cluster, and return the node's status.
 
         Raises InvalidInput if the node is too old, and KeyNotFound if a download-only sync has no such prefix.
         """
@@ -228,9 +228,9 @@ class _SyncPass:
     async def _apply_guard(self, steps: list[Step], *, whole: bool) -> list[Step]:
         """Check the steps for mass deletions, and return those that need no confirmation from the user.
 
-        Raises Unconfirmed if no step may be carried out. Removals that are held back are recorded in the sync base at
-        once. Otherwise, if new files appeared, the next run could take them for an ordinary small deletion and carry
-        them out unconfirmed.
+        Raises Unconfirmed if no step may be carried out. Removals that await confirmation are marked in the sync base
+        at once. Without that mark, new files could make them look like a small deletion to the next run, which would
+        then carry them out without asking.
         """
         run, options = self._run, self._run.options
         guard = DeleteGuard(run.root, self._sync_base, options)

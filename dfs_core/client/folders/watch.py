@@ -136,7 +136,7 @@ async def sync_continuously(sync: Synchroniser, on_run_done: Callable[[], None])
             if not began:
                 raise
             if not failures:
-                sync.watcher.noted(sync.root.path, f"{error}; trying again until it works")
+                sync.watcher.noted(sync.root.path, f"{error}; retrying the sync until it works")
             await asyncio.sleep(RETRY_S[min(failures, len(RETRY_S) - 1)])
             failures += 1
 
@@ -268,7 +268,9 @@ def _unwatched_warning(unwatched: Mapping[Path, str]) -> str:
     names = ", ".join(str(path) for path in sorted(unwatched)[:_NAMES_SHOWN])
     more = f" and {len(unwatched) - _NAMES_SHOWN:,} more directories" if len(unwatched) > _NAMES_SHOWN else ""
     reasons = "; ".join(sorted(set(unwatched.values())))
-    return f"{names}{more}: not watched for changes, so compared every {POLL_UNWATCHED_S:.0f} s: {reasons}"
+    return (
+        f"{names}{more}: cannot be watched for changes, so sync checks there every {POLL_UNWATCHED_S:.0f} s: {reasons}"
+    )
 
 
 async def _watch_elsewhere(tree: _WatchedTree, changes: PendingChanges, noted: Callable[[str, str], None]) -> None:

@@ -63,7 +63,7 @@ async def examine(client: Client, requested: SyncedFolder, config_dir: Path | No
     has_local_files = await asyncio.to_thread(has_files, path)
     if not is_stored:
         if other := await _other_case(client, key):
-            warning = f"the cluster has no {key}/, but it has {other}/"
+            warning = f"the cluster has no {key}/, but it has {other}/, which differs only in case"
         elif not exists_locally:
             warning = f"neither the directory {path} nor {key}/ in the cluster exists; is a name mistyped?"
         elif requested.direction == "down":

@@ -99,10 +99,10 @@ class SyncDaemon:
             return
         import traceback  # needed only after a bug
 
-        self._log_for_folder(folder, f"unexpected error: {''.join(traceback.format_exception(error))}")
+        self._log_for_folder(folder, f"internal error while syncing: {''.join(traceback.format_exception(error))}")
         if self._tasks.get(folder.id) is task:
             state = msgspec.structs.replace(
-                self._workers[folder.id].state, state="trouble", problem=f"unexpected error: {error!r}"
+                self._workers[folder.id].state, state="trouble", problem=f"internal error while syncing: {error!r}"
             )
             self._workers[folder.id].state = state
             self._mark_changed(folder.id)

@@ -55,6 +55,6 @@ def details(folder: SyncedFolder, state: FolderState) -> Iterator[str]:
         yield f"and {len(state.problems) - _NAMES_SHOWN:,} more files; 'dfs-core folder list --json' names them"
     for copy in state.conflicts[:_NAMES_SHOWN]:
         path = Path(copy)
-        yield f"conflict, two versions: {original_name(path.name)} and {path.name} in {path.parent}"
+        yield f"conflict, both versions were kept: {original_name(path.name)} and {path.name} in {path.parent}"
     if state.conflicts:
         yield "keep one version under the original name and delete the other; 'dfs-tui' shows both side by side"

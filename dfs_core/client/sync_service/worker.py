@@ -177,8 +177,8 @@ class FolderWorker:
         found = status.cluster
         if self._folder.cluster and found != self._folder.cluster:
             raise ConfigError(
-                f"this folder belongs to cluster {self._folder.cluster[:8]}, but this machine now uses {found[:8]}:"
-                " to sync it with the new cluster, remove it from the synced folders and add it again"
+                f"this folder belongs to cluster {self._folder.cluster[:8]}, but this machine now uses cluster"
+                f" {found[:8]}: to sync it with the new cluster, remove it from the synced folders and add it again"
             )
         if not status.leader and self._folder.direction != "down":
             raise await stale_listing_error(client)
