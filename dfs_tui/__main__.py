@@ -93,7 +93,7 @@ def options_of(arguments: Sequence[str] | None) -> argparse.Namespace:
     where.add_argument(
         "--connect", metavar="HOST:PORT", action="append", help="a remote node (needs an operator certificate)"
     )
-    where.add_argument("--operator-dir", metavar="D", default="", help="where 'dfs-core join' put that certificate")
+    where.add_argument("--operator-dir", metavar="D", default="", help="where 'dfs-core join' put the certificate")
     where.add_argument("--local", action="store_true", help="the local cluster, even if this machine has its own node")
     where.add_argument("--demo", action="store_true", help="a temporary five-node cluster with sample files")
     where.add_argument("--replay", metavar="FILE", action="append", help="a session recorded with --record")
@@ -118,7 +118,7 @@ def options_of(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser.add_argument("--version", action="store_true", help="print the version and exit")
     options = parser.parse_args(arguments)
     if options.detached and options.owned:
-        parser.error("--detached and --owned contradict each other")
+        parser.error("--detached and --owned cannot be used together")
     if options.replay:
         options.read_only = True
     return options
@@ -215,7 +215,7 @@ def last_message(app: DfsApp, *, list_nodes: bool) -> str:
     from dfs_tui.startup.shutdown import still_running
 
     unstored = [
-        f"dfs-tui: your changes are not stored; copy this file before the machine restarts: {escaped(str(path))}"
+        f"dfs-tui: your edits were not uploaded; copy this file before the machine restarts: {escaped(str(path))}"
         for path in app.transfers.unstored
     ]
     return "\n".join([*unstored, *filter(None, [still_running() if list_nodes else ""])])

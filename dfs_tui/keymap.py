@@ -230,7 +230,7 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("follow", "s", "Follow", "start or stop following the end of the log", _LOGS, 28),
         ReadAction("wrap", "w", "Wrap", "wrap long lines", _LOGS, 32),
         ReadAction("times", "t", "Time", "switch timestamps: time, date and time, age, none", _LOGS, 36),
-        ReadAction("window", "0", "Window", "show only the last minutes or hours", _LOGS, 33),
+        ReadAction("window", "0", "Window", "show only the lines of the last minutes or hours", _LOGS, 33),
         ReadAction("place_mark", "m", "Mark", "add a separator line to the log", _LOGS, 34),
         ReadAction("save_log", "ctrl+s", "Save", "save the visible log lines to a file", _LOGS, 35),
         ReadAction("level", "L", "Level", "show all lines, warnings and up, or only errors", _LOGS, 30),
@@ -246,7 +246,7 @@ ACTIONS: tuple[Action, ...] = (
             "transfer_detail",
             "l",
             "Details",
-            "show transfer details; enter does too, if it opens no file",
+            "show the details of the selected transfer",
             _TRANSFERS,
             38,
         ),
@@ -485,7 +485,7 @@ def markdown() -> str:
     lines = [
         "# Key bindings of the dashboard",
         "",
-        "Upper-case and ctrl keys change the cluster; so do z, a in Cluster and Nodes, and c in Keys.",
+        "Keys that change the cluster are upper-case or use ctrl, except `z`, `a` (Cluster, Nodes) and `c` (Keys).",
         "Esc goes back one step.",
     ]
     for group in dict.fromkeys(action.group for action in ACTIONS):

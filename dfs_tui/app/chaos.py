@@ -72,7 +72,7 @@ def plan(nodes: Sequence[str], seconds: float, seed: int) -> Plan:
     ChaosError if there are too few nodes.
     """
     if len(nodes) < NODES_MIN:
-        raise ChaosError(f"it needs {NODES_MIN} running local nodes; press a to add one, S to start one")
+        raise ChaosError(f"it needs {NODES_MIN} running local nodes; a adds one, S starts one")
     rng = random.Random(seed)
     max_down = (len(nodes) - 1) // 2
     steps: list[Step] = []
@@ -138,7 +138,7 @@ class Chaos(Controller):
         try:
             chaos_plan = self._make_plan(arguments)
         except ChaosError as error:
-            self.show_message(f"No chaos: {error}", Level.WARNING)
+            self.show_message(f"Cannot run :chaos: {error}", Level.WARNING)
             return
         self.confirm("Chaos?", describe_plan(chaos_plan), ("c", "Do it", lambda: self._begin(chaos_plan)), danger=True)
 
@@ -163,7 +163,7 @@ class Chaos(Controller):
 
     async def _run_plan(self, chaos_plan: Plan) -> None:
         bridge, began = self.bridge, self.bridge.now()
-        bridge.note(Level.WARNING, f"Chaos begins: {chaos_plan.seconds:.0f} s, seed {chaos_plan.seed}")
+        bridge.note(Level.WARNING, f"The chaos run begins: {chaos_plan.seconds:.0f} s, seed {chaos_plan.seed}")
         for step in chaos_plan.steps:
             await bridge.clock.sleep(max(began + step.at_s - bridge.now(), 0.0))
             await self._run_step(step)
@@ -189,7 +189,7 @@ class Chaos(Controller):
         name = step.node
         row = next((row for row in node_rows(self.bridge.view) if row.id == name and row.state not in GONE), None)
         if row is None or consequences(self.bridge.view, row).grave:
-            self.bridge.note(Level.INFO, f"Chaos spares {name}: reads or uploads would fail without that node")
+            self.bridge.note(Level.INFO, f"The chaos run skips {name}: reads or uploads would fail without it")
         elif step.action == "kill":
             self._killed.append(name)
             await run_node(self.bridge, "kill", name)
@@ -219,9 +219,9 @@ class Chaos(Controller):
 
     def _stop_chaos(self) -> None:
         if self._plan is None:
-            self.show_message("There is no chaos to stop.", Level.WARNING)
+            self.show_message("No chaos run is in progress.", Level.WARNING)
             return
-        self.bridge.note(Level.INFO, "Chaos is stopped; killed nodes start again, cut connections are restored")
+        self.bridge.note(Level.INFO, "Chaos run stopped: restarting killed nodes and restoring cut connections")
         self.run(self.end(), "calm", "nodes")
 
     async def end(self, *, restore: bool = True) -> None:

@@ -401,7 +401,7 @@ def idle_text(connection: Connection, *, storing: bool, read_only: bool) -> str:
     `storing` is true if pressing `s` starts an upload in the current view.
     """
     if read_only:
-        return "Nothing can be changed: opened with --read-only or --replay."
+        return "Nothing can be changed: dfs-tui was started with --read-only or --replay."
     if connection is not Connection.LIVE:
         return "Files can be stored as soon as a node answers."
     return f"Drop a file or a folder on this window to store it{', or press s' if storing else ''}."

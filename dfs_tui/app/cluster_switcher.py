@@ -170,9 +170,9 @@ class Clusters(Controller):
     # -- while an attached cluster is unreachable
 
     def key_context_for(self, below: str) -> str:
-        """Return the name of the key bindings that apply in the view `below`.
+        """Return the name of the set of key bindings that applies while the view named `below` is on screen.
 
-        While the dashboard is disconnected, these include the bindings for reconnecting, which take precedence.
+        While the dashboard is disconnected, the set includes the bindings for reconnecting, which take precedence.
         """
         view = self.bridge.view
         if view.connection is Connection.FAILED and not view.opened:
@@ -222,7 +222,7 @@ class Clusters(Controller):
         if unstored := self.app.transfers.unstored:
             whose = fmt.join_names([path.name for path in unstored])
             kept = "The edited files are kept until this machine restarts; their paths are printed on exit."
-            text += ["", f"Your changes to {whose} are not stored. {kept}"]
+            text += ["", f"Your changes to {whose} were not uploaded. {kept}"]
         if running_transfers:
             again = "" if self.location == DEMO else " Repeating an upload sends only what is missing."
             text += ["", f"{fmt.plural(running_transfers, 'transfer')} will be cancelled.{again}"]
@@ -289,8 +289,9 @@ class Clusters(Controller):
     async def close_after_exit(self, *, seen: bool) -> None:
         """Close the connections to all clusters if the app exited without the quit dialog, as after a signal or crash.
 
-        The nodes that this dashboard started keep running only if `seen` is true, which means that the user can still
-        read a message about them. --detached and --owned override this.
+        `seen` is true if the user can still read a message in the terminal. If it is false, the nodes that this
+        dashboard started are stopped too, because nobody would know that they still run. --detached and --owned
+        override this.
         """
         if not self._closed:
             stop = self.nodes_on_exit == "stop" or not (self.nodes_on_exit or seen)

@@ -301,7 +301,7 @@ class Commands(Controller):
             self.show_message("No action is selected.", Level.WARNING)
             return
         if self.app.read_only:
-            self.show_message("Not allowed: this dashboard was opened with --read-only.", Level.WARNING)
+            self.show_message("Cannot repeat the action: this dashboard was opened with --read-only.", Level.WARNING)
             return
         try:
             command = command_parser.parse_command(repeating_command(entry))

@@ -51,7 +51,7 @@ COMMANDS: tuple[CommandSpec, ...] = (  # descriptions have at most 40 characters
     CommandSpec("mv", "mv [KEY] to KEY", "rename or move a key or a folder", "key", 2),
     CommandSpec("cp", "cp [KEY] to KEY", "copy a key or a folder to another name", "key", 2),
     CommandSpec("copies", "copies KEY N", "set how many copies a folder or file has", "key", 2),
-    CommandSpec("drop", "drop [ask|instant]", "choose if dropped files need confirming", "drop"),
+    CommandSpec("drop", "drop [ask|instant]", "ask before storing dropped files, or not", "drop"),
     CommandSpec("history", "history [KEY]", "list the versions of a key", "key"),
     CommandSpec("keys", "keys [/FILTER] [@CLUSTER]", "list the keys, optionally filtered", "words"),
     CommandSpec("logs", "logs [/FILTER] [@CLUSTER]", "show the log, optionally filtered", "words"),
@@ -198,7 +198,7 @@ def parse_command(text: str) -> Command:
     if len(words) < spec.min_args:
         raise InvalidCommand(f"{spec.name} needs more arguments: {spec.usage}")
     if words and words[-1] in _NEEDS_MORE.get(spec.name, ()):
-        raise InvalidCommand(f"What follows '{words[-1]}'? {spec.usage}")
+        raise InvalidCommand(f"'{words[-1]}' needs a value after it: {spec.usage}")
     if spec.name == "retrieve" and IF_EXISTS in words:
         choice = words[words.index(IF_EXISTS) + 1 :][:1]
         if not choice or choice[0] not in FILE_EXISTS_CHOICES:
@@ -214,13 +214,13 @@ def parse_command(text: str) -> Command:
         new = len(words) - words[::-1].index("to")
         words = (*words[:new], " ".join(words[new:]))
     elif spec.name == "copies" and words[-1] != INHERIT_COPIES and not re.fullmatch("[1-9][0-9]?", words[-1]):
-        raise InvalidCommand(f"In '{spec.usage}', N is 1 to 99, or {INHERIT_COPIES} to follow the parent folder.")
+        raise InvalidCommand(f"In '{spec.usage}', N is 1 to 99, or {INHERIT_COPIES} for the parent folder's number.")
     elif spec.name == "workers" and words:
         request = parse_worker_request(words)
         if isinstance(request, str):
             raise InvalidCommand(request)
     elif spec.name == "peers" and words and (words[0] not in LINK_ACTIONS or len(words) != 3):
-        raise InvalidCommand(f"Give an action ({', '.join(LINK_ACTIONS)}) and two nodes: 'peers ban n1 n3'.")
+        raise InvalidCommand(f"Give an action ({', '.join(LINK_ACTIONS)}) and two nodes, like 'peers ban n1 n3'.")
     elif spec.takes == "" and words:
         raise InvalidCommand(f"{spec.name} takes no arguments.")
     return Command(spec, words, rest, cluster, filtered)

@@ -224,7 +224,7 @@ def parse_settings(text: str) -> Settings:
     except tomllib.TOMLDecodeError as error:
         why, _, place = str(error).partition(" (at ")
         line = place.removeprefix("line ").partition(",")[0] if place.startswith("line ") else text.count("\n") + 1
-        return Settings(mistakes=(f"line {line}: {why}; all settings have their defaults",))
+        return Settings(mistakes=(f"line {line}: {why}; the whole settings file is ignored",))
     reader = _Reader(text)
     names = ("view", "mouse", "pictures", "clusters", "columns", "keys", "commands")
     tables = dict(reader.known_entries(given, (), names, "setting"))
@@ -242,7 +242,9 @@ def parse_settings(text: str) -> Settings:
         if reader.check_type(place, ("clusters", name), "") and place.strip():
             places[name] = place
         elif isinstance(place, str):
-            reader.add_error(("clusters", name), f"{name} needs HOST:PORT, a data directory or a control socket")
+            reader.add_error(
+                ("clusters", name), f"cluster {name} needs HOST:PORT, a data directory or a control socket"
+            )
     commands = dict(_commands(reader, tables.get("commands", [])))
     found = Settings(
         **simple,
@@ -261,7 +263,7 @@ def _columns(reader: _Reader, given: object) -> Iterator[tuple[tuple[str, ...], 
         if not reader.check_type(wanted, path, []):
             continue
         for unknown in [each for each in wanted if each not in usual]:
-            reader.add_error(path, f"{name} has no column {unknown!r}; it has {', '.join(usual)}")
+            reader.add_error(path, f"the table {name} has no column {unknown!r}; it has {', '.join(usual)}")
         if kept := tuple(dict.fromkeys(each for each in wanted if each in usual)):
             yield usual, kept
 
@@ -323,7 +325,7 @@ def _key_table(reader: _Reader, given: object, commands: Mapping[str, UserComman
     chosen: dict[str, list[str]] = {}
 
     def conflicting_action(action: Action, key: str) -> str:
-        """Return the id of an action that the user has already bound to `key` in the same views, or "" if none."""
+        """Return the id of another action that the user has bound to `key` in a view of `action`, or "" if none."""
         views = set(action.views)
         met = (other for other in chosen if action.views == every[other].views or views & set(every[other].views))
         return next((other for other in met if key in chosen[other]), "")
@@ -338,7 +340,7 @@ def _key_table(reader: _Reader, given: object, commands: Mapping[str, UserComman
             if not key:
                 reader.add_error(path, f"there is no key {each!r}; keys are written like a, A, /, f5, ctrl+a")
             elif other := conflicting_action(every[name], key):
-                reader.add_error(path, f"{each} is already bound to {every[other].label}")
+                reader.add_error(path, f"the key {each} is already bound to {every[other].label}")
             else:
                 keys.append(key)
         chosen[name] = keys

@@ -343,9 +343,7 @@ class DfsApp(App[None]):
     # -- actions
 
     def action_repaint(self) -> None:
-        """Repaint the whole screen, for when another program has written to the terminal or the terminal has
-        changed.
-        """
+        """Repaint the whole screen. This is needed after another program has written to the terminal."""
         self.screen_diff.invalidate()
         self.clear_images()
         self.screen.refresh()
@@ -369,7 +367,7 @@ class DfsApp(App[None]):
                 f"{known.label} works only on files in the cluster: press tab to go there.", Level.WARNING
             )
         elif not in_view(known, self.key_context):
-            self.status.show_message(f"{known.label} works {describe_scope(known, ' and ')}.", Level.WARNING)
+            self.status.show_message(f"{known.label} works only {describe_scope(known, ' and ')}.", Level.WARNING)
         else:
             self.do(action)
 
@@ -497,7 +495,9 @@ class DfsApp(App[None]):
         if event.state is WorkerState.ERROR:
             error = event.worker.error
             kind = type(error).__name__ if error is not None else "error"
-            self.bridge.note(Level.ERROR, f"dfs-tui: '{event.worker.name}' failed ({kind}); please report this")
+            self.bridge.note(
+                Level.ERROR, f"internal error: task '{event.worker.name}' failed ({kind}); please report this"
+            )
             if event.worker.name == "watch":
                 self.bridge.receive(
                     SourceFailed("The dashboard has stopped receiving events; quit with q and start it again.")

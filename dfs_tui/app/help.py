@@ -23,12 +23,12 @@ def symbol_legend(glyphs: Glyphs) -> tuple[tuple[str, str], ...]:
     """Return the legend: each symbol that appears on screen without a label, and its meaning."""
     return (
         (glyphs.leader, "this node leads the cluster: it orders all changes"),
-        (f"{glyphs.rose} {glyphs.fell}", "the number next to it just rose or fell"),
+        (f"{glyphs.rose} {glyphs.fell}", "the number next to the arrow just rose or fell"),
         ("x3", "after the total size: the number of copies of each file"),
         (f"{glyphs.copy}{glyphs.copy}{glyphs.no_copy}", "copies of a file: two exist, one is missing"),
         (
             f"{glyphs.full} {glyphs.durable} {glyphs.sent}",
-            "upload progress: all copies made, durable, only sent",
+            "upload bar: bytes with all copies, durable, only sent",
         ),
     )
 

@@ -83,7 +83,7 @@ class Preferences(Controller):
     def set_theme(self, theme: str) -> None:
         """Switch to the colour theme `theme`, or show a warning if it is unknown or NO_COLOR is set."""
         if self.app.no_color:
-            self.show_message("NO_COLOR is set, so there is no theme.", Level.WARNING)
+            self.show_message("Cannot change the colour theme: the variable NO_COLOR is set.", Level.WARNING)
         elif theme not in self.app.available_themes:
             self.show_message(f"There is no theme {theme}; press tab after :theme to list them.", Level.WARNING)
         else:
@@ -223,5 +223,5 @@ class Preferences(Controller):
             self.app.draw()
 
     def note_action(self, action: str) -> None:
-        """Record whether the user's `action` belongs to a feature outside the tutorial, which ends its last step."""
+        """Record whether `action` shows that the user has moved on from the tutorial, which completes its last step."""
         self._moved_on = self._moved_on or action in ("help", "command", "recovery", "view_keys")

@@ -88,4 +88,4 @@ def parse_state(text: str) -> tuple[SavedState, str]:
             wrong.append(field.name)
         else:
             values[field.name] = value
-    return SavedState(**values), f"invalid values: {', '.join(wrong)}" if wrong else ""  # type: ignore[arg-type]
+    return SavedState(**values), f"the state file has invalid values for: {', '.join(wrong)}" if wrong else ""  # type: ignore[arg-type]

@@ -234,5 +234,5 @@ async def poll_status(
         except (SourceError, DfsError) as error:
             report(str(error))
         except TimeoutError:
-            report(f"silent for {STATUS_TIMEOUT_S:.0f} s")
+            report(f"the node did not answer within {STATUS_TIMEOUT_S:.0f} s")
         await clock.sleep(RETRY_S)

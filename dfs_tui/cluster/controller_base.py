@@ -62,7 +62,7 @@ class Controller:
 
     @property
     def bridge(self) -> Bridge:
-        """The bridge of the cluster on screen. Switching clusters replaces it."""
+        """The `Bridge` that holds the state of the cluster on screen. Switching clusters replaces it."""
         return self.app.bridge
 
     @property

@@ -403,4 +403,4 @@ class LiveSource(Source):
         except DfsError as error:
             raise to_source_error(error, self._resolve_names(str(error))) from error
         except TimeoutError:
-            raise NoResponse(f"no answer within {wait_s:.0f} s") from None
+            raise NoResponse(f"the node did not answer within {wait_s:.0f} s") from None

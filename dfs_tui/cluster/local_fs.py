@@ -54,7 +54,7 @@ async def with_deadline(timeout_s: float, work: Callable[[], R]) -> R:
         async with asyncio.timeout(timeout_s):
             return await asyncio.wrap_future(ended)
     except TimeoutError:
-        raise SourceError(f"the disk did not answer within {timeout_s:.0f} s") from None
+        raise SourceError(f"a local disk did not answer within {timeout_s:.0f} s") from None
 
 
 def expand_home(text: str) -> Path:

@@ -109,7 +109,7 @@ class NodeLink:
                 except DfsError as error:
                     reason, denied = str(error), isinstance(error, DENIED)
                 except TimeoutError:
-                    reason = f"silent for {SILENCE_S:.0f} s"
+                    reason = f"nothing received for {SILENCE_S:.0f} s"
                 finally:
                     self.client = None
                 self._emit(LinkLost(self.name, reason, self._clock.now() + backoff_s, denied))

@@ -230,7 +230,7 @@ class Supervisor:
         except OSError as error:
             raise SourceError(f"{error.filename or 'the local cluster'}: {error.strerror or error}") from error
         except TimeoutError:
-            raise SourceError(f"timed out after {ACTION_S:.0f} s") from None
+            raise SourceError(f"the operation on a local node timed out after {ACTION_S:.0f} s") from None
 
 
 def _node_request(new: NewNode) -> NodeWish:

@@ -45,9 +45,7 @@ class Pane(Container):
         raise NotImplementedError
 
     def boxes_with_node_data(self) -> tuple[Sequence[BoxTitles], Sequence[BoxTitles]]:
-        """Return the boxes whose titles warn about stale data: those that list data from nodes, and the detail
-        boxes.
-        """
+        """Return the boxes whose titles must warn if the nodes' data is stale, as a pair: (lists, detail boxes)."""
         return ((self.table,), self.boxes[1:]) if self.reported else ((), ())
 
     def show_staleness(self, view_model: ViewModel) -> None:

@@ -71,7 +71,7 @@ def lost(view: ClusterView, now: float) -> list[Cell]:
         first: Cell = ((head, "warn"), ("not retrying, ", "dim"), *_key_hint("r", " tries again"))
     else:
         waits = max(link.retry_at - now, 0.0)
-        when = f"again in {fmt.age(waits + 0.999)}, " if waits > 0 else "trying again now, "
+        when = f"retrying in {fmt.age(waits + 0.999)}, " if waits > 0 else "trying again now, "
         first = ((head, "warn"), (when, "dim"), *_key_hint(key, " tries now"))
     if link.denied and "--role operator" not in link.reason:
         why.append(cell(f"{CERTIFICATE[0].upper()}{CERTIFICATE[1:]}"))
@@ -95,9 +95,9 @@ def brief(view: ClusterView, what: str) -> list[Cell]:
         case Connection.LIVE:
             return []
         case Connection.FAILED:
-            return [cell(f"No cluster, so no {what.casefold()}.", "dim")]
+            return [cell(f"No cluster is open, so no {what.casefold()} are shown.", "dim")]
         case Connection.STOPPED:
-            return [cell(f"All nodes are stopped, so there are no {what.casefold()}.", "dim")]
+            return [cell(f"All nodes are stopped, so no {what.casefold()} are shown.", "dim")]
         case Connection.LOST:
             return [cell(f"No node answers; {what.casefold()} are shown as soon as one does.", "dim")]
         case Connection.OPENING:

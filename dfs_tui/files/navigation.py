@@ -100,7 +100,7 @@ class FolderNavigation(Controller):
         self.bridge.folders.path, self.bridge.past = self.bridge.past.return_folder, None
         self.app.lists.clear_marks()
         self._select(self.app.keys.pane.table.cursor_id)
-        self.show_message("These are the current keys.")
+        self.show_message("The list shows the current keys again.")
         return True
 
     def do_leave(self) -> None:
@@ -108,7 +108,8 @@ class FolderNavigation(Controller):
             return
         flat = not self.bridge.folders.is_shown(self.bridge.listed)
         self.show_message(
-            "This list shows the keys of all folders." if flat else "This is the top level.", Level.WARNING
+            "There is no parent folder: this list shows the keys of all folders." if flat else "This is the top level.",
+            Level.WARNING,
         )
 
     def do_folders(self) -> None:

@@ -73,7 +73,7 @@ def key_detail(entry: KeyEntry, view_model: ViewModel, width: int, height: int) 
     if known.entry.hash:
         lines.append((("hash    ", "dim"), (f"b3:{known.entry.hash}"[: max(width - 8, 8)], "")))
     if known.stale:
-        lines.append(cell("No majority is reachable: this may be out of date.", "warn"))
+        lines.append(cell("May be out of date: too few nodes are reachable.", "warn"))
     lines += [(), *_holders(known, names, view_model)]
     more: list[Cell] = []
     if len(known.chunks) > 1:
@@ -183,7 +183,7 @@ def keys_empty(view_model: ViewModel) -> list[Cell]:
     if absent:
         return absent
     if view_model.keys.loading:
-        return [cell("Loading keys ...", "accent"), (), cell("Keys can be used while the list is loading.", "dim")]
+        return [cell("Loading keys ...", "accent"), (), cell("You can work with keys as soon as they appear.", "dim")]
     if not view_model.changeable:
         return [
             cell("Nothing is stored yet.", "strong"),

@@ -267,7 +267,7 @@ class FileOperations:
             line, f"{old} was not {did}", f":{command} {shell_word(old)} to {shell_word(new)}"
         ) as action:
             if not new or f"{new}/".startswith(old if folder else f"{old}/") or f"{new}/" == old:
-                raise SourceError("the destination is the source itself or is inside it")
+                raise SourceError("the destination is the same as the source, or inside it")
             names = [*keys, *(await self._folder_entries(old))] if folder else [old]
             unanswered: dict[str, int] = {}  # keys whose request is unanswered, with the version that a move removes
 
@@ -285,7 +285,11 @@ class FileOperations:
             except NoResponse:
                 changes += [{name: removed(version)} for name, version in unanswered.items() if version]
                 if unanswered:
-                    then = "z restores the old name and leaves the new one" if moves else "z does not remove the copy"
+                    then = (
+                        "z restores the old key but does not remove the new one"
+                        if moves
+                        else "z does not remove the copy"
+                    )
                     action.error_prefix = f"It is not known whether {old} was {did} to {new}; {then}"
                 raise
             action.outcome = f"{fmt.plural(len(keys), 'key')} {did}"
@@ -310,7 +314,7 @@ class FileOperations:
     async def restore(self, key: str, version: int) -> bool:
         """Make an older version of `key` current again, or undelete it if `version` is 0. Return True on success."""
         line = f"dfs-core restore {shell_word(key)}" + (f" --version {version}" if version else "")
-        again = "Press z to undo or Z to redo. For any version, press h on a key in Keys (4)."
+        again = "z undoes, Z redoes. To restore another version, press h on a key in Keys (4)."
         with (
             self.bridge.steps.record_changes(f"restore of {key}") as changes,
             self.bridge.track_action(line, f"{key} was not restored", again) as action,
@@ -334,10 +338,10 @@ class FileOperations:
         names = fmt.names_or_count(keys)
         wanted = {key: past.keys.entries[key].version for key in keys}  # version 0 means undelete
         line = f"dfs-core restore {_quoted(keys)}"
-        again = "Press z to undo or Z to redo. In Keys (4), a lists past keys and d deleted ones."
+        again = "z undoes, Z redoes. To restore more, press a (past) or d (deleted) in Keys (4)."
         with (
             self.bridge.steps.record_changes(f"restore of {names}") as changes,
-            self.bridge.track_action(line, f"Not all of {names} was restored", again) as action,
+            self.bridge.track_action(line, f"The restore of {names} did not complete", again) as action,
         ):
             for folder in folders:
                 wanted |= await self._folder_entries(folder, past)
@@ -351,7 +355,7 @@ class FileOperations:
             try:
                 await run_for_each(self.bridge, action, "restored", [*wanted], one)
             except NoResponse:
-                action.error_prefix = f"It is not known whether all of {names} was restored; press R again to find out"
+                action.error_prefix = f"It is not known whether the restore of {names} completed; press R again"
                 raise
             finally:
                 if past.deleted:

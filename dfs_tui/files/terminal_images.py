@@ -201,7 +201,11 @@ class Graphics:
         return joined
 
     def _encode_row(self, part: _ImagePart, whole: _ImagePart | None) -> str:
-        """Return the output for one row of an image. If it is the last row of the rectangle `whole`, also draw that."""
+        """Return the terminal output for `part`, which is one row of an image.
+
+        With kitty, this is placeholder characters; otherwise it is blanks. If `part` is the last row of a rectangle of
+        the image, `whole` is that rectangle, and it is drawn over the blanks.
+        """
         if self.protocol == "kitty":
             return self._placeholders(part)
         blanks = " " * part.width

@@ -142,7 +142,8 @@ class Reversal:
     def renumber(self, steps: Sequence[Step]) -> None:
         """Update the version numbers that the earlier `steps` expect, so that they can still be undone.
 
-        This is needed because a reversal restores old content under a new version number.
+        Reverting a step stores the old content under a new version number. Without this update, the earlier steps would
+        treat that version as another client's change and skip the key.
         """
         for step in steps:
             for group in step.changes:
@@ -346,7 +347,7 @@ class UndoStack:
                 action.outcome += f", in part: {_skipped_message(reversal.skipped)}"
             action.message = action.outcome + hint * bool(done)
             if not done and not reversal.skipped:
-                action.message = f"The {step.description} needs no change: its keys are already in the intended state"
+                action.message = f"The {step.description} is already {did}: no key had to be changed"
 
 
 async def run_for_each(
@@ -381,7 +382,7 @@ async def run_for_each(
     if failed:
         for why in [*dict.fromkeys(failed)][1:UNDO_MAX]:
             bridge.note(Level.ERROR, why)
-        raise kind(f"{f'{len(failed)} of {len(items)}: ' if len(items) > 1 else ''}{failed[0]}")
+        raise kind(f"{f'{len(failed)} of {len(items)} failed: ' if len(items) > 1 else ''}{failed[0]}")
 
 
 def _skipped_message(keys: Sequence[str]) -> str:

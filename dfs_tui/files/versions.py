@@ -68,13 +68,15 @@ def compare(key: str, old: KeyEntry, before: bytes | None, new: KeyEntry, after:
     `before` and `after` are the contents of `old` and `new`: None if too large to read, and empty for a tombstone.
     """
     if before is None or after is None:
-        return Comparison(key, old, new, None, f"longer than {fmt.size(TEXT_BYTES_MAX)}: not compared line by line")
+        return Comparison(
+            key, old, new, None, f"a version is over {fmt.size(TEXT_BYTES_MAX)}: not compared line by line"
+        )
     try:
         old_lines, new_lines = (data.decode("utf-8").splitlines() for data in (before, after))
     except UnicodeDecodeError:
-        return Comparison(key, old, new, None, "not text: not compared line by line")
+        return Comparison(key, old, new, None, "a version is not text: not compared line by line")
     if any("\0" in line for line in (*old_lines, *new_lines)):
-        return Comparison(key, old, new, None, "not text: not compared line by line")
+        return Comparison(key, old, new, None, "a version is not text: not compared line by line")
     found = list(difflib.unified_diff(old_lines, new_lines, n=3, lineterm=""))[2:]
     return Comparison(
         key, old, new, tuple(found[:LINES_MAX]), "" if len(found) <= LINES_MAX else "the diff is truncated"

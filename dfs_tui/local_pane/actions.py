@@ -61,7 +61,9 @@ class LocalPaneActions(Controller):
         if self.shown:
             self._hide()
         elif self.app.is_web:
-            self.show_message("In a browser, drop files on the window to store them; r downloads.", Level.WARNING)
+            self.show_message(
+                "A browser has no local pane: drop files on the window to upload; r downloads.", Level.WARNING
+            )
         else:
             self.run(self._show(), "machine", "machine", exclusive=True)
 
@@ -282,7 +284,7 @@ class LocalPaneActions(Controller):
                 return tasks.FolderPair(path, own)
             if not row.endswith("/"):
                 self.show_message(
-                    "First open a folder in the cluster, or select one that is in both panes.", Level.WARNING
+                    "To compare or sync, open a cluster folder or select one that both panes list.", Level.WARNING
                 )
                 return None
             key, path = row, self.folder.path_of(row)

@@ -123,7 +123,7 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
         if self._steps:
             counts = Counter(step.act for step in self._steps.values())
             size = fmt.size(sum(step.size for step in self._transfer_steps()))
-            lines.append(cell(f"It will {describe_steps(counts, would=True)}; {size} to move.", "strong"))
+            lines.append(cell(f"The sync will {describe_steps(counts, would=True)}; {size} to transfer.", "strong"))
         go = [("enter", "Sync")] if self._steps else []
         return [(), *lines, self.buttons([*go, ("tab", "Direction"), ("x", "Removing"), ("esc", "Cancel")])]
 

@@ -238,7 +238,7 @@ class _SyncWatcher:
         self.notes.append(without_advice(text))
 
     def begins(self, total: int) -> None:
-        """Ignore the total, which is already known from the preview."""
+        """Do nothing. The size of the sync, `total`, is already known from the preview."""
 
     def moved(self, count: int) -> None:
         self._moved += count

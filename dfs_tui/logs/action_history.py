@@ -119,7 +119,7 @@ def repeating_command(entry: ActivityEntry) -> str:
     if not entry.outcome:
         raise CannotRepeat("This action is still running.")
     if not entry.again.startswith(":"):
-        raise CannotRepeat(entry.again or "This cannot be repeated here; y copies the command.")
+        raise CannotRepeat(entry.again or "The dashboard cannot repeat this action; y copies its command.")
     return entry.again
 
 

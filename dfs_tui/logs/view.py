@@ -46,10 +46,10 @@ class LogsPane(Pane):
         self.node = ""  # the selected node, whose name is highlighted
 
     def nodes_of(self, row: str) -> Sequence[str]:
-        """Return the row id of the node that the log row `row` is about, in a tuple that is empty if there is none.
+        """Return the node that the log row `row` is about, as a tuple with its row id in the Nodes view, or ().
 
-        If the log is filtered by node, this is that node. Otherwise it is the node that reported the line, unless the
-        cursor is only following the end of the log.
+        If the log is filtered by node, this is the node of the filter. Otherwise it is the node that reported the line.
+        While the cursor follows new lines, the user has not chosen a line, so the reporting node is ignored.
         """
         line = self._log.lines.get(line_of(row))
         name = self._log.node or (line.node if line is not None and not self.follows else "")

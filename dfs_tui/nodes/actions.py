@@ -190,12 +190,12 @@ class NodeActions(Controller):
         after = self._consequences(found)
         whose = fmt.join_names([f"{row.name} (pid {row.pid})" for row in found])
         one = len(found) == 1
-        keeps, counts = ("keeps its data", "its chunks count") if one else ("keep their data", "their chunks count")
+        keeps, counts = ("keeps its data", "its copies") if one else ("keep their data", "their copies")
         text = [
             f"The process{'' if one else 'es'} of {whose} will end abruptly, as in a crash (SIGKILL).",
             "",
             *after.lines,
-            f"{_names(found)} {keeps}: S restarts {_it(found)}, and {counts} again immediately.",
+            f"{_names(found)} {keeps}: S restarts {_it(found)}, and {counts} are available again immediately.",
         ]
         kill = partial(self._run_nodes, "kill", found)
         if after.grave:  # data would become unreadable, or the cluster would stop
@@ -289,7 +289,7 @@ class NodeActions(Controller):
     def _members(self, rows: Sequence[NodeRow]) -> list[NodeRow]:
         found = [row for row in rows if row.node]
         if not found:
-            self.show_message("No member of the cluster is selected.", Level.WARNING)
+            self.show_message("Select a node that has joined the cluster.", Level.WARNING)
         return found
 
     def _preview(self, rows: Sequence[NodeRow], state: str, ask: Callable[[list[NodeRow], Text], None]) -> None:
@@ -333,8 +333,10 @@ class NodeActions(Controller):
         """
         left, wanted = self._left_without(chosen), self.bridge.view_model(self.glyphs).copies_wanted
         if left >= wanted:
-            return [cell("Each estimate is for one node; draining all of them moves more.", "dim")]
-        return [cell(f"Only {fmt.plural(left, 'node')} would be left to hold {wanted} copies: too few.", "bad")]
+            return [cell("Each estimate is for one node; draining them together moves more data.", "dim")]
+        return [
+            cell(f"Only {fmt.plural(left, 'node')} would be left: too few for {wanted} copies of each file.", "bad")
+        ]
 
     def _left_without(self, chosen: Sequence[NodeRow]) -> int:
         """Return how many nodes other than `chosen` can accept copies."""
@@ -412,7 +414,7 @@ class NodeActions(Controller):
             text.append(f"{', '.join(filter(None, (f'{row.name} is draining', row.note)))}: wait until it is empty.")
         else:
             text.append("It is safer to drain it first (D) and wait until it is empty.")
-        text.append("This cannot be undone. It is refused if any chunk would be lost.")
+        text.append("Removal cannot be undone. It is refused if any chunk would be lost.")
         if rest:
             text.append(f"Next, you will be asked about {_names(rest)}.")
         self.ask(ask_name(row.name, text, self.glyphs), lambda _: self._remove(row, rest))
@@ -471,7 +473,7 @@ async def freeze_node(bridge: Bridge, name: str, pid: int, for_s: float) -> None
 async def drain_node(bridge: Bridge, node: str, name: str, *, undo: bool) -> None:
     """Start draining a local or remote node, or cancel its drain if `undo` is true."""
     change = MemberChange(node, state="joined" if undo else "draining")
-    error_prefix = f"{name} is {'still draining' if undo else 'not draining'}"
+    error_prefix = f"The drain of {name} was not {'cancelled' if undo else 'started'}"
     with bridge.track_action(f":node {'undrain' if undo else 'drain'} {name}", error_prefix) as action:
         await bridge.source.call(lambda client: client.change_layout(change))
         action.message = f"{name} {'is no longer draining' if undo else 'is draining: its chunks move to the others'}"

@@ -30,7 +30,7 @@ def read_fields(typed: Mapping[str, str], replaces: str = "") -> tuple[NewNode, 
         errors["port"] = "the port must be a number, like 7421"
     capacity = parse_size(text["capacity"]) if text["capacity"] else 0
     if capacity is None or (text["capacity"] and not capacity):
-        errors["capacity"] = "the size must be a number and a unit, like 500G or 1.5T"
+        errors["capacity"] = "the capacity must be a number and a unit, like 500G or 1.5T"
     new = NewNode(text["name"], text["folder"], port, capacity or 0, text["invitation"], replaces)
     return new, errors
 
@@ -94,7 +94,7 @@ def parse_add_arguments(words: Sequence[str]) -> NewNode | str:
         word = left.pop(0)
         name = word.removeprefix("--") if word.startswith("--") else "name"
         if name in ("join", "invitation"):
-            return "Enter the invitation in the 'node add' dialog: it is secret, and commands are saved."
+            return "An invitation is secret, but commands are saved: enter it in the 'node add' dialog."
         if name not in FIELDS or name in typed:
             return f"Unexpected '{word}': {USAGE}"
         if word.startswith("--") and not left:

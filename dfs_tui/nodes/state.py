@@ -128,9 +128,9 @@ def row_id(view: ClusterView, node: str) -> str:
 def _is_being_created(view: ClusterView, report: PeerStatus) -> bool:
     """Return whether the member in `report` appears to be a local node that is still being created.
 
-    Such a node already has a row under its name, and must not get a second one. It is recognised by having a loopback
-    address that no node has reached yet. That test fails on a busy machine, where other nodes may mark it down before
-    it has started. So a member also matches if it has the listen address of a local node without an id.
+    Such a node already has a row under its name, and must not get a second one. A member matches if it has a loopback
+    address and no node has reached it yet. On a busy machine, other nodes may mark it down before it has started, so it
+    also matches if its address belongs to a local node that has no id yet.
     """
     if not is_creating_nodes(view):
         return False

@@ -84,7 +84,7 @@ class PeerActions(Controller):
         texts = {"B": "For 10 min", "h": "1 hour", "d": "1 day"}
         answers = [(key, texts[key], partial(self._for_each, unbanned, partial(ban, length=BANS[key]))) for key in BANS]
         title = (
-            f"Ban {unbanned[0].name} from {unbanned[0].seen_by}?"
+            f"Make {unbanned[0].seen_by} ban {unbanned[0].name}?"
             if len(unbanned) == 1
             else f"Ban {len(unbanned)} connections?"
         )

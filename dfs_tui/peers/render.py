@@ -100,7 +100,7 @@ def peers_empty(view: ClusterView) -> list[Cell]:
     return [
         cell("This node has no peers.", ""),
         (),
-        cell("Run 'dfs-core invite' on it to get an invitation for another node", "dim"),
+        cell("Run 'dfs-core invite' on its machine to invite another node", "dim"),
     ]
 
 
@@ -201,8 +201,8 @@ def ban_lines(view: ClusterView, links: Sequence[PeerLink]) -> list[str | Cell]:
     if leader and leader in link.nodes:
         leader_name, cut_off = (by, name) if leader == link.nodes[0] else (name, by)
         warning = (
-            f"{leader_name} is the leader: {cut_off} will get no new log entries, so nothing can be stored or retrieved"
-            f" through {cut_off}, and chunks that only {cut_off} has count as unreachable."
+            f"{leader_name} is the leader: {cut_off} will miss all changes, so nothing can be stored or retrieved"
+            f" through {cut_off}, and chunks held only by {cut_off} will count as unreachable."
         )
         lines += ["", cell(warning, "warn")]
     lines += [
@@ -220,7 +220,7 @@ def _ban_all(view: ClusterView, links: Sequence[PeerLink]) -> list[str | Cell]:
         "B again, or it restarts. They will see each other as down; all other nodes stay connected to both.",
     ]
     if any(view.leader in link.nodes for link in links):
-        warning = "One of them is the leader: nodes that cannot reach it will get no new log entries."
+        warning = "One of these nodes is the leader: nodes that cannot reach it will miss all changes."
         lines += ["", cell(warning, "warn")]
     return [*lines, "", "A ban that would cut a node off from the majority of voters is refused."]
 

@@ -144,7 +144,7 @@ class RepairActions(Controller):
     def run_worker_command(self, name: str, words: tuple[str, ...]) -> None:
         """Run the command `:workers ACTION WORKER [NODE]`, `:scrub [NODE]`, `:collect` or `:free`."""
         if not self.app.is_available("pause_worker"):
-            self.show_message("Not allowed: this dashboard was opened with --read-only.", Level.WARNING)
+            self.show_message(f"Cannot run :{name}: this dashboard was opened with --read-only.", Level.WARNING)
         elif name == "collect":
             self.run(collect(self.bridge), "collect")
         elif name == "free":
@@ -200,7 +200,7 @@ class RepairActions(Controller):
         if bytes_s is None:
             self.show_message(f"'{rate}' is not a rate: use 80M for 80 MiB/s, or 0 for no limit.", Level.WARNING)
         elif self.app.read_only:
-            self.show_message("Not allowed: this dashboard was opened with --read-only.", Level.WARNING)
+            self.show_message("Cannot set the repair limit: this dashboard was opened with --read-only.", Level.WARNING)
         else:
             await limit_repair(self.bridge, bytes_s)
 
@@ -320,7 +320,7 @@ async def collect(bridge: Bridge) -> None:
     """Run garbage collection now, freeing the unreferenced chunks whose grace period has ended."""
     with bridge.track_action("dfs-core collect", "garbage collection did not run", ":collect") as action:
         found = await bridge.source.call(lambda client: client.collect())
-        amount = f"{fmt.plural(found.chunks, 'chunk')} of {fmt.size(found.bytes)}"
+        amount = f"{fmt.plural(found.chunks, 'chunk')} ({fmt.size(found.bytes)})"
         waiting = found.pending.chunks - found.pending.condemned_chunks
         waits = f"; {fmt.plural(waiting, 'more')} still in the grace period" if waiting else ""
         action.message = f"Cannot collect garbage now: {found.off}" if found.off else f"{amount} are being freed{waits}"

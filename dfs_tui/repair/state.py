@@ -150,7 +150,7 @@ def parse_worker_request(words: Sequence[str]) -> WorkerRequest | str:
         except ValueError:
             pace = -1.0
         if not 0.0 <= pace <= PACE_MAX:
-            return f"Give a pace (idle time / work time) from 0 to {PACE_MAX:g}: 'workers pace {worker} 4'."
+            return f"Give a pace (idle time / work time) from 0 to {PACE_MAX:g}, like 'workers pace {worker} 4'."
     if len(rest) > 1:
         return "Name only one node, or leave it out to select all nodes."
     return WorkerRequest(action, worker, rest[0] if rest else "", pace)

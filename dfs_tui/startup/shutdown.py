@@ -71,9 +71,9 @@ class Shutdown:
 
     `restore` restores the terminal. It must be safe to call at any time, even while another call of it is in progress.
 
-    A signal calls the callback in the attribute `leave`. While that attribute is still unset, during startup, a signal
-    raises SystemExit instead. If `is_process` is true, it exits the process immediately, because an exception is not
-    safe there: a C extension module that is being imported would ignore it, and crash the interpreter later.
+    A signal calls the callback in the attribute `leave`. During startup, that attribute is still unset, and a signal
+    raises SystemExit instead or, if `is_process` is true, exits the process immediately. An exception is not safe then:
+    a C extension module that is being imported would ignore it, and crash the interpreter later.
     """
 
     def __init__(self, restore: Callable[[], None], *, is_process: bool = False) -> None:

@@ -54,7 +54,7 @@ class SyncedFolders(Controller):
             self.app.draw_soon()
         waiting = {one.folder.path for one in known if one.state.state == "waits"} if not isinstance(known, str) else ()
         for path in sorted(set(waiting) - self._reported_waiting):
-            self.bridge.note(Level.WARNING, f"{tilde(path)} needs your confirmation: press 8")
+            self.bridge.note(Level.WARNING, f"{tilde(path)} needs your confirmation to sync: press 8 (Folders)")
         self._reported_waiting = frozenset(waiting)
 
     def _chosen(self) -> FolderWithState | None:
@@ -87,7 +87,7 @@ class SyncedFolders(Controller):
 
     def _ask_confirmation(self, one: FolderWithState) -> None:
         if self.app.read_only:
-            self.show_message("Cannot confirm with --read-only: quit (q) and run dfs-tui without it.", Level.WARNING)
+            self.show_message("Cannot confirm deletions with --read-only: restart dfs-tui without it.", Level.WARNING)
             return
         text: list[str | Cell] = [f"{question.path}: {question.text}." for question in one.state.questions]
         answers: list[Answer] = []
@@ -99,11 +99,11 @@ class SyncedFolders(Controller):
         if one.folder.direction == "down" and wanted:
             text += [(), f"'dfs-core restore -r {shell_word(one.folder.key)}' brings them back to the cluster."]
         else:
-            text += [(), "Deleted by mistake? B gives each side the files that it lacks."]
+            text += [(), "Deleted by mistake? B copies the files back from the side that still has them."]
             answers.append(
                 ("B", "Bring back", lambda: self._run_and_poll(tasks.send_request(self.bridge, one, "keep")))
             )
-        text += [(), "If they are on a disk that is not mounted, just mount it; no answer is needed."]
+        text += [(), "If the files are on an unmounted disk, just mount it; no answer is needed."]
         self.confirm("What happened to these files?", text, *answers, danger=True)
 
     async def _compare(self, copy: str) -> None:
@@ -117,7 +117,7 @@ class SyncedFolders(Controller):
 
     def _resolve(self, copy: str, choice: str | None) -> None:
         if choice is not None and self.app.read_only:
-            self.show_message("Cannot choose with --read-only: quit (q) and run dfs-tui without it.", Level.WARNING)
+            self.show_message("Cannot resolve conflicts with --read-only: restart dfs-tui without it.", Level.WARNING)
         elif choice is not None:
             self._run_and_poll(tasks.resolve(self.bridge, copy, cast("ConflictChoice", choice)))
 
@@ -151,7 +151,7 @@ class SyncedFolders(Controller):
 
         def preview(typed: str) -> list[Cell]:
             return [
-                cell(f"It is synced with the folder of the same name in {cluster or 'the cluster'}.", "dim"),
+                cell(f"It will be synced with the folder of the same name in {cluster or 'the cluster'}.", "dim"),
                 cell("To choose another name or exclude files, use 'dfs-core folder add'.", "dim"),
             ]
 

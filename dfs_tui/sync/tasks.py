@@ -109,7 +109,7 @@ async def send_request(bridge: Bridge, one: FolderWithState, request: str) -> No
     option = {"remove": " --delete", "keep": " --bring-back"}.get(request, "")
     with bridge.track_action(f"dfs-core folder resume {shell_word(one.folder.key)}{option}", one.folder.path) as action:
         await _change(one, lambda known: [with_request(known, request, question_digests(one.state.questions))])
-        action.message = await _keep_running() or f"{tilde(one.folder.path)} is being compared"
+        action.message = await _keep_running() or f"{tilde(one.folder.path)} is being compared with the cluster"
 
 
 async def remove(bridge: Bridge, one: FolderWithState) -> None:
@@ -129,7 +129,8 @@ async def _keep_running() -> str:
 async def _change(one: FolderWithState, change: Callable[[SyncedFolder], list[SyncedFolder]]) -> None:
     """Update the folder `one` in the saved list of synced folders.
 
-    `change` takes its entry and returns the entries that replace it, or none to remove the folder.
+    `change` is called with the folder's saved entry, and returns the entries that replace it. An empty list removes the
+    folder.
     """
 
     def save() -> None:
@@ -172,4 +173,6 @@ async def resolve(bridge: Bridge, copy: str, kept: ConflictChoice) -> None:
 
     with bridge.track_action(f"{CHOICES[kept]} of {copy}", copy) as action:
         name = (await _run_blocking(lambda: resolve_conflict(Path(copy), kept))).name
-        action.message = f"The other version is kept as {name}" if kept == "both" else f"{name} is the only version now"
+        action.message = (
+            f"The other version is kept as {name}" if kept == "both" else f"The conflict in {name} is resolved"
+        )

@@ -101,7 +101,7 @@ class TransferActions(Controller):
         if self.bridge.view_model(self.glyphs).view.connection is not Connection.LIVE:
             return "Cannot store files: no node is reachable. Press 1 to see the nodes."
         if not self.bridge.view.can_store:
-            return "Cannot store files: too few nodes are connected. To start one, press 2, S."
+            return "Cannot store files: too few nodes are connected. Press 2, then S, to start one."
         return ""
 
     def _make_samples(self) -> Path:

@@ -168,7 +168,7 @@ class DropHandler(Controller):
         self._instant_keys = frozenset(file.key for file in request.plan.files)
         self._instant_upload = self.run(self._store(request), "store", "transfers")
         key = fmt.clip_middle(fmt.printable(request.plan.name), 40, self.glyphs.ellipsis)
-        self.show_message(f"Storing {key} now; z undoes it (to be asked first: ':drop ask')")
+        self.show_message(f"Storing {key} now; z undoes it (':drop ask' asks first)")
 
     async def _instant_request(self, paths: Sequence[str]) -> UploadRequest | None:
         """Return the request for an instant upload of `paths`, or None if the upload dialog is needed.
@@ -234,7 +234,7 @@ class DropHandler(Controller):
         If `wanted` is empty, the mode is only shown.
         """
         if wanted and wanted not in DROP_MODES:
-            self.show_message(f"Unknown mode '{wanted}': use drop {' or drop '.join(DROP_MODES)}.", Level.WARNING)
+            self.show_message(f"Unknown drop mode '{wanted}': use {' or '.join(DROP_MODES)}.", Level.WARNING)
             return
         if wanted:
             self.app.preferences.change(drop=wanted)
@@ -243,7 +243,7 @@ class DropHandler(Controller):
         self.show_message(
             f"{small} is stored as soon as it is dropped; z undoes it."
             if instant
-            else "Every dropped file needs confirmation."
+            else "A dropped file is stored only after you confirm it."
         )
 
 

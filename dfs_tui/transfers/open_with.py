@@ -57,7 +57,7 @@ async def open_file(path: str) -> None:
 def why_unavailable() -> str:
     """Return why this machine cannot open files in desktop applications, or "" if it can."""
     if shutil.which(program()) is None:
-        return f"there is no {program()} on this machine"
+        return f"the program {program()} is not installed"
     if sys.platform != "darwin" and not (os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY")):
         return "there is no desktop here (neither DISPLAY nor WAYLAND_DISPLAY is set)"
     return ""

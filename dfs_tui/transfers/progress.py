@@ -42,7 +42,7 @@ UPLOAD_ADVICE: Advice = (
 )
 DOWNLOAD_ADVICE: Advice = (
     (KeyNotFound, "The key has been removed. Nothing was written"),
-    (VersionNotFound, "Nothing was written; h shows the existing versions"),
+    (VersionNotFound, "Nothing was written; h on the key lists its versions"),
     (
         (ChunkCorrupt, ChunkNotFound),
         "Nothing was written; start the missing nodes and retry (R), or get an older version (h)",

@@ -66,7 +66,7 @@ def _scan(paths: Sequence[str], excluded: Excluded) -> Scan:
                 continue
             files.append(ScannedFile(found.path, found.key, found.facts.st_size))
             if len(files) > FILES_MAX:
-                raise SourceError(f"more than {FILES_MAX} files: store the subdirectories one at a time")
+                raise SourceError(f"an upload is limited to {FILES_MAX} files: store the subdirectories one at a time")
     return Scan(tuple(paths), tuple(files), tuple(skipped), tuple(folders))
 
 

@@ -250,7 +250,9 @@ def fail_lost_transfers(transfers: Transfers, link: str, now: float) -> Transfer
     This applies only to the transfers of other clients, for which no more reports will arrive.
     """
     lost = {
-        transfer.id: replace(transfer, state=TransferState.FAILED, ended_at=now, text="lost the connection to its node")
+        transfer.id: replace(
+            transfer, state=TransferState.FAILED, ended_at=now, text="lost the connection to the node that reported it"
+        )
         for transfer in transfers.values()
         if not transfer.own and not transfer.ended and transfer.id.startswith(f"{link}/")
     }

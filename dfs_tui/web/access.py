@@ -78,7 +78,7 @@ def parse_address(text: str, port: int) -> ListenAddress:
     elif text.isdecimal():
         host, given = "", text
     if given and not (given.isdecimal() and int(given) < 65536):
-        raise ValueError(f"'{given}' is not a port")
+        raise ValueError(f"'{given}' is not a port number")
     return ListenAddress(host or "127.0.0.1", int(given) if given else port)
 
 

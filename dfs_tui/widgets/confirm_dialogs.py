@@ -74,10 +74,11 @@ class AskDialog(Dialog[Result]):
         danger: bool = False,
         invalid_message: str = "",
     ) -> None:
-        """`parse` converts the typed text to the dialog's result, or returns None if the text is not valid.
+        """Create a dialog that prompts for one line of text.
 
-        `preview` returns the lines to show below the field for the typed text. `invalid_message` is shown if the user
-        presses enter on invalid text; leave it empty if the preview already explains the problem.
+        `parse` converts the typed text to the dialog's result, or returns None if the text is not valid. `preview`
+        returns the lines to show below the field for the typed text. `invalid_message` is shown if the user presses
+        enter on invalid text; leave it empty if the preview already explains the problem.
         """
         super().__init__(glyphs)
         self.heading, self._danger, self._invalid_message = title, danger, invalid_message
@@ -117,8 +118,9 @@ def ask_text(title: str, prompt: str, glyphs: Glyphs) -> AskDialog[str]:
 
 
 def ask_name(name: str, text: Sequence[str | Cell], glyphs: Glyphs, *, verb: str = "Remove") -> AskDialog[str]:
-    """Return a dialog that confirms an irreversible action by making the user type `name`, which nobody does by
-    habit.
+    """Return a dialog in which the user must type `name` to confirm an irreversible action.
+
+    A single key could be pressed out of habit.
     """
 
     def preview(typed: str) -> Sequence[Cell]:
@@ -126,7 +128,7 @@ def ask_name(name: str, text: Sequence[str | Cell], glyphs: Glyphs, *, verb: str
             return [(), Dialog.buttons([("enter", f"{verb} it"), ("esc", "Cancel")])]
         return [(("Type ", ""), (name, "strong"), (" to confirm.", "")), Dialog.buttons([("esc", "Cancel")])]
 
-    refusal = f"That does not match {name}: nothing was changed."
+    refusal = f"What you typed is not {name}: nothing was changed."
     parse = {name: name}.get
     return AskDialog(
         f"{verb} {name}?", "name", parse, preview, glyphs, above=[*text, ""], danger=True, invalid_message=refusal

@@ -135,10 +135,10 @@ class Dialog(ModalScreen[Result], Generic[Result]):
         return DimmedScreen(below.screen, below.color) if isinstance(below, BackgroundScreen) else below
 
     def opens_field(self, key: str) -> bool:
-        """Open the text field that `key` is the shortcut for, if this dialog has one, and return whether it does.
+        """If `key` is the shortcut of a text field in this dialog, open that field and return True.
 
-        The default has none. A subclass must open the field before it returns, so that the next typed characters reach
-        it.
+        By default there is no such field. An override must open the field before it returns, so that the field receives
+        the next typed characters.
         """
         return False
 

@@ -25,9 +25,7 @@ class Field(LazyStyles, Input):  # type: ignore[misc]  # a class method of Textu
     """
 
     def validate(self, value: str) -> None:
-        """Do nothing. Even without validators, Textual would set a CSS class and recompute all of the field's
-        styles.
-        """
+        """Skip validation. Textual's version would recompute all of the field's styles, even without validators."""
 
     async def _on_key(self, event: events.Key) -> None:
         """Run the action bound to the pressed key immediately. Textual calls this before its own key handler."""

@@ -45,7 +45,7 @@ class MainScreen(Screen[None]):
     focused: Reactive[Widget | None] = Reactive(None, repaint=False)
 
     def __init__(self, main_list: Callable[[], Widget]) -> None:
-        """`main_list` returns the main list of the current view."""
+        """Create the screen. `main_list` is a function that returns the main table of the current view."""
         super().__init__(id="_default")
         self._main_list = main_list
         self._compositor = VisibleCompositor()

@@ -132,7 +132,9 @@ class BrowseDialog(ListDialog[tuple[str, ...]]):
         self._names = sorted(shown, key=lambda name: (not name.endswith("/"), name.casefold(), name))
         hidden = len(names) - len(shown)
         nothing = (
-            f"Only {fmt.plural(hidden, 'hidden name')}: press . to show them." if hidden else "This directory is empty "
+            f"This directory has only {fmt.plural(hidden, 'hidden name')}: press . to show them."
+            if hidden
+            else "This directory is empty "
         )
         nothing += "" if hidden else "or unreadable. Press left to go up."
         self.table.set_rows(self._names, self._cells, empty=[(), cell(nothing, "dim")])
@@ -202,7 +204,7 @@ def ask_file(count: int, initial: str, name: str, list_directory: ListDirectory,
 
     title = f"Write {fmt.plural(count, 'line')} of the log"
     footer = [(), Dialog.buttons([("enter", "Write"), ("tab", "complete"), ("esc", "Cancel")])]
-    above = [cell("The filtered lines, each with its date and time.", "dim"), ()]
+    above = [cell("Saves the lines that pass the filters, each with its date and time.", "dim"), ()]
     return PathDialog(title, "to", initial, list_directory, str, preview, lambda: footer, glyphs, above=above)
 
 

@@ -96,7 +96,7 @@ def marked_line(marks: Marks | None, view: str, hidden: int, glyphs: Glyphs) -> 
     if marks is None or not (marks or marks.anchor):
         return ()
     if marks.anchor:
-        return ((f" {glyphs.mark} ", "good"), ("A range begins here: move to its other end and press v.", ""))
+        return ((f" {glyphs.mark} ", "good"), ("Marking a range of rows: move to its other end and press v.", ""))
     hidden_note = f", {hidden} of them hidden by the filter" if hidden else ""
     text = f"{fmt.count(len(marks))} marked{hidden_note}: actions apply to the marked {NOUNS.get(view, 'rows')}"
     return ((f" {glyphs.mark} ", "good"), (text, ""), (" (esc clears)", "dim"))

@@ -237,8 +237,9 @@ class Tabs(Clickable):
     """
 
     def __init__(self, views: Sequence[tuple[str, str, str]], side: Sequence[tuple[str, str, str]] = ()) -> None:
-        """Each view is a (name, shortcut, title) tuple. A view in `side` has a tab only while it is the current
-        view.
+        """Create the tab bar, with one tab for each (name, shortcut, title) tuple in `views`.
+
+        The views in `side` have a tab only while they are on screen.
         """
         super().__init__(id="tabs")
         self._side = tuple(side)
