@@ -37,7 +37,7 @@ def test_a_file_that_lacks_its_end_is_damaged(path):
     make(path).close()
     with path.open("r+b") as file:
         file.truncate(path.stat().st_size - 100)
-    with pytest.raises(FileDamaged, match="its end is missing"):
+    with pytest.raises(FileDamaged, match="the end of the file is missing"):
         make(path)
 
 

@@ -271,5 +271,5 @@ async def test_files_are_left_out_by_patterns_and_a_wrong_one_is_named(tmp_path)
         (Excluded(("sub/",), caches=True), ["pics/a b.raw"]),
     ):
         assert [file.name for file in (await scan.scan([str(tree)], excluded)).files] == names
-    with pytest.raises(SourceError, match="not a valid pattern"):
+    with pytest.raises(SourceError, match="invalid exclude or include pattern"):
         await scan.scan([str(tree)], Excluded(("!",)))

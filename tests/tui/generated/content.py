@@ -315,7 +315,7 @@ def _peer(node, other, held, chunks, leads, now, rng, load):
         capacity=CAPACITY_BYTES,
         free=CAPACITY_BYTES - held,
         version="demo",
-        error="it is banned on this node for a while (ban_peer)" if refused else "",
+        error="it is banned on this node for a while ('dfs-core peers ban')" if refused else "",
         banned_s=banned_s,
         gateways=[GATEWAY] if other.name == "n1" and liveness in ("self", "up") else [],
         up_s=now - other.up_since if liveness == "up" else 0.0,

@@ -196,7 +196,7 @@ def test_a_forged_catalog_is_skipped(run, vault, tmp_path, forge):
     vault.snapshot(2, forge=forge)
     assert [minute_of(state) for state in states(run, vault)] == [1]
     done = run("recovery", "files", *vault.arguments, "--at", "1s", "--to", str(tmp_path / "to"))
-    assert done.code == 0 and "not usable: snapshot 2: its SQL schema contains something" in done.err
+    assert done.code == 0 and "not usable: snapshot 2: the snapshot's SQL schema contains something" in done.err
     assert contents(tmp_path / "to") == {"a": b"a"}
 
 

@@ -38,7 +38,7 @@ async def test_after_a_lost_link_only_dialling_has_a_deadline(client, world):
 
 
 async def test_a_silent_link_counts_as_a_lost_one(client, monkeypatch):
-    errors, open_exchange = [PeerTimeout("the node", "its stream made no progress")], Link.open
+    errors, open_exchange = [PeerTimeout("the node", "the data transfer made no progress")], Link.open
 
     async def stall_once(*arguments, **named):
         if errors:

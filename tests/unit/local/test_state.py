@@ -169,10 +169,10 @@ def test_a_data_directory_is_new_empty_or_from_an_interrupted_start(tmp_path):
     assert said(tmp_path, folder=str(tmp_path / "new" / "er")) == {}
     assert said(tmp_path, folder=str(own)) == {}
     assert said(tmp_path) == {}, "it is continued"
-    contained = "it is not empty (it contains 'letter.txt'); choose a new or empty directory"
+    contained = "this directory is not empty (it contains 'letter.txt'); choose a new or empty one"
     assert said(tmp_path, folder=str(full)) == {"folder": contained}
     assert "already contains a node" in said(tmp_path, folder=str(node))["folder"]
-    assert "this is a file" in said(tmp_path, folder=str(full / "letter.txt"))["folder"]
+    assert "this path is a file" in said(tmp_path, folder=str(full / "letter.txt"))["folder"]
     assert "is a file" in said(tmp_path, folder=str(full / "letter.txt" / "x"))["folder"]
 
 
@@ -183,7 +183,7 @@ def test_data_directories_are_neither_shared_nor_nested(tmp_path):
     assert (
         "this is the directory of tea" in said(tmp_path, known, folder=str(tmp_path / "disk" / "tea" / "in"))["folder"]
     )
-    assert "this directory contains tea" in said(tmp_path, known, folder=str(tmp_path / "disk"))["folder"]
+    assert "this directory contains node tea" in said(tmp_path, known, folder=str(tmp_path / "disk"))["folder"]
     for place in (tmp_path / "local", tmp_path):
         assert (
             "this directory contains the cluster's own" in said(tmp_path, ClusterRecord(), folder=str(place))["folder"]
@@ -209,7 +209,7 @@ def test_a_directory_with_other_data_is_refused(tmp_path, monkeypatch):
         return stat(path, **more)
 
     monkeypatch.setattr(Path, "stat", refuse)
-    assert said(tmp_path, folder=str(tmp_path / "theirs")) == {"folder": "it cannot be read: Permission denied"}
+    assert said(tmp_path, folder=str(tmp_path / "theirs")) == {"folder": "this directory cannot be read: Permission denied"}
 
 
 def test_an_occupied_port_is_refused_with_a_free_one(tmp_path, monkeypatch):

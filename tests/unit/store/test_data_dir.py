@@ -332,7 +332,7 @@ def test_a_secrets_name_cannot_escape_its_directory(made, name):
 
 @pytest.mark.parametrize("name", ["marker", "node.lock", "state.sqlite", "identity", "../x"])
 def test_reserved_file_names_cannot_be_written_as_documents(made, name):
-    with DataDir.open(made) as folder, pytest.raises(ValueError, match="invalid document name"):
+    with DataDir.open(made) as folder, pytest.raises(ValueError, match="invalid name for a file"):
         folder.replace_document(name, b"x")
 
 

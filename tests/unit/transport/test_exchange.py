@@ -134,6 +134,6 @@ async def test_many_requests_cancelled_at_once_are_limited():
             await (await there.open(AskMembers(1), timeout_s=5)).reset(Cancelled("enough"))
         assert not there.closed
         await there.open(AskMembers(1), timeout_s=5)
-        assert "cancels requests faster than their handlers can stop" in await here.wait_closed()
+        assert "requests are sent and cancelled too fast" in await here.wait_closed()
         stop.set()
         await here.close()

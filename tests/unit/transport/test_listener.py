@@ -67,9 +67,9 @@ async def answer_to(noise, opening):
         (EVE, {}, "may not know this node as a member", "certificate is not in this node's member list"),
         (BEN, {"cluster": b"d" * 16}, "another cluster", "another cluster"),
         (BEN, {"node": CAT.node_id.digest}, "", "does not match its certificate"),
-        (BEN, {"purpose": "control"}, "", "is not allowed for the role 'full'"),
-        (BEN, {"purpose": "join"}, "", "is not allowed for the role 'full'"),
-        (BEN, {"purpose": "whatever"}, "", "is not allowed for the role 'full'"),
+        (BEN, {"purpose": "control"}, "", "the role 'full' may not open"),
+        (BEN, {"purpose": "join"}, "", "the role 'full' may not open"),
+        (BEN, {"purpose": "whatever"}, "", "the role 'full' may not open"),
         (EVE, {"context": joiner_context(), "node": b""}, "", "another cluster"),
     ],
 )

@@ -254,7 +254,7 @@ async def test_a_removed_member_loses_its_links_immediately():
         ann.mesh.set_members([ann.member(), ben.member(), cat.member().with_state("removed")])
         assert ann.mesh.alive() == {ben.id}
         assert ann.mesh.link(cat.id) is None
-        assert ann.went == [(cat.id, "it is no longer a member")]
+        assert ann.went == [(cat.id, "the node is no longer a member of the cluster")]
         with pytest.raises(PeerUnreachable, match="no longer a member"):
             await asking
         assert ann.mesh.why_down(cat.id) == "it is not a member"
@@ -429,7 +429,7 @@ async def test_a_banned_peer_is_not_dialled_until_the_ban_ends(monkeypatch):
         ann.mesh.ban(ben.id, 0.0)
         await until(lambda: connected(ann, ben, cat))
         ann.mesh.ban(ben.id, 0.2)
-        await until(lambda: ann.went.count((ben.id, "it is banned on this node for a while (ban_peer)")) == 2)
+        await until(lambda: ann.went.count((ben.id, "it is banned on this node for a while ('dfs-core peers ban')")) == 2)
         await until(lambda: connected(ann, ben, cat))
 
 

@@ -63,18 +63,18 @@ def by_reason(value: object) -> str:
 @pytest.mark.parametrize(
     ("sent", "reason"),
     [
-        (encode_frame(Kind.HELLO, encode_hello(hello())), "HELLO is not allowed while OPEN"),
-        (request_frame(2), "which it may not use"),  # even ids are the listener's own
-        (request_frame(5) + request_frame(5), "which it may not use"),
-        (request_frame(5) + request_frame(3), "which it may not use"),
+        (encode_frame(Kind.HELLO, encode_hello(hello())), "HELLO is not allowed while the connection is OPEN"),
+        (request_frame(2), "which its sender may not use"),  # even ids are the listener's own
+        (request_frame(5) + request_frame(5), "which its sender may not use"),
+        (request_frame(5) + request_frame(3), "which its sender may not use"),
         (data_frame(9, b"x"), "which does not exist"),
         (data_frame(8, b"x"), "which does not exist"),
         (encode_frame(Kind.CREDIT, encode_credit(5), id_=9), "which does not exist"),
         (encode_frame(Kind.RESET, b"", id_=9), "which does not exist"),
         (message_frame(REPLY, Done(), 8), "which does not exist"),
         (encode_frame(Kind.MESSAGE, b"\x91\xa3odd", flags=REQUEST, id_=1), "not a message"),
-        (encode_header(Kind.MESSAGE, REQUEST, 1, 65537), "exceeds the limit of 65536"),
-        (request_frame(1) + encode_header(Kind.DATA, 0, 1, 1025), "exceeds the limit of 1024"),
+        (encode_header(Kind.MESSAGE, REQUEST, 1, 65537), "the limit is 65536"),
+        (request_frame(1) + encode_header(Kind.DATA, 0, 1, 1025), "the limit is 1024"),
         (b"".join(map(request_frame, (1, 3, 5, 7))), "more than 3 concurrent requests"),
         (request_frame(1) + data_frame(1, bytes(900)) + data_frame(1, bytes(101)), "credit for 100"),
         (request_frame(1) + data_frame(1, b"x", END) + data_frame(1, b"y"), "after the end"),

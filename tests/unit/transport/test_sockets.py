@@ -109,9 +109,9 @@ async def test_too_many_bytes_before_the_start_end_the_connection():
     wired.hear(bytes(HEADER_BYTES + HELLO_BYTES_MAX))
     assert wired.wire.reason is None, "the largest HELLO fits"
     wired.hear(b"!")
-    assert wired.wire.reason == "it sent too much data before the handshake"
+    assert wired.wire.reason == "the peer sent too much data before the handshake"
     wired.start()
-    assert wired.closed == ["it sent too much data before the handshake"]
+    assert wired.closed == ["the peer sent too much data before the handshake"]
 
 
 async def test_starting_a_lost_connection_raises_an_error():
@@ -237,7 +237,7 @@ async def test_a_stalled_frame_is_detected_without_pings():
     wired = Wired(timing=Timing(frame_s=0.02, ping_s=None))
     wired.hear(encode_frame(Kind.PING, bytes(8))[:-1])
     await until(lambda: wired.transport.closed)
-    assert wired.wire.reason == "a frame took longer than 0.02 s"
+    assert wired.wire.reason == "the connection is too slow: a frame took longer than 0.02 s to arrive"
 
 
 async def test_the_first_reason_for_closing_is_reported():
