@@ -21,7 +21,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from math import inf
 from pathlib import Path
 
-from dfs_core.client.folders.bulk_helpers import BATCH_FILES, BATCHES_IN_FLIGHT
+from dfs_core.client.folders.batch_listing_and_hashing import BATCH_FILES, BATCHES_IN_FLIGHT
 from dfs_core.encoding.control_messages import FileStored
 from dfs_core.limits import BATCH_BYTES_MAX, CHUNK_BYTES_DEFAULT
 from dfs_core.model.ids import NodeId, VersionId

@@ -20,8 +20,8 @@ from typing import Any
 import msgspec
 
 from dfs_core.encoding.frame import Kind
-from dfs_core.transport import protocol
-from dfs_core.transport.protocol import Connection
+from dfs_core.transport import link_state_machine
+from dfs_core.transport.link_state_machine import Connection
 from tests.simulation.cluster import SimCluster, run_simulated
 from tests.support.memory_network import Pipe
 
@@ -35,7 +35,7 @@ bytes_out = 0
 
 def count() -> None:
     """Patch the transport so that every message, ping, pong and byte sent is counted from now on."""
-    encode, write, encode_frame = Connection._encode, Pipe.write, protocol.encode_frame
+    encode, write, encode_frame = Connection._encode, Pipe.write, link_state_machine.encode_frame
 
     def counting_encode(self: Connection, message: msgspec.Struct) -> bytes:
         sent[type(message).__name__] += 1
@@ -51,7 +51,7 @@ def count() -> None:
             pings[kind.name] += 1
         return encode_frame(kind, *parts, **named)
 
-    protocol.encode_frame = counting_frame
+    link_state_machine.encode_frame = counting_frame
     Connection._encode, Pipe.write = counting_encode, counting_write  # type: ignore[method-assign, assignment]
 
 

@@ -45,7 +45,7 @@ from statistics import median, quantiles
 from typing import Any, NamedTuple, Protocol
 
 from bench.homes_lab import HOMES, Lab
-from dfs_core.client.atomic_swap import exchange
+from dfs_core.client.atomic_file_swap import exchange
 from dfs_core.client.local_writer import rename_no_replace
 
 NAMES = {1: "desk", 2: "laptop", 3: "attic"}

@@ -36,7 +36,7 @@ from dfs_core.client import (
 )
 from dfs_core.client.blocking_client import run
 from dfs_core.client.connection import is_node_unreachable, with_reconnect
-from dfs_core.client.filenames import folder_key, is_folder_key
+from dfs_core.client.filename_key_mapping import folder_key, is_folder_key
 from dfs_core.client.tree import FOLDER_MODE
 
 Result = TypeVar("Result")

@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 import msgspec
 
-from dfs_core.cli.commands.queue import Job
+from dfs_core.cli.commands.queue_uploads import Job
 from dfs_core.cli.main import ALIASES, SECTIONS, dfs_core_command
 from dfs_core.cli.run import EXIT_CODES, MEANINGS
 from dfs_core.client.folders.check import Mismatch

@@ -104,7 +104,7 @@ tests/simulation/test_witness.py::test_without_each_rule_of_the_witness_some_see
     witness: it acknowledges an entry only with all of its bytes
     witness: it discards only entries that every full voter has
     witness: it transfers leadership to a full node
-tests/unit/replication/test_members.py::test_without_the_liveness_check_a_change_of_voters_stops_the_cluster
+tests/unit/replication/test_member_list.py::test_without_the_liveness_check_a_change_of_voters_stops_the_cluster
     a voter is demoted only if a majority of the others is reachable
 tests/cluster/test_vault_hold.py::test_without_the_hold_files_are_lost
     a vault keeps deleted chunks in its deletion hold

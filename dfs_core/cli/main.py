@@ -31,21 +31,21 @@ class CommandEntry(NamedTuple):
 
 SECTIONS: dict[str, dict[str, CommandEntry]] = {
     "Files": {
-        "store": CommandEntry("commands.store", "store", "Store files, directories or standard input."),
+        "store": CommandEntry("commands.store_files", "store", "Store files, directories or standard input."),
         "retrieve": CommandEntry("commands.retrieve", "retrieve", "Retrieve a stored file or folder."),
         "sync": CommandEntry("commands.sync", "sync", "Sync a local folder to or from the cluster."),
         "folder": CommandEntry("commands.folder", "folder", "Keep folders in sync across your machines automatically."),
-        "queue": CommandEntry("commands.queue", "queue", "List uploads that are queued to be retried."),
-        "check": CommandEntry("commands.check", "check", "Compare a local directory with the stored files."),
+        "queue": CommandEntry("commands.queue_uploads", "queue", "List uploads that are queued to be retried."),
+        "check": CommandEntry("commands.check_directory", "check", "Compare a local directory with the stored files."),
         "cat": CommandEntry("commands.retrieve", "cat", "Write a stored file to standard output."),
-        "ls": CommandEntry("commands.keys", "ls", "List keys."),
+        "ls": CommandEntry("commands.keys_and_versions", "ls", "List keys."),
         "du": CommandEntry("commands.du_diff", "du", "Show the largest folders."),
         "diff": CommandEntry("commands.du_diff", "diff", "List what changed in a folder."),
-        "stat": CommandEntry("commands.keys", "stat", "Show the details of a key."),
-        "find": CommandEntry("commands.keys", "find", "Find keys that contain a string."),
-        "history": CommandEntry("commands.keys", "history", "List the stored versions of a key."),
-        "restore": CommandEntry("commands.keys", "restore", "Restore an older version or a removed key."),
-        "rm": CommandEntry("commands.keys", "rm", "Remove keys."),
+        "stat": CommandEntry("commands.keys_and_versions", "stat", "Show the details of a key."),
+        "find": CommandEntry("commands.keys_and_versions", "find", "Find keys that contain a string."),
+        "history": CommandEntry("commands.keys_and_versions", "history", "List the stored versions of a key."),
+        "restore": CommandEntry("commands.keys_and_versions", "restore", "Restore an older version or a removed key."),
+        "rm": CommandEntry("commands.keys_and_versions", "rm", "Remove keys."),
         "mv": CommandEntry("commands.mv_cp", "mv", "Rename a key or a folder."),
         "cp": CommandEntry("commands.mv_cp", "cp", "Copy a key or a folder."),
         "import": CommandEntry("commands.import_s3", "import_command", "Copy the objects of another S3 service."),
@@ -67,9 +67,9 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
         "settings": CommandEntry("commands.settings", "settings", "Show the cluster's settings, or change one."),
         "alerts": CommandEntry("commands.alerts", "alerts", "Configure alerts, and list recent ones."),
         "access": CommandEntry("commands.access", "access", "Create, list and revoke access keys for S3 clients."),
-        "free": CommandEntry("commands.free", "free", "Reclaim disk space now, after a preview."),
+        "free": CommandEntry("commands.free_space", "free", "Reclaim disk space now, after a preview."),
         "collect": CommandEntry("commands.maintenance", "collect", "Run garbage collection now."),
-        "held": CommandEntry("commands.held", "held", "Show or free chunks under this vault's deletion hold."),
+        "held": CommandEntry("commands.held_chunks", "held", "Show or free chunks under this vault's deletion hold."),
         "scrub": CommandEntry("commands.maintenance", "scrub", "Check all chunks of a node, or show the progress."),
         "repair": CommandEntry("commands.maintenance", "repair", "Start all pending repairs now."),
         "verify": CommandEntry("commands.maintenance", "verify", "Check every copy of the given keys."),
@@ -238,7 +238,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
     code = run_command(command)
     if code in RETRYABLE_CODES and QUEUED_ARGUMENTS in meta:
-        from dfs_core.cli.commands.queue import enqueue  # most commands need no queue
+        from dfs_core.cli.commands.queue_uploads import enqueue  # most commands need no queue
 
         return run_command(lambda: enqueue(words, meta[QUEUED_ARGUMENTS]))
     return code

@@ -103,7 +103,7 @@ def _capacity(text: str) -> int:
 
 
 def _key(text: str) -> str:
-    from dfs_core.client.filenames import typed_key  # starting a node needs no client
+    from dfs_core.client.filename_key_mapping import typed_key  # starting a node needs no client
 
     return typed_key(text)
 

@@ -49,7 +49,7 @@ from dfs_core.client.connection import (
     with_reconnect,
 )
 from dfs_core.client.download_destination import IfExists, Place
-from dfs_core.client.filenames import FOLDER_PART, is_folder_key
+from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
 from dfs_core.client.version_history import PROTOCOL_POINT_IN_TIME, HistoryCalls, wall_ms
 from dfs_core.encoding import admin_messages as messages
 from dfs_core.encoding.batch_lookup_messages import FilesFound, FindFiles

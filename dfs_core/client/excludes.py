@@ -12,7 +12,7 @@ import os
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
-from dfs_core.client.filenames import to_nfc
+from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.client.gitignore_pattern import Pattern
 from dfs_core.errors import FileUnusable, InvalidInput
 

@@ -26,9 +26,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from blake3 import blake3
 
-from dfs_core.client.atomic_swap import exchange, seems_unchanged
+from dfs_core.client.atomic_file_swap import exchange, seems_unchanged
 from dfs_core.client.download_destination import IfExists, Place
-from dfs_core.client.filenames import to_nfc
+from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.client.tree import Found, has_mtime
 from dfs_core.disk.fsync import fsync_file, fsync_files, fsync_path, split_path, start_writeback
 from dfs_core.encoding.control_messages import KeyEntry

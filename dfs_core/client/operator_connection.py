@@ -26,7 +26,7 @@ from dfs_core.model.incarnation import REFUSED
 from dfs_core.model.member import split_host_port
 from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import Link, connect_tls
-from dfs_core.transport.protocol import Timing
+from dfs_core.transport.link_state_machine import Timing
 from dfs_core.transport.tls import client_context
 
 IDENTITY_PATH = Path("identity") / "node.pem"

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client.excludes import Excluded, Rules
-from dfs_core.client.filenames import FOLDER_PART, file_name, folder_key, is_folder_key, key_part
+from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, folder_key, is_folder_key, key_part
 from dfs_core.errors import DfsError, FileUnusable, InvalidInput
 from dfs_core.model.ids import as_list, check_key
 from dfs_core.paths import CLUSTER_NAME

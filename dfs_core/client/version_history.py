@@ -12,7 +12,7 @@ import msgspec
 
 from dfs_core.client import upload
 from dfs_core.client.connection import Calls
-from dfs_core.client.filenames import is_folder_key
+from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.encoding import admin_messages as messages
 from dfs_core.encoding.control_messages import (
     CopyKey,

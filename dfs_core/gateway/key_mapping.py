@@ -14,7 +14,7 @@ import re
 from typing import NamedTuple
 from urllib.parse import unquote
 
-from dfs_core.client.filenames import to_nfc
+from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.gateway.errors import S3Error
 
 FOLDER_PART = "‛folder"

@@ -18,7 +18,7 @@ from quopri import decodestring
 from urllib.parse import quote
 
 from dfs_core.client import KeyEntry
-from dfs_core.client.filenames import is_folder_key
+from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.gateway.acls import ACCEPTED_ACLS, ACLS, GRANTS
 from dfs_core.gateway.body import Body
 from dfs_core.gateway.checksums import HEADERS, SIZES, encoded

@@ -14,7 +14,7 @@ from functools import lru_cache
 from ipaddress import ip_address, ip_network
 from typing import Any, NamedTuple
 
-from dfs_core.client.filenames import to_nfc
+from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.gateway.errors import S3Error, not_implemented
 
 ARN = "arn:aws:s3:::"

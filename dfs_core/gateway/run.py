@@ -15,7 +15,7 @@ from aiohttp import web
 
 from dfs_core.advice import REMOVE_PASSWORD, with_advice
 from dfs_core.client import Client, ConfigError, InvalidInput
-from dfs_core.client.service_registration import keep_announced
+from dfs_core.client.gateway_sync_registration import keep_announced
 from dfs_core.gateway.notifications import EventNotifier
 from dfs_core.gateway.server import S3Gateway
 from dfs_core.util.format import shell_word

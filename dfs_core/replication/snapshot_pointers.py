@@ -14,7 +14,7 @@ from dfs_core.encoding.peer_messages import ShareRecovery
 from dfs_core.errors import DfsError, InvalidInput
 from dfs_core.limits import SNAPSHOTS_KEPT
 from dfs_core.model.ids import ClusterId
-from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.member_list import MemberList
 from dfs_core.store.node_state import NodeState
 
 _log = logging.getLogger(__name__)

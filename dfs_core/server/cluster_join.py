@@ -34,7 +34,7 @@ from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.member import check_listen, check_zone, split_host_port
 from dfs_core.model.node_names import check_name, own_name
 from dfs_core.paths import expand_path
-from dfs_core.replication.log.members import member_of
+from dfs_core.replication.log.member_list import member_of
 from dfs_core.server.cluster_init import capacity_to_offer, claim_object_storage, load_or_create_identity
 from dfs_core.server.config import CONFIG_NAME, SECRETS_NAME, NodeConfig, merged_config
 from dfs_core.server.members.addresses import check_listening, own_addresses, uses_mdns

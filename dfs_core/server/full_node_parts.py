@@ -35,8 +35,8 @@ from dfs_core.replication.workers.gc import ExpiryWorker
 from dfs_core.replication.workers.mark_out import MarkOutWorker
 from dfs_core.replication.workers.worker import Worker
 from dfs_core.server.api.bucket_config_guard import BucketGuard
-from dfs_core.server.api.file_keys import KeyDescriber, Lookup
 from dfs_core.server.api.file_transfers import Transfers
+from dfs_core.server.api.key_operations import KeyDescriber, Lookup
 from dfs_core.server.api.reservations import SpaceReservations
 from dfs_core.server.api.settings import SharedSettings
 from dfs_core.server.log_replica import LogReplica
@@ -44,15 +44,15 @@ from dfs_core.server.maintenance.aborted_uploads import AbortedUploads
 from dfs_core.server.maintenance.alerts import Alerts
 from dfs_core.server.maintenance.audit import AuditService
 from dfs_core.server.maintenance.catalog_check import CatalogComparison, own_digests
-from dfs_core.server.maintenance.chunk_service import ChunkService
+from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.maintenance.gc import GcService
 from dfs_core.server.members.apply_listener import ApplyListener
 from dfs_core.server.members.membership import RemovalCheck, current_addresses
 from dfs_core.server.members.surplus_copy_grace import ReturnGrace
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.open_data_dir import LocalState
-from dfs_core.server.recovery.recovery_readiness import RecoveryService
 from dfs_core.server.recovery.restore_drill import DrillWorker
+from dfs_core.server.recovery.secret_and_snapshot_upkeep import RecoveryService
 
 
 @dataclass(frozen=True, kw_only=True)

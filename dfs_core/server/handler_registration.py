@@ -8,8 +8,8 @@ from functools import partial
 
 from dfs_core.replication.files.version_operations import FileRepairer, KeyRemover
 from dfs_core.server.api.dispatch import Dispatcher
-from dfs_core.server.api.file_keys import KeysApi
 from dfs_core.server.api.file_transfers import FilesApi
+from dfs_core.server.api.key_operations import KeysApi
 from dfs_core.server.api.node_names import NamesApi
 from dfs_core.server.api.object_lock import ObjectLockApi
 from dfs_core.server.api.s3 import AccessApi, S3Api
@@ -19,15 +19,15 @@ from dfs_core.server.api.target_copies import FolderCopiesApi
 from dfs_core.server.db_repair import CatalogRenewal
 from dfs_core.server.full_node_parts import FullParts
 from dfs_core.server.maintenance.reclaim import ReclaimApi
-from dfs_core.server.maintenance.repair import VersionRepairApi
+from dfs_core.server.maintenance.repair_api import VersionRepairApi
 from dfs_core.server.maintenance.vault_hold import HoldApi
 from dfs_core.server.members.connectivity_check import ConnectivityApi
 from dfs_core.server.members.layout import LayoutApi
 from dfs_core.server.members.membership import ClusterApi
-from dfs_core.server.members.operators import Operators
+from dfs_core.server.members.operator_authorization import Operators
 from dfs_core.server.node_parts import NodeParts
 from dfs_core.server.open_data_dir import LocalState
-from dfs_core.server.recovery.recovery_readiness import PointersApi
+from dfs_core.server.recovery.secret_and_snapshot_upkeep import PointersApi
 
 
 async def build_dispatcher(parts: NodeParts, forwarded: Callable[[], tuple[str, ...]]) -> Dispatcher:

@@ -32,7 +32,7 @@ from dfs_core.server.db_repair import watch_for_damage
 from dfs_core.server.full_node_parts import FullParts
 from dfs_core.server.handler_registration import build_dispatcher
 from dfs_core.server.machine_load import LoadMeter
-from dfs_core.server.maintenance.chunk_service import ChunkService
+from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.maintenance.vault_hold import VaultHold
 from dfs_core.server.members.addresses import LanDiscovery, uses_mdns
 from dfs_core.server.members.port_mapping import PortMapping, check_mapping, find_router

@@ -32,7 +32,7 @@ from dfs_core.server.api.status import LinksApi, StatusSource
 from dfs_core.server.db_repair import CatalogMissing, CatalogRenewal
 from dfs_core.server.full_node_parts import FullParts, build_full_parts
 from dfs_core.server.log_replica import LogReplica
-from dfs_core.server.maintenance.chunk_service import ChunkService
+from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.maintenance.vault_hold import VaultHold
 from dfs_core.server.members.addresses import AddressAnnouncer, AddressBook
 from dfs_core.server.members.heartbeat import Heartbeat, PeerRecords

@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from dfs_core.advice import REJOIN_AS_NEW_NODE, with_advice
 from dfs_core.crypto.identity import Identity
 from dfs_core.errors import ConfigError, InvalidInput, StoreError
-from dfs_core.replication.chunks.inventory import InventoriedStore, Inventory
+from dfs_core.replication.chunks.inventory_checksums import InventoriedStore, Inventory
 from dfs_core.replication.log.member_admission import TimedInvitations
-from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.server.api.node_names import NameRegistry, name_at_start, saved_name_records
 from dfs_core.server.api.status import NodeInfo

@@ -46,12 +46,12 @@ from dfs_core.model.ids import Address, NodeId, split_addresses
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.deferred_fsync import DeferredFsyncQueue
 from dfs_core.replication.chunks.gc_fence import GcFence
-from dfs_core.replication.chunks.inventory import Inventory
+from dfs_core.replication.chunks.inventory_checksums import Inventory
 from dfs_core.replication.chunks.transfer_limits import BufferPool, PeerShares, WindowSizes
 from dfs_core.replication.chunks.verify import AddressLocks, reread
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.member_admission import Admission
-from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.resync import PendingCopies, check_revision
 from dfs_core.server.api.dispatch import answers

@@ -22,7 +22,7 @@ from dfs_core.replication.log.witness import Witness
 from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.server.db_repair import CatalogRenewal
 from dfs_core.server.log_replica import LogReplica
-from dfs_core.server.maintenance.chunk_service import ChunkService
+from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.members.addresses import AddressBook
 from dfs_core.server.members.heartbeat import Heartbeat, PeerRecords
 from dfs_core.server.members.rollback_check import RollbackCheck

@@ -29,7 +29,7 @@ from dfs_core.limits import UPTIME_LOST_PART
 from dfs_core.model.ids import Address
 from dfs_core.store.base import Buffer, ChunkStore, Usage
 from dfs_core.store.deletion_hold_index import JUMP_S, DeletionHoldIndex
-from dfs_core.store.snapshot_arrivals import RootArrival
+from dfs_core.store.snapshot_arrival_times import RootArrival
 
 FREE_BATCH_CHUNKS = 64
 CHECK_INTERVAL_S = 10.0

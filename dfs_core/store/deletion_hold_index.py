@@ -7,7 +7,7 @@ table `clock` samples the wall clock only so that a date given by the vault's ow
 
 If this file is lost or damaged, no data is lost: the chunks are still in place. The cluster finds them, deletes them
 once more, and their hold starts again. The arrivals of catalog snapshots are also recorded in separate files
-(`snapshot_arrivals.py`).
+(`snapshot_arrival_times.py`).
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from dfs_core.db.connection import damaged_files, open_readonly, transaction, tr
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import FileDamaged
 from dfs_core.model.ids import Address
-from dfs_core.store.snapshot_arrivals import ArrivalFiles, RootArrival
+from dfs_core.store.snapshot_arrival_times import ArrivalFiles, RootArrival
 from dfs_core.store.thread_safe_db import SharedDatabase
 
 HELD_NAME = "held.sqlite"

@@ -31,7 +31,7 @@ from dfs_core.store.base import check_content
 from dfs_core.store.deletion_hold_index import HELD_NAME, SnapshotRoot, read_roots
 from dfs_core.store.object_url import ObjectUrl
 from dfs_core.store.packs import open_packs_read_only
-from dfs_core.store.snapshot_arrivals import ArrivalFiles
+from dfs_core.store.snapshot_arrival_times import ArrivalFiles
 
 _CONCURRENT_REQUESTS = 16
 _READ_ATTEMPTS = 3

@@ -19,7 +19,7 @@ import msgspec
 from dfs_core.clock import awake_timeout
 from dfs_core.encoding.message_base import Done, Failed, Message
 from dfs_core.errors import Cancelled, DfsError, LocalProtocolError, PeerTimeout, RemoteProtocolError, from_wire
-from dfs_core.transport.protocol import OpenExchange
+from dfs_core.transport.link_state_machine import OpenExchange
 
 if TYPE_CHECKING:
     from dfs_core.transport.link import Link

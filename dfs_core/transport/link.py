@@ -33,7 +33,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.transport.exchange import Exchange, Handler, Responder, Signal
 from dfs_core.transport.hello import CODECS as CODEC_NAMES
 from dfs_core.transport.hello import Hello, HelloFields
-from dfs_core.transport.protocol import (
+from dfs_core.transport.link_state_machine import (
     LOCAL_TIMING,
     Connection,
     CreditReceived,

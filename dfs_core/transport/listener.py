@@ -31,7 +31,7 @@ from dfs_core.transport.exchange import Exchange, Handler
 from dfs_core.transport.fd_passing import PassedFiles, is_passing_file
 from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import Link, Notified, connect_tls
-from dfs_core.transport.protocol import LOCAL_TIMING, Timing
+from dfs_core.transport.link_state_machine import LOCAL_TIMING, Timing
 from dfs_core.transport.relay import bridge_socket, socket_pair
 from dfs_core.transport.sender_authorization import RECOVERY
 from dfs_core.transport.sockets import TLS_SHUTDOWN_S, Wire, peer_uid, tls_reason

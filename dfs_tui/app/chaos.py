@@ -11,7 +11,7 @@ from collections.abc import Sequence
 import msgspec
 
 from dfs_tui.cluster.controller_base import Controller
-from dfs_tui.cluster.types import Level
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.nodes.actions import freeze_node, run_node
 from dfs_tui.nodes.render import consequences
 from dfs_tui.nodes.state import GONE, node_rows

@@ -11,10 +11,10 @@ from rich.cells import cell_len
 from dfs_core.advice import ADD_VAULT
 from dfs_core.client import NodeStatus
 from dfs_tui.app.view_model import ViewModel
+from dfs_tui.cluster.empty_view_placeholders import brief
 from dfs_tui.cluster.events import Noted
-from dfs_tui.cluster.render import brief
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import Connection
-from dfs_tui.cluster.types import Level
 from dfs_tui.logs.state import LEVELS
 from dfs_tui.nodes.state import GONE, UNRESPONSIVE, NodeState, is_creating_nodes, node_rows
 from dfs_tui.peers.render import describe_bans

@@ -15,9 +15,9 @@ from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.connect import DEMO, check_reachable, poll_status, source_at
 from dfs_tui.cluster.controller_base import Answer, Controller
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import Source, SourceError
 from dfs_tui.cluster.state import Connection, KnownCluster
-from dfs_tui.cluster.types import Level
 from dfs_tui.keymap import RECONNECTING, UNCONNECTED, overlay
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.confirm_dialogs import ConfirmDialog

@@ -14,7 +14,7 @@ from dfs_tui.app.command_parser import Command, CompletionSources, InvalidComman
 from dfs_tui.app.saved_state_format import COMMANDS_MAX
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller
-from dfs_tui.cluster.types import Level, NewNode, address_of
+from dfs_tui.cluster.shared_value_types import Level, NewNode, address_of
 from dfs_tui.files.state import COLUMNS, Order
 from dfs_tui.keymap import VIEW_NAMES, describe_scope, in_view, shown_keys
 from dfs_tui.logs.action_history import CannotRepeat, activity_lines, repeating_command

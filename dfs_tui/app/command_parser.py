@@ -17,7 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs_core.client import IfExists
-from dfs_core.client.effect_summaries import survival
+from dfs_core.client.change_preview_text import survival
 from dfs_core.client.excludes import Excluded
 from dfs_core.util.format import shell_word
 from dfs_tui.keymap import VIEW_NAMES

@@ -35,8 +35,8 @@ from dfs_tui.app.view_switcher import HOME_VIEW, ViewSwitcher
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import SourceFailed
 from dfs_tui.cluster.pane_base import Pane
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import Connection
-from dfs_tui.cluster.types import Level
 from dfs_tui.files.actions import KeyActions
 from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.files.navigation import FolderNavigation

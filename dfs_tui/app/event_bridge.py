@@ -16,10 +16,10 @@ from typing import TypeVar
 
 from dfs_tui.app.view_model import DATA_FIELDS, ClusterData, Sample, ViewModel
 from dfs_tui.cluster import events
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import Clock, Source, SourceError
 from dfs_tui.cluster.state import reduce
 from dfs_tui.cluster.trends import copy_counts, key_counts
-from dfs_tui.cluster.types import Level
 from dfs_tui.files.tasks import FileOperations
 from dfs_tui.files.undo import UndoStack
 from dfs_tui.keymap import MACHINE

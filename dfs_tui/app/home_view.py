@@ -13,8 +13,8 @@ from textual.containers import Container
 
 from dfs_tui.app.cluster_status_text import status_lines
 from dfs_tui.app.view_model import ViewModel
+from dfs_tui.cluster.empty_view_placeholders import brief
 from dfs_tui.cluster.pane_base import Pane
-from dfs_tui.cluster.render import brief
 from dfs_tui.logs.render import HOME_LOG_COLUMNS, home_log_cells, log_empty
 from dfs_tui.logs.timeline import TIMELINE_COLUMNS, Incident, incident_step_cells
 from dfs_tui.nodes.load_graphs import BRIEF_LINES, brief_load_lines, height_for, load_lines, overload_summary

@@ -9,7 +9,7 @@ from textual.containers import Container
 from dfs_core.client import KeyDetail
 from dfs_tui.app.clipboard import Copyable, items_of
 from dfs_tui.cluster.controller_base import Controller
-from dfs_tui.cluster.types import Level
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.files.folder_listing import FOLDER_SORTS
 from dfs_tui.files.state import COLUMNS, Order
 from dfs_tui.gateways.view import gateways

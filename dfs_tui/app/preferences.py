@@ -21,8 +21,8 @@ from dfs_tui.app.config import parse_settings as read_settings
 from dfs_tui.app.saved_state_format import SavedState, merge_states, parse_state, state_to_json
 from dfs_tui.app.view_switcher import HOME_VIEW
 from dfs_tui.cluster.controller_base import Controller
+from dfs_tui.cluster.shared_value_types import Direction, Level
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.cluster.types import Direction, Level
 from dfs_tui.files.state import Order
 from dfs_tui.keymap import VIEW_NAMES
 

@@ -10,8 +10,8 @@ from dfs_tui.app.cluster_status_text import Notices, banner, headline, idle_text
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import Noted
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import node_names
-from dfs_tui.cluster.types import Level
 from dfs_tui.transfers.render import ROWS, dock_lines, summary_line
 from dfs_tui.transfers.state import summarise
 from dfs_tui.widgets.cells import Cell, cell

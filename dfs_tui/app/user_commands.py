@@ -9,7 +9,7 @@ from functools import partial
 
 from dfs_tui.app.config import UserCommand, fill_placeholders
 from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller, TaskOrigin, user_environment
-from dfs_tui.cluster.types import Level
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.nodes.state import node_rows
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import cell

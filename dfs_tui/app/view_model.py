@@ -11,7 +11,7 @@ from dfs_tui.cluster.state import ClusterView, Connection, KnownCluster
 from dfs_tui.cluster.trends import CounterId, CounterTrends
 from dfs_tui.files.folder_listing import FolderList
 from dfs_tui.files.state import KeyIndex, PastListing
-from dfs_tui.files.target_copies import TargetCopies
+from dfs_tui.files.target_copies_lookup import TargetCopies
 from dfs_tui.logs.action_history import Activity
 from dfs_tui.logs.state import EventLog
 from dfs_tui.logs.timeline import Incident, Timeline

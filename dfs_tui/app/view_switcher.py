@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from textual.widgets import ContentSwitcher
 
 from dfs_tui.cluster.controller_base import Controller
-from dfs_tui.cluster.types import Level
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.widgets.row_marks import ViewHistory
 from dfs_tui.widgets.text_lines import Tabs
 

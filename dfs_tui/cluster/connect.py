@@ -20,9 +20,9 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 from dfs_core.client import DfsError, NodeStatus
 from dfs_core.paths import operator_dir
+from dfs_tui.cluster.empty_view_placeholders import CERTIFICATE
 from dfs_tui.cluster.local_fs import expand_home
 from dfs_tui.cluster.recording import ReplaySource, is_recording
-from dfs_tui.cluster.render import CERTIFICATE
 from dfs_tui.cluster.source import CALL_S, Clock, Emit, Source, SourceError
 
 if TYPE_CHECKING:

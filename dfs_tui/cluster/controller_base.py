@@ -16,7 +16,7 @@ from textual.widget import Widget
 from textual.widgets import Input
 from textual.worker import Worker
 
-from dfs_tui.cluster.types import Level
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.widgets.cells import Cell, Glyphs
 from dfs_tui.widgets.confirm_dialogs import ConfirmDialog
 from dfs_tui.widgets.dialog import Dialog

@@ -15,14 +15,14 @@ import time
 from collections.abc import Iterator
 
 from dfs_core.client import Client
-from dfs_core.client.folders.bulk_helpers import as_async, run_concurrently
+from dfs_core.client.folders.batch_listing_and_hashing import as_async, run_concurrently
 from dfs_core.local import LocalCluster
 from dfs_core.local.process import command, environment
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.node_processes import Supervisor
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import Clock, SourceError
-from dfs_tui.cluster.types import Level
 
 NODES = 5
 BASE_PORT = 17400  # keeps clear of the ports of a local cluster that is currently stopped

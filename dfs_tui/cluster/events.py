@@ -11,7 +11,7 @@ import msgspec
 
 from dfs_core.client import AccessEntry, KeyEntry, NodeStatus, OperatorStatus, WorkerStatus
 from dfs_core.client import Transfer as NodeTransfer
-from dfs_tui.cluster.types import Direction, DrainReport, Level, LocalNode, TransferState
+from dfs_tui.cluster.shared_value_types import Direction, DrainReport, Level, LocalNode, TransferState
 
 
 class SourceOpened(msgspec.Struct, frozen=True):

@@ -30,6 +30,7 @@ from dfs_core.util.format import short_id
 from dfs_tui.cluster import events
 from dfs_tui.cluster.node_link import NodeLink
 from dfs_tui.cluster.node_processes import Supervisor
+from dfs_tui.cluster.shared_value_types import DrainReport, Level, LocalNode, ProcessState
 from dfs_tui.cluster.source import (
     CALL_S,
     Clock,
@@ -42,7 +43,6 @@ from dfs_tui.cluster.source import (
     with_names,
 )
 from dfs_tui.cluster.state import SAFE
-from dfs_tui.cluster.types import DrainReport, Level, LocalNode, ProcessState
 
 DRAIN_POLL_S = 1.0
 R = TypeVar("R")

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from dfs_core.client import IfExists
-from dfs_core.client.filenames import file_name
+from dfs_core.client.filename_key_mapping import file_name
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.widgets.path_completion import free_name
 

@@ -32,7 +32,7 @@ from dfs_core.client import (
     WorkerReported,
     WorkerStatus,
 )
-from dfs_core.client.filenames import is_folder_key
+from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.util.format import short_id
 from dfs_tui.cluster.events import (
     KeyRemoved,
@@ -45,8 +45,8 @@ from dfs_tui.cluster.events import (
     WorkersReported,
 )
 from dfs_tui.cluster.events import TransferReported as ReportedTransfer
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import Clock, Emit
-from dfs_tui.cluster.types import Level
 
 WATCH_S = 0.5  # interval of status reports
 QUIET_S = 2.0  # interval while nothing changes, as a heartbeat

@@ -16,8 +16,8 @@ from dfs_core.client import DfsError
 from dfs_core.local import LocalCluster, NodeFailed, NodeWish, local_root
 from dfs_core.local import LocalNode as CoreNode
 from dfs_core.local.state import free_bytes
+from dfs_tui.cluster.shared_value_types import LocalNode, NewNode, NodeProposal, ProcessState
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.cluster.types import LocalNode, NewNode, NodeProposal, ProcessState
 
 R = TypeVar("R")
 JOINED, STARTING, READY = "joined", "starting", "ready"  # startup steps that `LocalCluster` reports

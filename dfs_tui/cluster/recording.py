@@ -26,8 +26,8 @@ from dfs_core.client import AccessEntry, KeyEntry, NodeStatus, PeerStatus, Trans
 from dfs_tui.cluster import events
 from dfs_tui.cluster.events import SourceEvent
 from dfs_tui.cluster.local_fs import expand_home
+from dfs_tui.cluster.shared_value_types import Level, zero_values
 from dfs_tui.cluster.source import Clock, Emit, Source, SourceError
-from dfs_tui.cluster.types import Level, zero_values
 from dfs_tui.widgets import format as fmt
 
 FORMAT = 2  # dfs 0.3 and older wrote format 1

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from dfs_core.client import AccessEntry, NodeStatus, OperatorStatus, WorkerStatus
 from dfs_tui.cluster import events
-from dfs_tui.cluster.types import NOT_RUNNING, DrainReport, LocalNode
+from dfs_tui.cluster.shared_value_types import NOT_RUNNING, DrainReport, LocalNode
 from dfs_tui.widgets import format as fmt
 
 SETTLED_S = 2.0  # seconds of draining before a remaining time is shown

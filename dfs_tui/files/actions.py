@@ -16,14 +16,14 @@ from textual.geometry import Size
 from textual.timer import Timer
 
 from dfs_core.client import KeyDetail, KeyEntry
-from dfs_core.client.filenames import is_folder_key
+from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.util.format import shell_word
 from dfs_tui.cluster.controller_base import Controller
+from dfs_tui.cluster.shared_value_types import Level, with_defaults
 from dfs_tui.cluster.state import node_names
-from dfs_tui.cluster.types import Level, with_defaults
 from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.files.state import LOOKUPS_MAX, leaf_of, parent_of
-from dfs_tui.files.versions import comparison_lines
+from dfs_tui.files.version_list_and_diff import comparison_lines
 from dfs_tui.files.view import KeysPane
 from dfs_tui.widgets import filter as filters
 from dfs_tui.widgets import format as fmt

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from dfs_tui.files.key_index import KeyTable
 from dfs_tui.files.state import KeyIndex, Order, leaf_of, parent_of
-from dfs_tui.files.target_copies import TargetCopies
+from dfs_tui.files.target_copies_lookup import TargetCopies
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import Controller
-from dfs_tui.cluster.types import Level
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.files.state import KeyIndex, PastListing, parent_of
 from dfs_tui.widgets.confirm_dialogs import ask_point_in_time

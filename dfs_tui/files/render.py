@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from dfs_core.client import KeyDetail, KeyEntry
-from dfs_tui.cluster.render import why_empty
+from dfs_tui.cluster.empty_view_placeholders import why_empty
+from dfs_tui.cluster.shared_value_types import is_symlink
 from dfs_tui.cluster.state import node_names
-from dfs_tui.cluster.types import is_symlink
 from dfs_tui.files.state import LOOKUPS_MAX
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt

@@ -13,15 +13,15 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dfs_core.client import KeyDetail, KeyEntry, KeyPage, NotFound
-from dfs_core.client.effect_summaries import change_of_copies, verification_summary
-from dfs_core.client.filenames import FOLDER_PART, is_folder_key
+from dfs_core.client.change_preview_text import change_of_copies, verification_summary
+from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
 from dfs_core.util.format import counted, shell_word
 from dfs_tui.cluster.events import CopiesChosen, KeyRemoved, KeysListed
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import NoResponse, SourceError, fetch_folder_copies
-from dfs_tui.cluster.types import Level
 from dfs_tui.files.state import PastListing
 from dfs_tui.files.undo import CONCURRENCY, Group, made, removed, run_for_each
-from dfs_tui.files.versions import TEXT_BYTES_MAX, Comparison, compare
+from dfs_tui.files.version_list_and_diff import TEXT_BYTES_MAX, Comparison, compare
 from dfs_tui.widgets import format as fmt
 
 if TYPE_CHECKING:
@@ -241,7 +241,10 @@ class FileOperations:
 
     async def _look_up(self, keys: Sequence[str], seen: dict[str, int]) -> None:
         """Fetch the current version of each of `keys` into `seen`, skipping keys that do not exist."""
-        from dfs_core.client.folders.bulk_helpers import as_async, run_concurrently  # imported here for a faster start
+        from dfs_core.client.folders.batch_listing_and_hashing import (  # imported here for a faster start
+            as_async,
+            run_concurrently,
+        )
 
         async def one(key: str) -> None:
             if version := await self.bridge.source.call(partial(_current, key=key)):
@@ -384,7 +387,10 @@ async def _deleted_after(client: Client, after: str, at_s: float) -> KeyPage:
             if last is not None:
                 found[removal.key] = replace(last, stored_ms=removal.stored_ms, copies=-1)
 
-    from dfs_core.client.folders.bulk_helpers import as_async, run_concurrently  # imported here for a faster start
+    from dfs_core.client.folders.batch_listing_and_hashing import (  # imported here for a faster start
+        as_async,
+        run_concurrently,
+    )
 
     removals = [entry for entry in page.entries if entry.removed]  # an older node returns the current keys instead
     await run_concurrently(as_async(removals), look_up, CONCURRENCY)

@@ -11,8 +11,8 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from dfs_core.client import FileVersion, KeyEntry, NotFound, VersionChanged
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import NoResponse, SourceError
-from dfs_tui.cluster.types import Level
 from dfs_tui.widgets import format as fmt
 
 if TYPE_CHECKING:
@@ -362,7 +362,10 @@ async def run_for_each(
     All items are attempted even if some fail. Afterwards, raises NoResponse if the outcome of any is unknown, or else
     SourceError if any has failed.
     """
-    from dfs_core.client.folders.bulk_helpers import as_async, run_concurrently  # imported here for a faster start
+    from dfs_core.client.folders.batch_listing_and_hashing import (  # imported here for a faster start
+        as_async,
+        run_concurrently,
+    )
 
     failed: list[str] = []
     done, kind = 0, SourceError

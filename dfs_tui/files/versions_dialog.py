@@ -9,7 +9,7 @@ import msgspec
 from textual.binding import Binding, BindingType
 
 from dfs_core.client import KeyEntry
-from dfs_tui.files.versions import version_cells, version_columns
+from dfs_tui.files.version_list_and_diff import version_cells, version_columns
 from dfs_tui.widgets.cells import Glyphs
 from dfs_tui.widgets.list_dialog import ListDialog
 from dfs_tui.widgets.table import VirtualTable

@@ -8,8 +8,8 @@ import msgspec
 
 from dfs_core.advice import MAKE_KEY
 from dfs_core.client import AccessEntry
+from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.pane_base import Pane
-from dfs_tui.cluster.render import why_empty
 from dfs_tui.cluster.state import ClusterView
 from dfs_tui.nodes.state import node_rows
 from dfs_tui.widgets import format as fmt

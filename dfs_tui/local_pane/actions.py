@@ -13,10 +13,10 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dfs_core.client.filenames import key_part
+from dfs_core.client.filename_key_mapping import key_part
 from dfs_tui.cluster.controller_base import Controller
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.cluster.types import Level
 from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.files.state import Order
 from dfs_tui.keymap import MACHINE

@@ -15,11 +15,11 @@ from msgspec.structs import replace
 from textual.worker import Worker, WorkerCancelled, WorkerFailed
 
 from dfs_core.client import IfExists
-from dfs_core.client.filenames import file_name
+from dfs_core.client.filename_key_mapping import file_name
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import Controller
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.cluster.types import Level
 from dfs_tui.files.state import parent_of
 from dfs_tui.keymap import MACHINE
 from dfs_tui.transfers import scan

@@ -11,14 +11,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client import KeyEntry
-from dfs_core.client.effect_summaries import SYNC_ACTION_WORDS
-from dfs_core.client.filenames import key_part
+from dfs_core.client.change_preview_text import SYNC_ACTION_WORDS
+from dfs_core.client.filename_key_mapping import key_part
 from dfs_core.util.format import shell_word
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.events import KeysListed, TransferAdvanced, TransferEnded, TransferQueued
+from dfs_tui.cluster.shared_value_types import Direction as Way
+from dfs_tui.cluster.shared_value_types import Level, TransferState
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.cluster.types import Direction as Way
-from dfs_tui.cluster.types import Level, TransferState
 from dfs_tui.files.state import KeyIndex, Order
 from dfs_tui.files.tasks import load_preview
 from dfs_tui.local_pane.state import CompareResult, Comparison

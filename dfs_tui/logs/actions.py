@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from dfs_core.client import IfExists
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import Controller
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.cluster.types import Level
 from dfs_tui.logs.action_history import record_lines
 from dfs_tui.logs.render import TIMES
 from dfs_tui.logs.state import LEVELS, WINDOWS

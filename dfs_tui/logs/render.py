@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Literal
 import msgspec
 from rich.cells import cell_len, set_cell_size
 
-from dfs_tui.cluster.render import why_empty
-from dfs_tui.cluster.types import Level
+from dfs_tui.cluster.empty_view_placeholders import why_empty
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.logs.state import LogLine
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell

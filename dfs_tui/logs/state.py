@@ -8,7 +8,7 @@ from itertools import islice
 import msgspec
 
 from dfs_tui.cluster.events import Noted
-from dfs_tui.cluster.types import Level
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.filter import Filter, split_terms
 

@@ -17,8 +17,8 @@ import msgspec
 
 from dfs_core.client import NodeStatus
 from dfs_tui.cluster.events import Noted
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import ClusterView, Connection, node_names
-from dfs_tui.cluster.types import Level
 from dfs_tui.nodes.state import NodeRow, NodeState, count_writable, is_creating_nodes, node_rows
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell

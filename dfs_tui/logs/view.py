@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.pane_base import Pane
-from dfs_tui.cluster.render import why_empty
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import ClusterView, node_names
-from dfs_tui.cluster.types import Level
 from dfs_tui.logs.action_history import ACTIVITY_COLUMNS, activity_cells, activity_empty
 from dfs_tui.logs.render import LogOptions, LogRows, line_of, log_empty
 from dfs_tui.logs.state import WINDOWS, EventLog

@@ -15,13 +15,13 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dfs_core.client import LayoutPreviewed, MemberChange, OperatorStatus
-from dfs_core.client.effect_summaries import UNDRAIN_NOTE
+from dfs_core.client.change_preview_text import UNDRAIN_NOTE
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller
 from dfs_tui.cluster.events import OperatorsListed
+from dfs_tui.cluster.shared_value_types import NOT_RUNNING, Level, NewNode, NodeProposal
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import SAFE, node_names
-from dfs_tui.cluster.types import NOT_RUNNING, Level, NewNode, NodeProposal
 from dfs_tui.nodes.new_node_form import AddRequested
 from dfs_tui.nodes.render import (
     SHARES_MAX,

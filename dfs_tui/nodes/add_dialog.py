@@ -15,7 +15,7 @@ from textual.binding import Binding, BindingType
 from textual.containers import Horizontal
 from textual.widgets import Input
 
-from dfs_tui.cluster.types import NewNode, NodeProposal
+from dfs_tui.cluster.shared_value_types import NewNode, NodeProposal
 from dfs_tui.nodes.new_node_form import FIELDS, AddRequested, command_line, fields_of, read_fields, wrap_command
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, cell

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from dfs_core.util.format import shell_line
-from dfs_tui.cluster.types import NewNode
+from dfs_tui.cluster.shared_value_types import NewNode
 from dfs_tui.widgets.filter import parse_size
 from dfs_tui.widgets.format import printable
 

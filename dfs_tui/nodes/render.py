@@ -9,8 +9,8 @@ import msgspec
 from rich.cells import cell_len
 
 from dfs_core.client import LayoutPreviewed, NodeStatus, OperatorStatus
-from dfs_core.client.effect_summaries import Effect, changed_shares, effects_of
-from dfs_tui.cluster.render import why_empty
+from dfs_core.client.change_preview_text import Effect, changed_shares, effects_of
+from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.state import ClusterView, Connection
 from dfs_tui.nodes.metrics_history import NodeRates
 from dfs_tui.nodes.state import EDIT_HINT, GONE, NodeRow, NodeState

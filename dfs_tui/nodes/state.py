@@ -9,9 +9,9 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs_core.client import Load, PeerStatus
+from dfs_tui.cluster.shared_value_types import LocalNode, NewNode, ProcessState, address_of, with_defaults
 from dfs_tui.cluster.state import ClusterView, Connection, Link, ReceivedReport
 from dfs_tui.cluster.trends import CounterId
-from dfs_tui.cluster.types import LocalNode, NewNode, ProcessState, address_of, with_defaults
 from dfs_tui.widgets import format as fmt
 
 

@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from dfs_tui.cluster.controller_base import Controller
-from dfs_tui.cluster.types import Level
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.peers.render import ban_lines, disconnect_lines
 from dfs_tui.peers.state import PeerLink, peer_links
 from dfs_tui.widgets import format as fmt

@@ -5,8 +5,8 @@ from __future__ import annotations
 import msgspec
 
 from dfs_core.client import PeerStatus
+from dfs_tui.cluster.shared_value_types import address_of
 from dfs_tui.cluster.state import ClusterView, node_names
-from dfs_tui.cluster.types import address_of
 from dfs_tui.widgets import format as fmt
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.pane_base import Pane
-from dfs_tui.cluster.render import why_empty
 from dfs_tui.nodes.state import NAME_MAX, row_id
 from dfs_tui.peers.render import PEER_COLUMNS, link_detail, peer_cells, peers_empty
 from dfs_tui.peers.state import peer_links

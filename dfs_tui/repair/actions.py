@@ -8,12 +8,12 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.client import Freeable, WorkerStatus
-from dfs_core.client.effect_summaries import FREEABLE, HARMLESS
+from dfs_core.client.change_preview_text import FREEABLE, HARMLESS
 from dfs_tui.cluster.connect import is_remote
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import RepairLimitAsked
+from dfs_tui.cluster.shared_value_types import Level, Sheet
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.cluster.types import Level, Sheet
 from dfs_tui.repair.render import format_limit, next_limit
 from dfs_tui.repair.state import (
     ALL_WORKERS,

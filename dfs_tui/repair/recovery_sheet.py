@@ -15,7 +15,7 @@ from textual.containers import Horizontal
 from textual.strip import Strip
 from textual.widget import Widget
 
-from dfs_tui.cluster.types import Sheet
+from dfs_tui.cluster.shared_value_types import Sheet
 from dfs_tui.widgets.cells import Cell, Glyphs, cell
 from dfs_tui.widgets.dialog import MARGIN, Dialog
 from dfs_tui.widgets.format import printable

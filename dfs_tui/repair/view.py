@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 from textual.app import ComposeResult
 from textual.containers import Container
 
+from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.pane_base import Pane
-from dfs_tui.cluster.render import why_empty
 from dfs_tui.nodes.state import NAME_MAX, row_id
 from dfs_tui.peers.render import reachability_lines
 from dfs_tui.peers.state import reachability_of

@@ -10,7 +10,7 @@ from dfs_core.util.format import shell_word, tilde
 from dfs_tui.cluster.connect import DEMO
 from dfs_tui.cluster.controller_base import Answer, Controller
 from dfs_tui.cluster.local_fs import list_directory
-from dfs_tui.cluster.types import Level
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.sync import tasks
 from dfs_tui.sync.state import FolderWithState, describe_deletions
 from dfs_tui.widgets import format as fmt

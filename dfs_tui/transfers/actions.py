@@ -22,16 +22,16 @@ from dfs_core.client.excludes import Excluded
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller, TaskOrigin
 from dfs_tui.cluster.events import FinishedCleared
+from dfs_tui.cluster.shared_value_types import Level, TransferState
 from dfs_tui.cluster.state import Connection, node_names
-from dfs_tui.cluster.types import Level, TransferState
 from dfs_tui.transfers import open_with, scan
 from dfs_tui.transfers.render import priority_message, transfer_lines
 from dfs_tui.transfers.retrieve_dialog import RetrieveDialog
 from dfs_tui.transfers.state import DownloadRequest, Transfer, UploadRequest, in_order, next_tab
+from dfs_tui.transfers.synced_folder_rows import watched_folders, watched_lines
 from dfs_tui.transfers.temp_dirs import PrivateTempDir, mark_opened, mark_stored, mtime_ns
 from dfs_tui.transfers.upload_plan import NO_EXCLUDES
 from dfs_tui.transfers.view import TransfersPane
-from dfs_tui.transfers.watched_folders import watched_folders, watched_lines
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.path_completion import expand, user_home
 from dfs_tui.widgets.text_dialog import TextDialog

@@ -20,8 +20,8 @@ from textual.worker import Worker
 
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import Controller
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import Connection
-from dfs_tui.cluster.types import Level
 from dfs_tui.transfers import scan as scanning
 from dfs_tui.transfers.drop_parser import BurstGuard, KeyDecision
 from dfs_tui.transfers.state import UploadRequest

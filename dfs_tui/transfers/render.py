@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from dfs_tui.cluster.render import why_empty
-from dfs_tui.cluster.types import Direction, TransferState
+from dfs_tui.cluster.empty_view_placeholders import why_empty
+from dfs_tui.cluster.shared_value_types import Direction, TransferState
 from dfs_tui.files.render import keys_empty
 from dfs_tui.transfers.state import TAB_NAMES, Summary, Transfer, in_order, in_tab, summarise
 from dfs_tui.widgets import charts

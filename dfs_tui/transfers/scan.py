@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from dfs_core.client.excludes import Excluded, Rules
-from dfs_core.client.filenames import is_folder_key, key_part
+from dfs_core.client.filename_key_mapping import is_folder_key, key_part
 from dfs_tui.cluster.local_fs import DISK_TIMEOUT_S, with_deadline
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.transfers.drop_parser import paths_in

@@ -20,7 +20,7 @@ from dfs_core.client import Transfer as NodeTransfer
 from dfs_core.client.excludes import Excluded
 from dfs_core.util.rate_estimator import Rate
 from dfs_tui.cluster import events
-from dfs_tui.cluster.types import ENDED, Direction, TransferState
+from dfs_tui.cluster.shared_value_types import ENDED, Direction, TransferState
 from dfs_tui.files.state import leaf_of
 from dfs_tui.transfers.upload_plan import NO_EXCLUDES, Plan
 

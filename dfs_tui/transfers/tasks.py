@@ -17,9 +17,9 @@ from msgspec.structs import replace
 from dfs_core.client import IfExists
 from dfs_core.util.format import shell_line, shell_word
 from dfs_tui.cluster import events, local_fs
+from dfs_tui.cluster.shared_value_types import Direction, Level, TransferState
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import node_names
-from dfs_tui.cluster.types import Direction, Level, TransferState
 from dfs_tui.transfers import open_with, scan
 from dfs_tui.transfers.progress import (
     DOWNLOAD_ADVICE,

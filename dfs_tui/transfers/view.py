@@ -19,7 +19,7 @@ from dfs_tui.transfers.render import (
     transfers_empty,
 )
 from dfs_tui.transfers.state import Transfer, in_order, in_tab, summarise
-from dfs_tui.transfers.watched_folders import watched_cells, watched_folders
+from dfs_tui.transfers.synced_folder_rows import watched_cells, watched_folders
 from dfs_tui.widgets.cells import Cell, Row, cell
 from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import Lines

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Self, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from dfs_core.client.filenames import to_nfc
+from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import EMPTY_CELL, Cell, Column, Row, cell, text_of
 

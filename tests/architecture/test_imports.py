@@ -46,7 +46,7 @@ def test_importing_dfs_core_loads_nothing_else():
 
 
 def test_the_pure_core_loads_no_event_loop_sockets_or_ui():
-    pure = (*below("dfs_core.model"), *below("dfs_core.encoding"), *below("dfs_core.transport.protocol"))
+    pure = (*below("dfs_core.model"), *below("dfs_core.encoding"), *below("dfs_core.transport.link_state_machine"))
     assert not within(loaded_by("dfs_core.errors", "dfs_core.limits", *pure), HEAVY)
 
 

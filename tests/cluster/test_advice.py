@@ -24,7 +24,7 @@ from msgspec.structs import replace
 from dfs_core import advice
 from dfs_core.advice import Advice
 from dfs_core.catalog.log import LogStore
-from dfs_core.cli.commands import queue
+from dfs_core.cli.commands import queue_uploads
 from dfs_core.client.sync_service.config import SyncedFolder
 from dfs_core.clock import SystemClock
 from dfs_core.disk import mounts
@@ -48,7 +48,7 @@ from dfs_core.server.members.surplus_copy_grace import ReturnGrace
 from dfs_core.store.base import Usage
 from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_tui.cluster import events
-from dfs_tui.cluster.render import lost
+from dfs_tui.cluster.empty_view_placeholders import lost
 from dfs_tui.gateways.view import access_empty
 from dfs_tui.widgets.cells import text_of
 from tests.support.certificates import self_signed
@@ -663,7 +663,9 @@ ON_MACHINES: dict[Advice, Callable[[World, NodeStatus], Any]] = {
     ),
     advice.SEE_SERVICE: lambda *_: patch("dfs_core.local.service.services_of", return_value=[FAILED]),
     advice.SET_CLOCK: lambda world, _: with_member(world, ahead_ms=60_000),
-    advice.STORE_AGAIN: lambda *_: patch.object(queue, "stuck_jobs", return_value=[queue.Job("7", ["rm"], "/", 0)]),
+    advice.STORE_AGAIN: lambda *_: patch.object(
+        queue_uploads, "stuck_jobs", return_value=[queue_uploads.Job("7", ["rm"], "/", 0)]
+    ),
 }
 
 

@@ -14,7 +14,7 @@ from dfs_core.encoding.frame import Kind, MessageFlag, encode_frame, encode_head
 from dfs_core.errors import RemoteProtocolError
 from dfs_core.limits import FRAME_BYTES_MAX, MIB
 from dfs_core.transport.hello import Hello, HelloFields, encode_hello
-from dfs_core.transport.protocol import Connection, State
+from dfs_core.transport.link_state_machine import Connection, State
 from tests.support.frames import FrameDecoder
 
 VECTORS = json.loads((Path(__file__).parents[1] / "vectors" / "frames.json").read_text(encoding="utf-8"))

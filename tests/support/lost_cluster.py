@@ -10,7 +10,7 @@ from unittest.mock import patch
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.server import Node
 from dfs_core.server.members import heartbeat
-from dfs_core.server.recovery import recovery_readiness
+from dfs_core.server.recovery import secret_and_snapshot_upkeep
 from dfs_core.server.recovery.restore import restore
 from tests.world import World, until
 
@@ -30,7 +30,7 @@ class LostCluster:
 
     async def __aenter__(self) -> Self:
         self._stack.enter_context(patch.object(heartbeat, "PING_INTERVAL_S", OFTEN_S))
-        self._stack.enter_context(patch.object(recovery_readiness, "SHARE_PAUSE_S", OFTEN_S))
+        self._stack.enter_context(patch.object(secret_and_snapshot_upkeep, "SHARE_PAUSE_S", OFTEN_S))
         self._world = await self._stack.enter_async_context(World.running(self.folder))
         self.sheet = RecoverySheet.parse(self._world.founded.recovery_sheet)
         self.full, self.vault = self._world.node, await self._world.join()

@@ -21,7 +21,7 @@ from unittest.mock import patch
 
 import msgspec
 
-from dfs_core.client.filenames import original_name
+from dfs_core.client.filename_key_mapping import original_name
 from dfs_core.client.folders import delete_guard, safe_replace, watch
 from dfs_core.client.local_writer import rename_no_replace
 from dfs_core.client.sync_service.config import load_folders

@@ -7,8 +7,8 @@ files, and review the diff before you commit it.
 from pathlib import Path
 
 from dfs_tui.cluster import events
+from dfs_tui.cluster.shared_value_types import Direction, LocalNode, ProcessState, TransferState
 from dfs_tui.cluster.state import reduce
-from dfs_tui.cluster.types import Direction, LocalNode, ProcessState, TransferState
 from dfs_tui.nodes.render import node_cells, node_detail
 from dfs_tui.nodes.state import node_rows
 from dfs_tui.peers.render import link_detail, peer_cells

@@ -20,7 +20,7 @@ from dfs_core.client.folders.sync_pass_state import SyncOutcome
 from dfs_tui.app import cluster_switcher as clusters_module
 from dfs_tui.app import dashboard as app_module
 from dfs_tui.cluster import events
-from dfs_tui.cluster.types import Level, LocalNode, NewNode, ProcessState
+from dfs_tui.cluster.shared_value_types import Level, LocalNode, NewNode, ProcessState
 from dfs_tui.local_pane import tasks
 from dfs_tui.local_pane.state import CompareResult, Comparison
 from dfs_tui.transfers import open_with

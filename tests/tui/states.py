@@ -6,8 +6,8 @@ from contextlib import asynccontextmanager
 from functools import partial
 
 from dfs_tui.cluster import events
+from dfs_tui.cluster.shared_value_types import Direction, Level, ProcessState, TransferState
 from dfs_tui.cluster.source import Source
-from dfs_tui.cluster.types import Direction, Level, ProcessState, TransferState
 from dfs_tui.keymap import VIEW_NAMES
 from tests.tui.app_driver import dashboard
 from tests.tui.values import entry_of, replace, transfer_of

@@ -3,7 +3,7 @@
 import re
 from functools import cache
 
-from dfs_tui.cluster.types import ProcessState
+from dfs_tui.cluster.shared_value_types import ProcessState
 from dfs_tui.keymap import ACTIONS, DEFAULT_KEY_TABLE, key_name
 from dfs_tui.widgets.table import VirtualTable
 from tests.tui.app_driver import Drive, dashboard

@@ -5,7 +5,7 @@ import dataclasses
 import msgspec
 
 from dfs_core import client as api
-from dfs_tui.cluster.types import with_defaults
+from dfs_tui.cluster.shared_value_types import with_defaults
 from tests.tui.generated.content import entry_of as entry_of
 
 FIELD_NAMES = {

@@ -9,9 +9,9 @@ from typing import TypeVar
 from dfs_core.client import DfsError
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster import events
+from dfs_tui.cluster.shared_value_types import LocalNode, ProcessState
 from dfs_tui.cluster.source import Source, to_source_error
 from dfs_tui.cluster.state import ClusterView, reduce
-from dfs_tui.cluster.types import LocalNode, ProcessState
 from dfs_tui.files.state import KeyIndex
 from dfs_tui.logs.state import EventLog
 from dfs_tui.transfers.progress import UploadTracker

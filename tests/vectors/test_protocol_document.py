@@ -11,7 +11,7 @@ from dfs_core.encoding.frame import Kind, encode_header, parse_header
 from dfs_core.encoding.messages import ALL_MESSAGES, senders_of, tag_of
 from dfs_core.errors import RemoteProtocolError
 from dfs_core.transport.hello import Hello
-from dfs_core.transport.protocol import TRANSITIONS, Input, State
+from dfs_core.transport.link_state_machine import TRANSITIONS, Input, State
 from dfs_core.transport.sender_authorization import RECOVERY
 from tests.architecture.source_tree import ROOT, maker
 

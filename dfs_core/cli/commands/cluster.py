@@ -37,7 +37,7 @@ from dfs_core.cli.output import STALE, names_of, out_fields, out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, line_width, out, say
-from dfs_core.client.effect_summaries import UNDRAIN_NOTE, changed_shares, effects_of
+from dfs_core.client.change_preview_text import UNDRAIN_NOTE, changed_shares, effects_of
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import BAN_S_DEFAULT
 from dfs_core.paths import local_cluster_of

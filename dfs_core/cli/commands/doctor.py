@@ -298,7 +298,7 @@ def _check_stopped_node(where: NodeSelector) -> list[Finding]:
 
 def _check_queue() -> Iterator[Finding]:
     """Yield a note for each queued command that has failed or that the cluster keeps refusing."""
-    from dfs_core.cli.commands.queue import stuck_jobs
+    from dfs_core.cli.commands.queue_uploads import stuck_jobs
 
     for job in stuck_jobs():
         text = f"'{job.command}' has not stored all its files: {job.text}"

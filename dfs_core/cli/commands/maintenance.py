@@ -19,7 +19,7 @@ from dfs_core.cli.output import names_of, out_fields, out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import OK, PARTIAL, NodeSelector, exit_code_of, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, out, printable, say
-from dfs_core.client.effect_summaries import verification_summary
+from dfs_core.client.change_preview_text import verification_summary
 from dfs_core.errors import ChunkCorrupt, DfsError, InvalidInput, KeyNotFound
 from dfs_core.model.ids import to_nfc
 from dfs_core.util.format import counted, format_duration, format_size, short_id

@@ -14,8 +14,8 @@ from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client import Client, DfsError, FileStored, Problem
-from dfs_core.client.filenames import is_folder_key
-from dfs_core.client.folders.bulk_helpers import PER_FILE_ERRORS, as_async, pages, run_concurrently
+from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS, as_async, pages, run_concurrently
 from dfs_core.client.folders.delete_guard import stale_listing_error
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT

@@ -286,7 +286,7 @@ def read_invitation() -> str:
 
 
 def _run(data_dir: Path | None, **overrides: object) -> int:
-    from dfs_core.cli.commands.queue import resume
+    from dfs_core.cli.commands.queue_uploads import resume
     from dfs_core.server.config import NodeConfig
     from dfs_core.server.process import run_node
     from dfs_core.util.process_setup import end_imports

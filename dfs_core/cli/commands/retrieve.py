@@ -19,7 +19,7 @@ from dfs_core.cli.run import NodeSelector, exit_code_of, exit_code_of_all, with_
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client import Client, IfExists, Place
 from dfs_core.client.connection import with_reconnect
-from dfs_core.client.filenames import file_name
+from dfs_core.client.filename_key_mapping import file_name
 from dfs_core.errors import FileThere, KeyNotFound, Refused
 from dfs_core.util.format import counted, escaped, format_size
 

@@ -28,15 +28,15 @@ from dfs_core.cli.progress import ProgressBar, Report
 from dfs_core.cli.run import NodeSelector, exit_code_of, exit_code_of_all, with_client
 from dfs_core.cli.terminal import confirmed, out, printable, say
 from dfs_core.client import Client, Problem, WatchedFolder
-from dfs_core.client.effect_summaries import SYNC_ACTION_WORDS
+from dfs_core.client.change_preview_text import SYNC_ACTION_WORDS
 from dfs_core.client.excludes import Excluded
-from dfs_core.client.filenames import is_folder_key
+from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.plan import ComparisonSummary, SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.sync_pass_state import SyncOutcome
 from dfs_core.client.folders.watch import sync_continuously
-from dfs_core.client.service_registration import FolderAnnouncement
+from dfs_core.client.gateway_sync_registration import FolderAnnouncement
 from dfs_core.errors import Unconfirmed
 from dfs_core.util.format import counted, escaped, format_size
 

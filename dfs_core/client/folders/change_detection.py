@@ -12,7 +12,7 @@ import stat
 from enum import Enum, auto
 from typing import NamedTuple, Self
 
-from dfs_core.client.filenames import is_folder_key
+from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.comparison_policy import ReadPolicy
 from dfs_core.client.tree import TIME_MAX_NS, Found, has_mtime, mtime_of
 from dfs_core.encoding.control_messages import KeyEntry

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Protocol
 import msgspec
 
 from dfs_core.client.client import Client
-from dfs_core.client.filenames import is_folder_key
-from dfs_core.client.folders.bulk_helpers import PER_FILE_ERRORS, has_stored_content, run_concurrently
+from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS, has_stored_content, run_concurrently
 from dfs_core.client.folders.change_detection import ContentMatch, compare, newer_side
 from dfs_core.client.folders.comparison_policy import CHECK, SymlinkPolicy
 from dfs_core.client.folders.merge_join import Pair

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from dfs_core.client.client import Client
-from dfs_core.client.filenames import folders_above, is_below, key_part
+from dfs_core.client.filename_key_mapping import folders_above, is_below, key_part
 from dfs_core.client.folders.delete_confirmation import keys_digest
 from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.plan import Step, SyncAction, SyncOptions

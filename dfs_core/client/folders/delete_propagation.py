@@ -13,10 +13,10 @@ import secrets
 from collections.abc import Sequence
 from pathlib import Path
 
-from dfs_core.client.atomic_swap import seems_unchanged
+from dfs_core.client.atomic_file_swap import seems_unchanged
 from dfs_core.client.client import Client
-from dfs_core.client.filenames import file_name, folder_key, is_folder_key, key_part
-from dfs_core.client.folders.bulk_helpers import PER_FILE_ERRORS, as_async, run_concurrently
+from dfs_core.client.filename_key_mapping import file_name, folder_key, is_folder_key, key_part
+from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.safe_replace import conflict_name, is_in_history, restat, unchanged_since_sync
 from dfs_core.client.folders.sync_pass_state import SyncRun

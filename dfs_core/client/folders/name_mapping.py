@@ -24,7 +24,7 @@ from pathlib import Path
 
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
-from dfs_core.client.filenames import file_name, folders_above, is_below, key_part
+from dfs_core.client.filename_key_mapping import file_name, folders_above, is_below, key_part
 from dfs_core.client.local_writer import SupportedNames, substitute_name
 from dfs_core.client.tree import Root
 from dfs_core.encoding.control_messages import KeyEntry

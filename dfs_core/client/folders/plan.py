@@ -19,7 +19,7 @@ from typing import NamedTuple, cast
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.excludes import Excluded, Rules
-from dfs_core.client.filenames import (
+from dfs_core.client.filename_key_mapping import (
     CONFLICT_MARK,
     file_name,
     folder_key,
@@ -28,7 +28,7 @@ from dfs_core.client.filenames import (
     is_folder_key,
     to_nfc,
 )
-from dfs_core.client.folders.bulk_helpers import (
+from dfs_core.client.folders.batch_listing_and_hashing import (
     PER_FILE_ERRORS,
     PageRetry,
     as_async,

@@ -16,8 +16,14 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from dfs_core.client.filenames import is_below, key_part
-from dfs_core.client.folders.bulk_helpers import PER_FILE_ERRORS, as_async, local_hash, run_concurrently, stored_hash
+from dfs_core.client.filename_key_mapping import is_below, key_part
+from dfs_core.client.folders.batch_listing_and_hashing import (
+    PER_FILE_ERRORS,
+    as_async,
+    local_hash,
+    run_concurrently,
+    stored_hash,
+)
 from dfs_core.client.folders.change_detection import attributes_match
 from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.sync_pass_state import SyncRun

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Protocol
 
 from dfs_core.client.client import Client
-from dfs_core.client.folders.bulk_helpers import PER_FILE_ERRORS, pages, run_concurrently
+from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS, pages, run_concurrently
 from dfs_core.client.tree import Problem
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT

@@ -37,8 +37,8 @@ from dfs_core.client.download import (
     symlink_result,
 )
 from dfs_core.client.download_destination import IfExists
-from dfs_core.client.filenames import FOLDER_PART, is_folder_key
-from dfs_core.client.folders.bulk_helpers import (
+from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
+from dfs_core.client.folders.batch_listing_and_hashing import (
     BATCHES_IN_FLIGHT,
     BATCHING_RELEASE,
     PER_FILE_ERRORS,

@@ -18,8 +18,14 @@ from collections.abc import Collection
 from functools import partial
 from pathlib import Path
 
-from dfs_core.client.filenames import CONFLICT_MARK, folders_above, key_part
-from dfs_core.client.folders.bulk_helpers import PER_FILE_ERRORS, as_async, local_hash, run_concurrently, stored_hash
+from dfs_core.client.filename_key_mapping import CONFLICT_MARK, folders_above, key_part
+from dfs_core.client.folders.batch_listing_and_hashing import (
+    PER_FILE_ERRORS,
+    as_async,
+    local_hash,
+    run_concurrently,
+    stored_hash,
+)
 from dfs_core.client.folders.change_detection import attributes_match
 from dfs_core.client.folders.comparison_policy import SymlinkPolicy
 from dfs_core.client.folders.merge_join import Pair

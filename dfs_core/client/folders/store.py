@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.excludes import Excluded
-from dfs_core.client.filenames import is_folder_key
-from dfs_core.client.folders.bulk_helpers import (
+from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.folders.batch_listing_and_hashing import (
     BATCH_FILES,
     BATCHES_IN_FLIGHT,
     BATCHING_RELEASE,

@@ -20,8 +20,8 @@ from time import monotonic
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.download import Retrieved
-from dfs_core.client.filenames import file_name, folder_key, folders_above, is_below, is_folder_key
-from dfs_core.client.folders.bulk_helpers import BATCHING_RELEASE, as_async, release_of
+from dfs_core.client.filename_key_mapping import file_name, folder_key, folders_above, is_below, is_folder_key
+from dfs_core.client.folders.batch_listing_and_hashing import BATCHING_RELEASE, as_async, release_of
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.delete_guard import DeleteGuard, first_removal_time, stale_listing_error
 from dfs_core.client.folders.delete_propagation import delete_files, remove_empty, remove_keys

@@ -14,8 +14,8 @@ import msgspec
 from dfs_core.client.administration import all_readable
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
-from dfs_core.client.filenames import is_folder_key
-from dfs_core.client.folders.bulk_helpers import PER_FILE_ERRORS
+from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS
 from dfs_core.client.folders.change_detection import UNKNOWN_NS, ContentMatch, compare
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.plan import Planner, SyncOptions

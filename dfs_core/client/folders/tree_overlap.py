@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection
 
-from dfs_core.client.filenames import folders_above, is_folder_key
+from dfs_core.client.filename_key_mapping import folders_above, is_folder_key
 from dfs_core.client.folders.merge_join import Pair
 
 MASS_DELETION_MIN = 10  # removing fewer files is an ordinary deletion, unless no file is left

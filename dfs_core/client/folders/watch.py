@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
 
 from dfs_core.client.excludes import CACHE_NAME, IGNORE_NAME
-from dfs_core.client.filenames import key_part
+from dfs_core.client.filename_key_mapping import key_part
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.tree_diff import IgnoredKeys

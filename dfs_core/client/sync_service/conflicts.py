@@ -9,7 +9,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Literal
 
-from dfs_core.client.filenames import original_name
+from dfs_core.client.filename_key_mapping import original_name
 from dfs_core.client.local_writer import numbered, rename_no_replace
 from dfs_core.errors import FileUnusable
 

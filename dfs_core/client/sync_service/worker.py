@@ -21,7 +21,7 @@ import msgspec
 
 from dfs_core.client.client import Client
 from dfs_core.client.excludes import Excluded
-from dfs_core.client.filenames import is_below, is_folder_key, key_part, original_name
+from dfs_core.client.filename_key_mapping import is_below, is_folder_key, key_part, original_name
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
 from dfs_core.client.folders.delete_guard import stale_listing_error
@@ -29,7 +29,7 @@ from dfs_core.client.folders.plan import ComparisonSummary, Step, SyncAction, Sy
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.sync_pass_state import SyncOutcome
 from dfs_core.client.folders.watch import COMPARE_ALL_S, PendingChanges, watch_changes
-from dfs_core.client.service_registration import FolderAnnouncement
+from dfs_core.client.gateway_sync_registration import FolderAnnouncement
 from dfs_core.client.sync_service.config import FolderRequest, SyncedFolder, now_ms
 from dfs_core.client.sync_service.connections import Connections
 from dfs_core.client.sync_service.state import LISTED_MAX, FolderState, PendingFile, Question, RecentAction

@@ -35,7 +35,7 @@ from dfs_core.clock import Clock, awake_timeout
 from dfs_core.encoding.peer_messages import AskVerdicts, VerdictTold
 from dfs_core.errors import DfsError, FenceBehind, NoMajority, RemoteProtocolError, StoreError
 from dfs_core.model.ids import Address, NodeId, split_addresses
-from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.member_list import MemberList
 from dfs_core.store.base import ChunkStore
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.mesh import Mesh

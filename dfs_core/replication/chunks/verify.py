@@ -19,7 +19,7 @@ from dfs_core.errors import ChunkCorrupt, ChunkNotFound, DfsError
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.chunk_transfer import CHECK_TIMEOUT_S, ChunkManager
-from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.member_list import MemberList
 from dfs_core.store.base import ChunkStore
 from dfs_core.transport.mesh import Mesh
 

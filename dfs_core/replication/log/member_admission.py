@@ -21,7 +21,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES
 from dfs_core.model.member import Member, Role, check_permission, check_role
 from dfs_core.replication.log.feature_level import FeatureLevels
-from dfs_core.replication.log.members import members_in, record_of
+from dfs_core.replication.log.member_list import members_in, record_of
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.store.node_state import NodeState
 

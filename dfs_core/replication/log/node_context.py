@@ -11,7 +11,7 @@ from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.consensus import Consensus
-from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.member_list import MemberList
 from dfs_core.transport.mesh import Mesh
 
 

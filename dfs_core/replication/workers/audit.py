@@ -40,7 +40,7 @@ from dfs_core.model.health import (
 )
 from dfs_core.model.ids import PARTITION_COUNT, Address, NodeId, partition_bounds, partition_of
 from dfs_core.model.layout import Layout
-from dfs_core.replication.chunks.inventory import InventoryReports
+from dfs_core.replication.chunks.inventory_checksums import InventoryReports
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.util.format import escaped

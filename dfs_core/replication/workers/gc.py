@@ -3,7 +3,7 @@
 Two kinds of chunks are *condemned* (marked for deletion in the log) after a grace period:
 
 - Chunks whose last reference is gone. The catalog records when that happened.
-- Orphans, which nodes hold but the catalog does not know. The audit finds them (`orphans.py`).
+- Orphans, which nodes hold but the catalog does not know. The audit finds them (`orphan_age_tracker.py`).
 
 The leader only proposes. Applying the entry checks the references again (`catalog/apply_gc.py`), and an upload that
 relied on a condemned chunk is rejected and sends that chunk again. The grace period therefore only saves work, and it
@@ -31,7 +31,7 @@ from dfs_core.model.ids import Address
 from dfs_core.model.version_retention import Policy, VersionAge, deletable
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.replication.workers.orphans import OrphanTracker
+from dfs_core.replication.workers.orphan_age_tracker import OrphanTracker
 from dfs_core.replication.workers.s3_version_retention import BucketVersions
 from dfs_core.replication.workers.worker import WorkerStats
 

@@ -53,7 +53,7 @@ from dfs_core.replication.chunks.chunk_transfer import (
 from dfs_core.replication.chunks.pins import DELETION_WAIT_S, approve_on_all_nodes
 from dfs_core.replication.chunks.transfer_limits import Bandwidth, Budget
 from dfs_core.replication.chunks.verify import AddressLocks
-from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.store.base import ChunkStore, intact

@@ -25,7 +25,7 @@ from dfs_core.encoding.control_messages import (
 )
 from dfs_core.model.ids import FOLDER_PART, normal_forms
 from dfs_core.model.s3_versioning import CREATED, has_configuration
-from dfs_core.server.api.file_keys import LogProgress, Lookup, catch_up_or_fail
+from dfs_core.server.api.key_operations import LogProgress, Lookup, catch_up_or_fail
 
 _VERSIONS_SCANNED_MAX = 100
 # How many plain versions may follow the version with the configuration. The history keeps only the last few versions of

@@ -70,7 +70,7 @@ from dfs_core.replication.files.writer import ByteSource, Confirm, FileWriter, U
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.file_keys import KeyDescriber, Lookup
+from dfs_core.server.api.key_operations import KeyDescriber, Lookup
 from dfs_core.server.api.object_lock import ObjectLockApi
 from dfs_core.server.api.reservations import SpaceReservations
 from dfs_core.transport.exchange import Exchange

@@ -32,7 +32,7 @@ from dfs_core.model.node_names import (
     resolve_node,
     with_labels,
 )
-from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.config import NodeConfig

@@ -44,8 +44,8 @@ from dfs_core.replication.files.writer import FileWriter, UploadRequest
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.file_keys import Lookup, catch_up_or_fail
 from dfs_core.server.api.file_transfers import Transfers
+from dfs_core.server.api.key_operations import Lookup, catch_up_or_fail
 from dfs_core.server.api.object_lock import ObjectLockApi
 from dfs_core.transport.exchange import Exchange
 

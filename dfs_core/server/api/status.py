@@ -44,7 +44,7 @@ from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.liveness import BrokenLink, broken_links
 from dfs_core.model.member import Member
 from dfs_core.replication.event_bus import EventBus
-from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.file_transfers import Transfers

@@ -15,12 +15,12 @@ from dfs_core.errors import InvalidInput, NotLeader
 from dfs_core.limits import LIST_PAGE_MAX
 from dfs_core.model.health import LatestSnapshot
 from dfs_core.model.ids import NodeId
-from dfs_core.replication.chunks.inventory import InventoryReports
+from dfs_core.replication.chunks.inventory_checksums import InventoryReports
 from dfs_core.replication.files.under_replicated import under_replicated_versions
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.audit import Audit, RepairNotices
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.maintenance.chunk_service import ChunkService
+from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.maintenance.follower_lag import FollowerLag
 from dfs_core.server.maintenance.health import HealthSharer
 from dfs_core.transport.exchange import Exchange

@@ -11,7 +11,7 @@ from dfs_core.model.ids import Address
 from dfs_core.replication.chunks.gc_fence import GcFence
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.gc import GcWorker
-from dfs_core.replication.workers.orphans import OrphanTracker
+from dfs_core.replication.workers.orphan_age_tracker import OrphanTracker
 from dfs_core.server.api.dispatch import answers
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.exchange import Exchange

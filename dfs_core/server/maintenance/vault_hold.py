@@ -27,7 +27,7 @@ from dfs_core.store.base import ChunkStore
 from dfs_core.store.data_dir import FORMAT_DELETION_HOLD, DataDir
 from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex, SnapshotRoot, open_hold_index, read_roots
-from dfs_core.store.snapshot_arrivals import RootArrival
+from dfs_core.store.snapshot_arrival_times import RootArrival
 from dfs_core.store.vault_reader import open_vault_reader
 from dfs_core.transport.exchange import Exchange
 

@@ -16,9 +16,9 @@ from dfs_core.encoding.control_messages import KeyChanged as KeyChangedEvent
 from dfs_core.limits import EVENTS_PENDING_MAX
 from dfs_core.model.file_version import Version
 from dfs_core.model.ids import is_hidden
-from dfs_core.replication.log.members import members_in
+from dfs_core.replication.log.member_list import members_in
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.api.file_keys import KeyDescriber
+from dfs_core.server.api.key_operations import KeyDescriber
 
 _MISSED_PAGE_ROWS = 256
 

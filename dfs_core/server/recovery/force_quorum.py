@@ -33,7 +33,7 @@ from dfs_core.limits import MIB
 from dfs_core.model.ids import NodeId
 from dfs_core.model.node_names import resolve_node
 from dfs_core.model.raft_types import COMMAND, CONFIGURATION, Configuration, LogEntry
-from dfs_core.replication.log.members import known_members
+from dfs_core.replication.log.member_list import known_members
 from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.server.api.node_names import saved_names
 from dfs_core.server.db_repair import CATALOG_NAME, LOG_NAME, NEXT_LOG_NAME, STATE_NAME

@@ -18,10 +18,10 @@ from dfs_core.errors import NoMajority
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.files.reader import ChunkSource, FileReader
-from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.api.dispatch import Dispatcher
-from dfs_core.server.api.file_keys import KeyDescriber, KeyListings, Lookup
 from dfs_core.server.api.file_transfers import DownloadApi, Transfers
+from dfs_core.server.api.key_operations import KeyDescriber, KeyListings, Lookup
 from dfs_core.transport.listener import ControlListener
 
 

@@ -9,7 +9,7 @@
 
 The new node has a new identity. Its first log entries admit it and remove the full nodes that did not respond, so that
 none of them can return and commit entries; the user confirms this first. Vaults receive the new member list once the
-node runs (`Introducer` in `recovery_readiness.py`).
+node runs (`Introducer` in `secret_and_snapshot_upkeep.py`).
 
 Existing files are never overwritten. The data directory's marker is written last, so an interrupted command can be run
 again. If the user declines, everything that was created is removed.
@@ -65,7 +65,7 @@ from dfs_core.model.member import check_listen, check_zone
 from dfs_core.model.raft_types import COMMAND, CONFIGURATION, Configuration, LogEntry
 from dfs_core.replication.files.reader import ChunkSource, FileReader
 from dfs_core.replication.files.under_replicated import under_replicated_versions
-from dfs_core.replication.log.members import record_of
+from dfs_core.replication.log.member_list import record_of
 from dfs_core.replication.workers.catalog_snapshots import fetch_snapshot, open_snapshot_root
 from dfs_core.server.cluster_init import capacity_to_offer, load_or_create_identity
 from dfs_core.server.config import CONFIG_NAME, SECRETS_NAME, NodeConfig, render_config

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dfs_tui.cluster.types import ProcessState
+from dfs_tui.cluster.shared_value_types import ProcessState
 from tests.tui.app_driver import Drive, dashboard
 
 RUNNING = ProcessState.RUNNING

@@ -18,8 +18,8 @@ from dfs_tui.app.cluster_status_text import (
 from dfs_tui.app.view_model import Sample
 from dfs_tui.cluster import events
 from dfs_tui.cluster.events import Noted
+from dfs_tui.cluster.shared_value_types import Level, LocalNode, ProcessState
 from dfs_tui.cluster.state import ClusterView, Connection, reduce
-from dfs_tui.cluster.types import Level, LocalNode, ProcessState
 from dfs_tui.files.render import keys_empty
 from dfs_tui.files.state import KeyIndex
 from dfs_tui.nodes.render import nodes_empty

@@ -20,7 +20,7 @@ from dfs_tui.app.command_parser import (
     matching_keys,
     parse_command,
 )
-from dfs_tui.cluster.types import NewNode
+from dfs_tui.cluster.shared_value_types import NewNode
 from dfs_tui.nodes.new_node_form import (
     command_line,
     exact_size,

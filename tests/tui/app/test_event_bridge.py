@@ -7,8 +7,8 @@ import pytest
 
 from dfs_tui.app.event_bridge import SAMPLE_S, SAMPLES, Bridge
 from dfs_tui.cluster import events
+from dfs_tui.cluster.shared_value_types import Direction, Level, TransferState
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.cluster.types import Direction, Level, TransferState
 from dfs_tui.transfers.state import UploadRequest
 from dfs_tui.transfers.tasks import FAILURES_LOGGED_MAX, LARGE_CONCURRENCY, SMALL_BYTES, SMALL_CONCURRENCY
 from dfs_tui.transfers.upload_plan import Scan, ScannedFile, plan

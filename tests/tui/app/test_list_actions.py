@@ -3,7 +3,7 @@
 from dfs_core.client import KeyDetail
 from dfs_tui.app.cluster_status_text import NOTICE_S
 from dfs_tui.cluster.events import Noted, TransferQueued
-from dfs_tui.cluster.types import Direction, Level, ProcessState
+from dfs_tui.cluster.shared_value_types import Direction, Level, ProcessState
 from dfs_tui.files.state import Order
 from dfs_tui.transfers.store_dialog import StoreDialog
 from dfs_tui.widgets import format as fmt

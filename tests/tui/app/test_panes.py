@@ -6,8 +6,8 @@ from msgspec.structs import replace
 from dfs_core.client import Load
 from dfs_tui.app.home_view import ClusterPane
 from dfs_tui.cluster import events
+from dfs_tui.cluster.shared_value_types import Direction
 from dfs_tui.cluster.state import reduce
-from dfs_tui.cluster.types import Direction
 from dfs_tui.nodes.view import NodesPane
 from tests.tui.widget_host import hosted
 from tests.tui.worlds import IDS, healthy, peers, picture_of, report, transfers_of

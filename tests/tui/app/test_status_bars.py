@@ -2,7 +2,7 @@
 
 from dfs_tui.app.status_bars import STAYS_S
 from dfs_tui.cluster.events import TransferAdvanced, TransferEnded, TransferQueued
-from dfs_tui.cluster.types import Direction, TransferState
+from dfs_tui.cluster.shared_value_types import Direction, TransferState
 from dfs_tui.transfers.render import ROWS
 from dfs_tui.widgets.text_lines import Lines
 

@@ -2,7 +2,7 @@
 
 from dfs_tui.app import event_bridge
 from dfs_tui.cluster.events import Noted, TransferAdvanced, TransferQueued
-from dfs_tui.cluster.types import Direction, Level, ProcessState
+from dfs_tui.cluster.shared_value_types import Direction, Level, ProcessState
 from tests.tui.app_driver import dashboard
 
 

@@ -16,8 +16,8 @@ from dfs_tui.cluster import events
 from dfs_tui.cluster.events import DrainsReported, NodeReported, Noted
 from dfs_tui.cluster.live_source import DRAIN_POLL_S, DrainMonitor, LiveSource
 from dfs_tui.cluster.node_link import BACKOFF_FIRST_S
+from dfs_tui.cluster.shared_value_types import DrainReport
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.cluster.types import DrainReport
 from dfs_tui.transfers.upload_plan import PlannedFile
 from tests.tui.cluster.watched import hearing
 from tests.tui.values import replace

@@ -11,7 +11,7 @@ import pytest
 
 from dfs_core.client import IfExists
 from dfs_core.client.excludes import Excluded
-from dfs_core.client.filenames import folder_key
+from dfs_core.client.filename_key_mapping import folder_key
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.local_fs import with_deadline
 from dfs_tui.cluster.source import SourceError

@@ -7,14 +7,14 @@ from pathlib import Path
 import pytest
 
 from dfs_core.client import ConfigError, KeyEntry, NotAdmitted, NotAllowed, Transfer
-from dfs_core.client.filenames import folder_key
+from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.encoding import control_messages as told
 from dfs_core.encoding.admin_messages import GetWorkers
 from dfs_core.errors import PeerUnreachable
 from dfs_tui.cluster import events
 from dfs_tui.cluster import node_link as link_module
 from dfs_tui.cluster.node_link import NodeLink
-from dfs_tui.cluster.types import Level
+from dfs_tui.cluster.shared_value_types import Level
 from tests.tui.cluster.watched import Heard, hearing
 from tests.tui.worlds import HandClock
 

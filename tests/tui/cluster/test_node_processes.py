@@ -13,8 +13,8 @@ from dfs_tui.cluster import live_source
 from dfs_tui.cluster.events import LocalNodesListed
 from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.node_processes import Supervisor
+from dfs_tui.cluster.shared_value_types import NewNode, ProcessState
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.cluster.types import NewNode, ProcessState
 from tests.tui.cluster.watched import hearing
 from tests.tui.worlds import HandClock
 

@@ -10,8 +10,8 @@ from dfs_tui.cluster import events
 from dfs_tui.cluster.events import SourceEvent
 from dfs_tui.cluster.read_only_source import READ_METHODS, ReadOnlySource
 from dfs_tui.cluster.recording import KINDS, Recorder, ReplaySource, is_recording, read
+from dfs_tui.cluster.shared_value_types import Direction, Level, NewNode, TransferState
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.cluster.types import Direction, Level, NewNode, TransferState
 from dfs_tui.transfers.upload_plan import PlannedFile
 from tests.tui.app_driver import dashboard
 from tests.tui.cluster.watched import hearing

@@ -5,8 +5,8 @@ import functools
 import pytest
 
 from dfs_tui.cluster import events
+from dfs_tui.cluster.shared_value_types import Direction, ProcessState, TransferState
 from dfs_tui.cluster.state import Connection, reduce
-from dfs_tui.cluster.types import Direction, ProcessState, TransferState
 from dfs_tui.transfers.state import UploadProgress
 from tests.tui.values import replace, transfer_of
 from tests.tui.worlds import IDS, healthy, local, report, view_of

@@ -3,7 +3,7 @@
 import pytest
 import pytest_asyncio
 
-from dfs_core.client.filenames import FOLDER_PART
+from dfs_core.client.filename_key_mapping import FOLDER_PART
 from dfs_core.encoding.control_messages import TransferReported
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.files.state import KeyIndex, PastListing

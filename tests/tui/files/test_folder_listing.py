@@ -7,7 +7,7 @@ from dfs_core.client import KeyEntry
 from dfs_tui.cluster.events import KeyRemoved, KeyStored
 from dfs_tui.files.folder_listing import FOLDER_SORTS, PARENT, FolderList, folder_cells, folder_detail
 from dfs_tui.files.state import KeyIndex, Order
-from dfs_tui.files.target_copies import TargetCopies
+from dfs_tui.files.target_copies_lookup import TargetCopies
 from dfs_tui.widgets import filter as filters
 from dfs_tui.widgets.cells import ASCII, text_of
 from tests.tui.values import entry_of

@@ -17,7 +17,15 @@ from msgspec.structs import replace as changed
 from dfs_core.client import KeyEntry, LayoutPreviewed, NodeBytes
 from dfs_core.client import Transfer as NodeTransfer
 from dfs_tui.cluster import events
-from dfs_tui.cluster.types import Direction, Level, LocalNode, NodeProposal, ProcessState, TransferState, with_defaults
+from dfs_tui.cluster.shared_value_types import (
+    Direction,
+    Level,
+    LocalNode,
+    NodeProposal,
+    ProcessState,
+    TransferState,
+    with_defaults,
+)
 from tests.tui.generated.content import (
     CAPACITY_BYTES,
     CHUNK_BYTES,

@@ -13,7 +13,7 @@ from msgspec.structs import replace as changed
 
 from dfs_core.client import KeyEntry, Load, NodeStatus, PeerStatus, Repair, WorkerStatus
 from dfs_tui.cluster.events import NodeReported
-from dfs_tui.cluster.types import Direction, ProcessState, with_defaults
+from dfs_tui.cluster.shared_value_types import Direction, ProcessState, with_defaults
 
 COPIES = 3
 CAPACITY_BYTES = 250 << 30

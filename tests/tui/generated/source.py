@@ -17,9 +17,9 @@ from dfs_core import client as api
 from dfs_core.local.recovery_sheet_builder import read_recovery_sheet
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.events import DrainsReported, KeysListed, KeysRestarted, LinkLost, LinkOpened, Noted, SourceOpened
+from dfs_tui.cluster.shared_value_types import Direction, DrainReport, Level, ProcessState, with_defaults
 from dfs_tui.cluster.source import Source, SourceError, to_source_error
-from dfs_tui.cluster.types import Direction, DrainReport, Level, ProcessState, with_defaults
-from dfs_tui.files.target_copies import TargetCopies
+from dfs_tui.files.target_copies_lookup import TargetCopies
 from dfs_tui.transfers.progress import FolderDownloadTracker, UploadTracker
 from tests.tui.generated.cluster import TOO_FEW, content, held, preview, proposal
 from tests.tui.generated.content import CHUNK_BYTES, COPIES, GATEWAY

@@ -3,7 +3,7 @@
 import pytest
 
 from dfs_tui.cluster.events import ActivityBegun, ActivityEnded
-from dfs_tui.cluster.types import Level
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.logs.action_history import (
     ENTRIES_MAX,
     Activity,

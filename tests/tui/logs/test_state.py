@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from rich.cells import cell_len
 
 from dfs_tui.cluster.events import Noted
-from dfs_tui.cluster.types import Level
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.logs.render import TIMES, LogOptions, LogRows, fold, line_of, time_text
 from dfs_tui.logs.state import LINES_MAX, EventLog
 from dfs_tui.widgets.cells import ASCII, text_of

@@ -6,8 +6,8 @@ from dfs_core.client import Repair
 from dfs_core.model.health import STATES
 from dfs_tui.cluster import events
 from dfs_tui.cluster.events import Noted
+from dfs_tui.cluster.shared_value_types import Level, ProcessState
 from dfs_tui.cluster.state import reduce
-from dfs_tui.cluster.types import Level, ProcessState
 from dfs_tui.logs.timeline import IncidentTotals, Timeline, incident_step_cells
 from dfs_tui.widgets.cells import ASCII, text_of
 from tests.tui.values import replace

@@ -6,8 +6,8 @@ from unittest import mock
 from dfs_core.client import MemberChange
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.events import LocalNodesListed
+from dfs_tui.cluster.shared_value_types import LocalNode, NewNode, NodeProposal, ProcessState
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.cluster.types import LocalNode, NewNode, NodeProposal, ProcessState
 from dfs_tui.nodes import actions
 from dfs_tui.nodes.new_node_form import AddRequested
 from dfs_tui.nodes.state import node_rows

@@ -3,7 +3,7 @@
 import asyncio
 from dataclasses import replace
 
-from dfs_tui.cluster.types import NewNode, NodeProposal
+from dfs_tui.cluster.shared_value_types import NewNode, NodeProposal
 from dfs_tui.nodes.add_dialog import AddNodeDialog
 from dfs_tui.nodes.new_node_form import AddRequested
 from dfs_tui.widgets.cells import UNICODE

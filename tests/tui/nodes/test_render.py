@@ -5,8 +5,8 @@ import pytest
 from dfs_core.client import LayoutPreviewed, Load, NodeBytes
 from dfs_core.util.rate_estimator import Rate
 from dfs_tui.cluster import events
+from dfs_tui.cluster.shared_value_types import DrainReport, LocalNode, NewNode, ProcessState
 from dfs_tui.cluster.state import SAFE, ClusterView, drains_after, reduce
-from dfs_tui.cluster.types import DrainReport, LocalNode, NewNode, ProcessState
 from dfs_tui.nodes.metrics_history import ROUND_TRIPS_MAX, NodeRates, Traffic
 from dfs_tui.nodes.render import (
     NODE_COLUMNS,

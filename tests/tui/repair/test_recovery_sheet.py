@@ -10,7 +10,7 @@ from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.local.recovery_sheet_builder import qr_matrix
 from dfs_core.model.ids import ClusterId
-from dfs_tui.cluster.types import Sheet
+from dfs_tui.cluster.shared_value_types import Sheet
 from dfs_tui.repair.recovery_sheet import SheetDialog
 from dfs_tui.widgets.cells import ASCII, UNICODE
 from tests.tui.dialog_host import Shown, shown

@@ -4,8 +4,8 @@ import pytest
 
 from dfs_core.client import Repair
 from dfs_tui.cluster.events import KeyStored, LocalNodesListed, NodeReported
+from dfs_tui.cluster.shared_value_types import ProcessState
 from dfs_tui.cluster.state import reduce
-from dfs_tui.cluster.types import ProcessState
 from dfs_tui.repair.render import (
     RESCAN_S,
     UnderReplicatedKeys,

@@ -7,8 +7,8 @@ import pytest
 from dfs_core.client import CollectReported, KeyVerified, PendingFree
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.events import ActivityBegun, ActivityEnded, Noted, SourceEvent
+from dfs_tui.cluster.shared_value_types import Level, with_defaults
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.cluster.types import Level, with_defaults
 from dfs_tui.logs.actions import save_log
 from dfs_tui.repair import actions as repair
 from dfs_tui.repair.state import WorkerAt, WorkerRequest

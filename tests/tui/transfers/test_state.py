@@ -5,7 +5,7 @@ import pytest
 from dfs_core.client import Transfer as NodeTransfer
 from dfs_core.util.rate_estimator import Rate
 from dfs_tui.cluster.events import TransferAdvanced, TransferEnded, TransferHeld, TransferPrioritised, TransferQueued
-from dfs_tui.cluster.types import Direction, TransferState
+from dfs_tui.cluster.shared_value_types import Direction, TransferState
 from dfs_tui.transfers import state
 from dfs_tui.transfers.render import priority_message
 from dfs_tui.transfers.state import (

@@ -26,8 +26,8 @@ from dfs_core.client import Found as FoundFile
 from dfs_core.client.excludes import Excluded
 from dfs_core.client.folders.store import no_turn
 from dfs_tui.app.event_bridge import Bridge
+from dfs_tui.cluster.shared_value_types import TransferState
 from dfs_tui.cluster.source import with_names
-from dfs_tui.cluster.types import TransferState
 from dfs_tui.transfers.progress import DOWNLOAD_ADVICE, UPLOAD_ADVICE, UploadTracker, with_advice
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.tasks import PauseGate, PrioritySlots, retrieve_line, store_line

@@ -3,7 +3,7 @@
 import shlex
 
 from dfs_tui.app import clipboard
-from dfs_tui.cluster.types import Level
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.keymap import DEFAULT_KEY_TABLE
 from dfs_tui.logs.state import LogLine
 from dfs_tui.widgets.cells import ASCII, text_of

@@ -9,7 +9,7 @@ import pytest
 import pytest_asyncio
 
 from dfs_core.client import Client
-from dfs_core.client.folders import bulk_helpers
+from dfs_core.client.folders import batch_listing_and_hashing
 from dfs_core.client.tree import STAT_CACHE_NAME, STATE_DIR
 from dfs_core.encoding.control_messages import FileFollows, SmallFile
 from dfs_core.transport.fd_passing import PassedFiles
@@ -106,7 +106,7 @@ def on_disk(folder):
 @pytest.fixture(autouse=True)
 def short_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the wait for a new leader, for tests in which none is elected."""
-    monkeypatch.setattr(bulk_helpers, "LEADER_WAIT_S", 0.5)
+    monkeypatch.setattr(batch_listing_and_hashing, "LEADER_WAIT_S", 0.5)
 
 
 both_ways = pytest.mark.parametrize("client", [True, False], ids=["lent", "sent"], indirect=True)

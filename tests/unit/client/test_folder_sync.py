@@ -19,8 +19,8 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from dfs_core.client import Client, FileUnusable, KeyNotFound, NoMajority, local_writer, tree, upload
-from dfs_core.client.filenames import FOLDER_PART
-from dfs_core.client.folders import bulk_helpers, store, sync
+from dfs_core.client.filename_key_mapping import FOLDER_PART
+from dfs_core.client.folders import batch_listing_and_hashing, store, sync
 from dfs_core.client.folders import delete_guard as guarding
 from dfs_core.client.folders import delete_propagation as remove
 from dfs_core.client.folders import state_db as records
@@ -40,7 +40,7 @@ from dfs_core.encoding.control_messages import CopyKey, ListKeys, RetrieveFile, 
 from dfs_core.errors import Refused, Unconfirmed
 from dfs_core.limits import MIB
 from dfs_core.replication.workers import catalog_snapshots
-from dfs_core.transport.protocol import Connection
+from dfs_core.transport.link_state_machine import Connection
 from tests.support import lost_cluster
 from tests.support.case_insensitive import ignore_case
 from tests.support.lost_cluster import LostCluster
@@ -772,7 +772,7 @@ async def test_a_file_that_another_computer_edits_while_its_key_is_removed_stays
 
 async def test_nothing_is_decided_without_a_leader(world, folder, monkeypatch):
     """Keys that were changed wait for it only once, however many they are."""
-    monkeypatch.setattr(bulk_helpers, "LEADER_WAIT_S", 0.0)
+    monkeypatch.setattr(batch_listing_and_hashing, "LEADER_WAIT_S", 0.0)
     await put(world, "a", b"a")
     write(folder / "b", "b")
     with world.without_leader():

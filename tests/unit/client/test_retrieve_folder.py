@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from dfs_core.client import FileThere, FileUnusable, IfExists, InvalidInput, KeyNotFound, local_writer, retrieve_folder
 from dfs_core.client import connection as lost_links
-from dfs_core.client.filenames import FOLDER_PART, folder_key
+from dfs_core.client.filename_key_mapping import FOLDER_PART, folder_key
 from dfs_core.client.local_writer import Afterwards, DownloadedFile, partial_name, substitute_name, write_batch
 from dfs_core.encoding.control_messages import FilesRetrieved, ListKeys, RetrieveFile, RetrieveFiles, SmallContent
 from dfs_core.errors import ChunkNotFound, IntegrityError, PeerUnreachable

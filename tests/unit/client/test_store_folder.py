@@ -20,7 +20,7 @@ from hypothesis import strategies as st
 
 from dfs_core.client import Found, KeyEntry, Root, is_unchanged, retrieve_folder, store_roots, upload
 from dfs_core.client.folders import store as many
-from dfs_core.client.folders.bulk_helpers import BATCHES_IN_FLIGHT, as_async, run_concurrently
+from dfs_core.client.folders.batch_listing_and_hashing import BATCHES_IN_FLIGHT, as_async, run_concurrently
 from dfs_core.client.folders.file_list_upload import store_named
 from dfs_core.client.folders.restore import removed_below, restore_all
 from dfs_core.encoding.control_messages import GetHistory, ListKeys, StoreFile, StoreFiles, VersionPage

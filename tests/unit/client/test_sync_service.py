@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from dfs_core.client.folders import bulk_helpers, watch
+from dfs_core.client.folders import batch_listing_and_hashing, watch
 from dfs_core.client.sync_service import worker
 from dfs_core.client.sync_service.add import add, examine, new_synced_folder
 from dfs_core.client.sync_service.config import NodeTarget, find, load_folders
@@ -29,7 +29,7 @@ MACHINE = platform.node().partition(".")[0]
 @pytest.fixture(autouse=True)
 def impatient(monkeypatch):
     monkeypatch.setattr(watch, "DEBOUNCE_S", 0.02)
-    monkeypatch.setattr(bulk_helpers, "LEADER_WAIT_S", 0.0)
+    monkeypatch.setattr(batch_listing_and_hashing, "LEADER_WAIT_S", 0.0)
     with soon():
         yield
 

@@ -17,7 +17,7 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from dfs_core.client import Found, IfExists, Problem, Root, path_below, retrieve_folder, root_of, store_roots, walk
-from dfs_core.client.filenames import FOLDER_PART, file_name, is_folder_key, key_part, typed_key
+from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, is_folder_key, key_part, typed_key
 from dfs_core.client.folders.state_db import StatCache
 from dfs_core.client.local_writer import partial_name
 from dfs_core.client.tree import STAT_CACHE_NAME, Walked, mtime_of

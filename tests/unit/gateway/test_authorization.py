@@ -10,7 +10,7 @@ from urllib.parse import quote, unquote
 import pytest
 from aiohttp import web
 
-from dfs_core.client.filenames import to_nfc
+from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.operation_table import ACTIONS, BUCKET, OBJECT

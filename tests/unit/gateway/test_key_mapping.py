@@ -4,7 +4,7 @@ from itertools import product
 
 import pytest
 
-from dfs_core.client.filenames import FOLDER_PART
+from dfs_core.client.filename_key_mapping import FOLDER_PART
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.key_mapping import can_be_bucket, check_new_bucket, dfs_key, dfs_prefix, new_key, object_key
 from dfs_core.model.ids import check_key

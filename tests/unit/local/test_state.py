@@ -209,7 +209,9 @@ def test_a_directory_with_other_data_is_refused(tmp_path, monkeypatch):
         return stat(path, **more)
 
     monkeypatch.setattr(Path, "stat", refuse)
-    assert said(tmp_path, folder=str(tmp_path / "theirs")) == {"folder": "this directory cannot be read: Permission denied"}
+    assert said(tmp_path, folder=str(tmp_path / "theirs")) == {
+        "folder": "this directory cannot be read: Permission denied"
+    }
 
 
 def test_an_occupied_port_is_refused_with_a_free_one(tmp_path, monkeypatch):

@@ -12,8 +12,8 @@ from dfs_core.model.ids import PARTITION_COUNT, Address, NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member, State
 from dfs_core.model.placement import holders
-from dfs_core.replication.chunks.inventory import InventoriedStore, Inventory, InventoryReports
-from dfs_core.replication.log.members import MemberList, known_members
+from dfs_core.replication.chunks.inventory_checksums import InventoriedStore, Inventory, InventoryReports
+from dfs_core.replication.log.member_list import MemberList, known_members
 from dfs_core.replication.workers.audit import Audit, RepairNotices
 from dfs_core.store.memory import MemoryChunkStore
 from tests.support.clock import ManualClock

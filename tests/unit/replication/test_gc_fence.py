@@ -14,8 +14,8 @@ from dfs_core.errors import FenceBehind, NoMajority, StoreError
 from dfs_core.model.ids import Address
 from dfs_core.replication.chunks import gc_fence as fence_module
 from dfs_core.replication.chunks.gc_fence import FENCE_NAME, CatalogRecordSource, DeletionRecord, VoterRecordSource
-from dfs_core.replication.chunks.inventory import InventoriedStore, Inventory
-from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.chunks.inventory_checksums import InventoriedStore, Inventory
+from dfs_core.replication.log.member_list import MemberList
 from dfs_core.store.local_backend import FileChunkStore
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.transport.mesh import Mesh

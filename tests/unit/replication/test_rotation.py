@@ -11,7 +11,7 @@ from dfs_core.encoding.peer_messages import AskSecret, HoldSecret, MembersKnown,
 from dfs_core.errors import NoMajority, PeerUnreachable, Refused
 from dfs_core.model.ids import NodeId
 from dfs_core.model.raft_types import Configuration
-from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.recovery.secret_rotation import Rotation
 from tests.support.clock import ManualClock
 from tests.support.context import context

@@ -26,7 +26,7 @@ from dfs_core.model.raft_types import (
     VoteAnswer,
 )
 from dfs_core.replication.log import witness as witness_module
-from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.replication.log.witness import EntrySealer, Witness
 from dfs_core.store.node_state import NodeState

@@ -21,7 +21,7 @@ from dfs_core.encoding.peer_messages import (
 )
 from dfs_core.errors import NotAllowed, StaleLayout
 from dfs_core.model.ids import NodeId
-from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.api.dispatch import ALLOWED_BEHIND, CATCH_UP_TIMEOUT_S, Dispatcher, answers
 from dfs_core.server.api.status import redirect_to_full_node
 from dfs_core.transport.hello import Hello

@@ -15,7 +15,7 @@ from dfs_core.model.health import Totals
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
 from dfs_core.replication.event_bus import EventBus
-from dfs_core.replication.log.members import MemberList, known_members
+from dfs_core.replication.log.member_list import MemberList, known_members
 from dfs_core.server.maintenance.health import CHECK_INTERVAL_S, REPEAT_S, SHARE_S, SILENT_S, HealthBoard, HealthSharer
 from tests.support.clock import ManualClock
 from tests.support.context import context

@@ -18,7 +18,7 @@ from dfs_core.limits import INVITATION_EXPIRES_S_MAX, UPTIME_SAVE_PERIOD_S
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.replication.log.member_admission import TimedInvitations
-from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.api.node_names import NameRegistry
 from dfs_core.server.members.membership import NAMED_MAX, ClusterApi, RemovalCheck
 from tests.support.context import context

@@ -22,7 +22,7 @@ from dfs_core.model.ids import Address, ClusterId, NodeId
 from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.server.cluster_init import init
 from dfs_core.server.config import IDENTITY_NAME
-from dfs_core.server.recovery import recovery_readiness, restore_drill
+from dfs_core.server.recovery import restore_drill, secret_and_snapshot_upkeep
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.recovery.restore import ClusterAlive, drill, restore, restore_secrets
 from dfs_core.server.recovery.surviving_nodes import Survivor, Survivors
@@ -37,7 +37,9 @@ from tests.world import until
 
 @pytest.fixture
 async def cluster(tmp_path, monkeypatch):
-    monkeypatch.setattr(recovery_readiness, "CHECK_INTERVAL_S", 0.05)  # the vault notices a restored node at once
+    monkeypatch.setattr(
+        secret_and_snapshot_upkeep, "CHECK_INTERVAL_S", 0.05
+    )  # the vault notices a restored node at once
     async with LostCluster(tmp_path) as made:
         yield made
 

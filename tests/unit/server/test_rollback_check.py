@@ -11,7 +11,7 @@ from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown, Met
 from dfs_core.errors import StoreFull
 from dfs_core.model.ids import NodeId
 from dfs_core.model.incarnation import REMOVED, is_permanent_refusal
-from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.members.rollback_check import CHECK_INTERVAL_S, EXPELLED_CHECKS, SAVE_PERIOD_S, RollbackCheck
 from dfs_core.server.members.surplus_copy_grace import OFTEN_RETURNS, ReturnGrace
 from dfs_core.transport.hello import Hello

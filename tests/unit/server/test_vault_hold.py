@@ -11,7 +11,7 @@ from dfs_core.errors import ConfigError, StoreError
 from dfs_core.limits import PACKED_BYTES_MAX
 from dfs_core.model.ids import Address, ClusterId, NodeId
 from dfs_core.replication.event_bus import EventBus
-from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.config import NodeConfig
 from dfs_core.server.maintenance.vault_hold import DAY_S, HOLD_S_DEFAULT, SNAPSHOTS_BYTES, VaultHold, with_hold
 from dfs_core.store import data_dir as folders

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from dfs_core.encoding.codec import CODECS
 from dfs_core.transport.hello import Hello, HelloFields
-from dfs_core.transport.protocol import Connection, RequestReceived
+from dfs_core.transport.link_state_machine import Connection, RequestReceived
 
 E = TypeVar("E")
 WHOLE = 2**30

@@ -3,7 +3,7 @@
 import pytest
 
 from dfs_core.limits import LINK_SILENT_S, PING_INTERVAL_S
-from dfs_core.transport.protocol import LOCAL_TIMING, Deadlines, Timing
+from dfs_core.transport.link_state_machine import LOCAL_TIMING, Deadlines, Timing
 
 
 def greeted(now: float = 0.0, timing: Timing | None = None) -> Deadlines:

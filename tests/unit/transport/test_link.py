@@ -120,7 +120,7 @@ async def test_requests_beyond_the_limit_wait():
 
 async def test_a_link_that_has_used_all_its_ids_is_closed(monkeypatch):
     """After two billion requests. The mesh then dials again."""
-    monkeypatch.setattr("dfs_core.transport.protocol.ID_MAX", 5)
+    monkeypatch.setattr("dfs_core.transport.link_state_machine.ID_MAX", 5)
     async with linked() as (here, _, _, _):
         for number in range(3):
             await here.call(AskMembers(number), timeout_s=5)

@@ -14,8 +14,8 @@ from dfs_core.encoding.peer_messages import AskMembers, MembersKnown, Redeem, St
 from dfs_core.errors import NotAllowed, PeerUnreachable, RemoteProtocolError, StoreError
 from dfs_core.limits import MESSAGE_BYTES_MAX
 from dfs_core.transport.link import connect_local
+from dfs_core.transport.link_state_machine import Timing
 from dfs_core.transport.listener import Acceptor, ControlListener, LinkCallbacks, TlsNetwork, address_of, bind_tcp
-from dfs_core.transport.protocol import Timing
 from dfs_core.transport.tls import client_context, joiner_context
 
 from .nodes import (

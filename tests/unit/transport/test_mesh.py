@@ -32,9 +32,9 @@ from dfs_core.model.raft_types import TimeoutNow
 from dfs_core.transport import mesh
 from dfs_core.transport.hello import HelloFields
 from dfs_core.transport.link import Link
+from dfs_core.transport.link_state_machine import Timing
 from dfs_core.transport.listener import TlsNetwork
 from dfs_core.transport.mesh import Backoff, Mesh, Peer, fetch_bytes, replaces_link
-from dfs_core.transport.protocol import Timing
 from dfs_core.transport.tls import joiner_context
 
 from .nodes import ANN, BEN, CAT, EVE, Answers, content, dial, linked, until
@@ -429,7 +429,9 @@ async def test_a_banned_peer_is_not_dialled_until_the_ban_ends(monkeypatch):
         ann.mesh.ban(ben.id, 0.0)
         await until(lambda: connected(ann, ben, cat))
         ann.mesh.ban(ben.id, 0.2)
-        await until(lambda: ann.went.count((ben.id, "it is banned on this node for a while ('dfs-core peers ban')")) == 2)
+        await until(
+            lambda: ann.went.count((ben.id, "it is banned on this node for a while ('dfs-core peers ban')")) == 2
+        )
         await until(lambda: connected(ann, ben, cat))
 
 

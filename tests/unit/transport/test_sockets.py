@@ -15,7 +15,7 @@ from dfs_core.encoding.peer_messages import AskChunks, StoreChunk
 from dfs_core.errors import NodeNotRunning, NotAllowed, PeerUnreachable
 from dfs_core.limits import HELLO_BYTES_MAX, MIB, SEND_QUEUE_BYTES_MAX
 from dfs_core.transport import sockets as dial
-from dfs_core.transport.protocol import Connection, GoodbyeReceived, HelloReceived, Timing
+from dfs_core.transport.link_state_machine import Connection, GoodbyeReceived, HelloReceived, Timing
 from dfs_core.transport.sockets import Wire, open_local, open_tls, tls_reason
 from dfs_core.transport.tls import client_context
 from tests.support.frames import FrameDecoder

@@ -6,7 +6,7 @@ import pytest
 
 from dfs_core.encoding.frame import Kind, MessageFlag, encode_frame
 from dfs_core.errors import LocalProtocolError, RemoteProtocolError
-from dfs_core.transport.protocol import OpenExchange, Outbox
+from dfs_core.transport.link_state_machine import OpenExchange, Outbox
 from dfs_core.transport.streams import ReceiveStream, SendStream
 from tests.support.frames import FrameDecoder
 

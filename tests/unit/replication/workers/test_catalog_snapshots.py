@@ -22,7 +22,7 @@ from dfs_core.errors import ChunkNotFound, InvalidInput, SealBroken
 from dfs_core.limits import PAGE_CHUNKS_MAX, SNAPSHOTS_KEPT
 from dfs_core.model.health import LatestSnapshot
 from dfs_core.model.ids import Address, ClusterId, NodeId
-from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.workers.catalog_snapshots import (
     FIRST_AFTER_MS,
     GROUP,

@@ -28,9 +28,9 @@ from dfs_core.model.ids import FOLDER_PART, Address
 from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.raft_types import COMMAND, LogEntry
 from dfs_core.replication.files.writer import BytesSource
-from dfs_core.replication.workers import gc, orphans
+from dfs_core.replication.workers import gc, orphan_age_tracker
 from dfs_core.replication.workers.gc import STORING_MS, ExpiryWorker, GcWorker
-from dfs_core.replication.workers.orphans import OrphanTracker
+from dfs_core.replication.workers.orphan_age_tracker import OrphanTracker
 from dfs_core.store.node_state import NodeState
 from tests.support.clock import ManualClock
 from tests.support.context import Heard, context
@@ -198,7 +198,7 @@ async def test_the_discovery_of_an_orphan_is_saved_later_if_saving_fails(bench, 
             with suppress(StoreError):
                 await bench.collect.step()
     assert put.call_count == 1, "a failing disk is not tried again in each step"
-    bench.clock.advance(orphans.SAVE_S)
+    bench.clock.advance(orphan_age_tracker.SAVE_S)
     await bench.collect.step()
     bench.pass_time(DAY)
     bench.start("tom")
@@ -224,8 +224,8 @@ async def test_the_grace_periods_of_all_orphans_run_concurrently_and_referenced_
 
 @pytest.mark.parametrize("end", ["part of a file", "lost with its node"])
 async def test_orphans_that_are_no_longer_tracked_free_their_slots_for_others(bench, monkeypatch, end):
-    monkeypatch.setattr(orphans, "KEPT_MAX", 1)
-    monkeypatch.setattr(orphans, "GONE_MS", MINUTE)
+    monkeypatch.setattr(orphan_age_tracker, "KEPT_MAX", 1)
+    monkeypatch.setattr(orphan_age_tracker, "GONE_MS", MINUTE)
     stored = Address.of(b"stored")
     bench.strays = [(stored, 65_552)]
     await bench.collect.step()
@@ -235,7 +235,7 @@ async def test_orphans_that_are_no_longer_tracked_free_their_slots_for_others(be
     else:
         bench.pass_time(DAY + MINUTE + 1)
     bench.strays = [(STRAY, 77)]
-    bench.clock.advance(orphans.SAVE_S)
+    bench.clock.advance(orphan_age_tracker.SAVE_S)
     for _ in range(2):
         await bench.collect.step()
     bench.pass_time(DAY)

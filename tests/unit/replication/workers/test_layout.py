@@ -19,7 +19,7 @@ from dfs_core.model.layout import FEATURE_LEVEL, LEVEL_VAULT_COPIES, Layout
 from dfs_core.model.liveness import HELD_FACTOR
 from dfs_core.model.member import Member, State
 from dfs_core.replication.log.feature_level import POLL_S, REPORT_WAIT_S, FeatureLevels
-from dfs_core.replication.log.members import MemberList, known_members
+from dfs_core.replication.log.member_list import MemberList, known_members
 from dfs_core.replication.workers.feature_level import FeatureLevelWorker, copies_on_vaults
 from dfs_core.replication.workers.mark_out import MarkOutWorker
 from tests.support.clock import ManualClock

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from dfs_core.cli.commands import queue
+from dfs_core.cli.commands import queue_uploads
 from dfs_core.cli.main import main
 from dfs_core.cli.run import INTERRUPTED, QUEUED
 from dfs_core.disk import mounts
@@ -34,13 +34,13 @@ def started(tmp_path, monkeypatch):
     for name in ("DFS_DATA_DIR", "DFS_CONNECT"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.chdir(tmp_path)
-    start = queue.subprocess.Popen
+    start = queue_uploads.subprocess.Popen
 
     def popen(words, **options):
         return found.append(words) if words[-2:] == ["queue", "send"] else start(words, **options)
 
-    monkeypatch.setattr(queue.subprocess, "Popen", popen)
-    monkeypatch.setattr(queue.time, "sleep", interrupt)
+    monkeypatch.setattr(queue_uploads.subprocess, "Popen", popen)
+    monkeypatch.setattr(queue_uploads.time, "sleep", interrupt)
     (tmp_path / "tea.txt").write_text("tea")
     return found
 
@@ -74,14 +74,14 @@ def test_each_command_is_tried_until_it_ends_whatever_the_others_do(started, tmp
 
     def run(words, *, cwd, **_):
         ran.append(cwd)
-        return queue.subprocess.CompletedProcess(words, ends[words[-1]].pop(0), b"", b"dfs-core: because")
+        return queue_uploads.subprocess.CompletedProcess(words, ends[words[-1]].pop(0), b"", b"dfs-core: because")
 
     def pause(pause_s: float) -> None:
         if not ends["tea.txt"]:
             interrupt(pause_s)
 
-    monkeypatch.setattr(queue.subprocess, "run", run)
-    monkeypatch.setattr(queue.time, "sleep", pause)
+    monkeypatch.setattr(queue_uploads.subprocess, "run", run)
+    monkeypatch.setattr(queue_uploads.time, "sleep", pause)
     assert main(["queue", "send"]) == INTERRUPTED
     assert set(ran) == {str(tmp_path)}
     waiting, stored, failed = listed(capsys)
@@ -97,7 +97,9 @@ def test_a_refused_job_is_retried_with_backoff_and_reported(started, monkeypatch
 
     def run(words, **_):
         tried_s.append(now_s)
-        return queue.subprocess.CompletedProcess(words, 6, b"", b"dfs-core: 2 of 3 required copies could be made")
+        return queue_uploads.subprocess.CompletedProcess(
+            words, 6, b"", b"dfs-core: 2 of 3 required copies could be made"
+        )
 
     def sleep(pause_s: float) -> None:
         nonlocal now_s
@@ -105,9 +107,9 @@ def test_a_refused_job_is_retried_with_backoff_and_reported(started, monkeypatch
         if now_s > 1.8e9 + 86_400:
             raise KeyboardInterrupt
 
-    monkeypatch.setattr(queue.time, "time", lambda: now_s)
-    monkeypatch.setattr(queue.time, "sleep", sleep)
-    monkeypatch.setattr(queue.subprocess, "run", run)
+    monkeypatch.setattr(queue_uploads.time, "time", lambda: now_s)
+    monkeypatch.setattr(queue_uploads.time, "sleep", sleep)
+    monkeypatch.setattr(queue_uploads.subprocess, "run", run)
     words = ["store", "tea.txt", "--min-copies", "3", "--queue"]
     assert main(words) == QUEUED
     assert main(["queue", "send"]) == INTERRUPTED
@@ -139,10 +141,10 @@ def test_of_two_files_for_one_key_the_newer_one_is_stored_last(started, tmp_path
 
     def run(words, **_):
         ran.append(words[-3])
-        return queue.subprocess.CompletedProcess(words, next(ends), b"", b"")
+        return queue_uploads.subprocess.CompletedProcess(words, next(ends), b"", b"")
 
-    monkeypatch.setattr(queue.subprocess, "run", run)
-    monkeypatch.setattr(queue.time, "sleep", lambda _: None)
+    monkeypatch.setattr(queue_uploads.subprocess, "run", run)
+    monkeypatch.setattr(queue_uploads.time, "sleep", lambda _: None)
     assert main(["queue", "send"]) == 0
     assert ran == ["monday", "monday", "tuesday"]
 
@@ -156,10 +158,10 @@ def test_a_job_that_is_queued_again_while_running_is_rerun(started, monkeypatch)
         ran.append(words)
         if len(ran) == 1:
             main(["store", "tea.txt", "--queue"])
-        return queue.subprocess.CompletedProcess(words, 0, b"", b"")
+        return queue_uploads.subprocess.CompletedProcess(words, 0, b"", b"")
 
-    monkeypatch.setattr(queue.subprocess, "run", run)
-    monkeypatch.setattr(queue.time, "sleep", lambda _: None)
+    monkeypatch.setattr(queue_uploads.subprocess, "run", run)
+    monkeypatch.setattr(queue_uploads.time, "sleep", lambda _: None)
     assert main(["queue", "send"]) == 0
     assert len(ran) == 2
 
@@ -235,9 +237,9 @@ def test_a_job_does_not_count_as_stored_if_its_card_was_removed_during_the_run(s
 
     def run(words, **_):
         cards.insert(None)
-        return queue.subprocess.CompletedProcess(words, 0, b"", b"")
+        return queue_uploads.subprocess.CompletedProcess(words, 0, b"", b"")
 
-    monkeypatch.setattr(queue.subprocess, "run", run)
+    monkeypatch.setattr(queue_uploads.subprocess, "run", run)
     assert main(["queue", "send"]) == INTERRUPTED
     assert [job["state"] for job in listed(capsys)] == ["waits"]
 
@@ -338,8 +340,8 @@ def test_a_job_removed_while_others_run_is_not_sent(started, monkeypatch, capsys
     def run(words, **_):
         ran.append(words[-1])
         main(["queue", "remove", second])
-        return queue.subprocess.CompletedProcess(words, 0, b"", b"")
+        return queue_uploads.subprocess.CompletedProcess(words, 0, b"", b"")
 
-    monkeypatch.setattr(queue.subprocess, "run", run)
+    monkeypatch.setattr(queue_uploads.subprocess, "run", run)
     assert main(["queue", "send"]) == 0
     assert ran == ["first"]

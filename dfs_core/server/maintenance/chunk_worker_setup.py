@@ -19,10 +19,10 @@ from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.gc_fence import CatalogRecordSource, GcFence, VoterRecordSource
-from dfs_core.replication.chunks.inventory import Inventory
+from dfs_core.replication.chunks.inventory_checksums import Inventory
 from dfs_core.replication.chunks.transfer_limits import Bandwidth
 from dfs_core.replication.chunks.verify import AddressLocks, Verifier, reread
-from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.resync import ChunkMover, PendingCopies, Rebalance, Resync, SurplusCopies
 from dfs_core.replication.workers.scrub import Scrub
@@ -31,7 +31,7 @@ from dfs_core.server.api.settings import SharedSettings
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.maintenance.health import HealthBoard
-from dfs_core.server.maintenance.repair import WorkersApi
+from dfs_core.server.maintenance.repair_api import WorkersApi
 from dfs_core.server.peer_api import CopiesApi
 from dfs_core.store.base import ChunkStore
 from dfs_core.store.durable_io import DiskReserve

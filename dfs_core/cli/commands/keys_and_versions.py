@@ -22,7 +22,7 @@ from dfs_core.cli.output import STALE, names_of, out_fields, out_json, out_table
 from dfs_core.cli.progress import Report, with_wait_notice
 from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
-from dfs_core.client.filenames import is_folder_key
+from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.errors import KeyNotFound, NotFound
 from dfs_core.limits import LIST_PAGE_MAX
 from dfs_core.util.format import counted, format_duration, format_size, format_wall, short_id

@@ -31,7 +31,7 @@ from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.replication.workers.scrub import Scrub
 from dfs_core.replication.workers.worker import WorkerPool
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.file_keys import KeyDescriber, Lookup, catch_up_or_fail
+from dfs_core.server.api.key_operations import KeyDescriber, Lookup, catch_up_or_fail
 from dfs_core.transport.exchange import Exchange
 
 HURRY_TIMEOUT_S = 5.0

@@ -21,7 +21,7 @@ from dfs_core.encoding.peer_messages import AskChunks, ChunkFollows, FetchChunk,
 from dfs_core.errors import LocalProtocolError, RemoteProtocolError
 from dfs_core.limits import FRAME_BYTES_MAX, MESSAGE_BYTES_MAX, STREAM_CREDIT_BYTES
 from dfs_core.transport.hello import encode_hello
-from dfs_core.transport.protocol import (
+from dfs_core.transport.link_state_machine import (
     ExchangeOver,
     GoodbyeReceived,
     HelloReceived,

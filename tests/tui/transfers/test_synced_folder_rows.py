@@ -3,7 +3,7 @@
 from dfs_core.client import WatchedFolder
 from dfs_tui.cluster import events
 from dfs_tui.cluster.state import reduce
-from dfs_tui.transfers.watched_folders import watched_cells, watched_folders
+from dfs_tui.transfers.synced_folder_rows import watched_cells, watched_folders
 from dfs_tui.widgets.cells import ASCII, text_of
 from tests.tui.values import replace, watched_of
 from tests.tui.worlds import WALL_S, healthy, report

@@ -14,7 +14,7 @@ from dfs_core.limits import VOTERS_MAX
 from dfs_core.model.member import Member
 from dfs_core.model.raft_types import Configuration, FollowerProgress
 from dfs_core.replication.log import voters as voters_module
-from dfs_core.replication.log.members import MemberList, known_members
+from dfs_core.replication.log.member_list import MemberList, known_members
 from dfs_core.replication.log.voters import (
     CAUGHT_UP_ENTRIES,
     RECENT_S,

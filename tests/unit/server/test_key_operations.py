@@ -22,9 +22,9 @@ from dfs_core.limits import (
     MESSAGE_BYTES_MAX,
     PAGE_CHUNKS_MAX,
 )
-from dfs_core.server.api import file_keys as keys_api
 from dfs_core.server.api import file_transfers as files_api
-from dfs_core.server.api.file_keys import CHUNKS_LISTED_MAX, HISTORY_MAX, UNKNOWN
+from dfs_core.server.api import key_operations as keys_api
+from dfs_core.server.api.key_operations import CHUNKS_LISTED_MAX, HISTORY_MAX, UNKNOWN
 from dfs_core.transport.hello import PROTOCOL_MAX
 from tests.world import CHUNK, until
 

@@ -58,7 +58,7 @@ from dfs_core.model.manifest import Head
 from dfs_core.model.placement import holders
 from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.replication.files.version_operations import FileCopier, KeyRemover
-from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.store.blocking_io import InlineRunner

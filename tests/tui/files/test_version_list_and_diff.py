@@ -2,7 +2,7 @@
 
 import pytest
 
-from dfs_tui.files.versions import Comparison, compare, comparison_lines
+from dfs_tui.files.version_list_and_diff import Comparison, compare, comparison_lines
 from dfs_tui.widgets.cells import text_of
 from tests.tui.values import version_of
 

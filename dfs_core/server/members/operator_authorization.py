@@ -18,7 +18,7 @@ from dfs_core.encoding.messages import permission_for
 from dfs_core.errors import NotAllowed, StoreError
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import PERMISSIONS
-from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.exchange import Exchange

@@ -10,7 +10,7 @@ from dfs_core.cli.options import json_option, with_node, yes_option
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.terminal import confirm_with_yes, out
-from dfs_core.client.effect_summaries import FREEABLE, HARMLESS
+from dfs_core.client.change_preview_text import FREEABLE, HARMLESS
 from dfs_core.util.format import counted, format_size, short_id
 
 if TYPE_CHECKING:

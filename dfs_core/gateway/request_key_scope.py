@@ -12,7 +12,7 @@ from contextvars import ContextVar
 from typing import Any, cast
 
 from dfs_core.client import Client, FileVersion
-from dfs_core.client.filenames import to_nfc
+from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.gateway.key_mapping import dfs_key, dfs_prefix, is_upload_into, uploads_prefix
 from dfs_core.gateway.request import S3Request, access_denied
 

@@ -10,8 +10,8 @@ from dfs_core.encoding.peer_messages import CHUNK_HELD, PARTITION_SUM, BucketLis
 from dfs_core.errors import ChunkNotFound, PeerUnreachable, StoreError
 from dfs_core.limits import PACKED_BYTES_MAX, SEALED_BYTES_MAX
 from dfs_core.model.ids import DIGEST_BYTES, EMPTY_SUM, PARTITION_COUNT, Address, PartitionSum, sum_of
-from dfs_core.replication.chunks import inventory
-from dfs_core.replication.chunks.inventory import InventoriedStore, Inventory, InventoryReport
+from dfs_core.replication.chunks import inventory_checksums
+from dfs_core.replication.chunks.inventory_checksums import InventoriedStore, Inventory, InventoryReport
 from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex
 from dfs_core.store.memory import MemoryChunkStore
@@ -74,8 +74,8 @@ class Shelf:
 
 @pytest.fixture
 def shelf(monkeypatch):
-    monkeypatch.setattr(inventory, "PAGE", 7)
-    monkeypatch.setattr(inventory, "RECOUNT_INTERVAL_S", 0.0)
+    monkeypatch.setattr(inventory_checksums, "PAGE", 7)
+    monkeypatch.setattr(inventory_checksums, "RECOUNT_INTERVAL_S", 0.0)
     return Shelf()
 
 
@@ -174,7 +174,7 @@ async def test_a_partition_is_counted_again_after_a_cancelled_change_and_when_a_
 
 
 async def test_all_partitions_are_recounted_periodically(shelf, monkeypatch):
-    monkeypatch.setattr(inventory, "SWEEP_INTERVAL_S", 0.0)
+    monkeypatch.setattr(inventory_checksums, "SWEEP_INTERVAL_S", 0.0)
     async with shelf.running():
         await shelf.counted()
         shelf.bare.chunks.update(list(CHUNKS.items())[:1])
@@ -277,7 +277,7 @@ async def test_only_changed_partitions_are_requested_unless_a_node_has_restarted
 
 
 async def test_a_partition_is_listed_completely_for_any_page_size(world, monkeypatch):
-    monkeypatch.setattr(inventory, "PARTITION_PAGE_MAX", 2)
+    monkeypatch.setattr(inventory_checksums, "PARTITION_PAGE_MAX", 2)
     assert await world.reports.list_partition(OTHER, BUCKET) == {address.digest: 10 for address in REPORTED}
     assert await world.reports.list_partition(ME, BUCKET) == {}
     with pytest.raises(PeerUnreachable):
