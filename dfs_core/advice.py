@@ -35,6 +35,9 @@ AWAIT_LEADER = Advice("wait a moment, then try again: a leader is being elected"
 SEE_HEALTH = Advice("'dfs-core health' shows why; try again, or use another full node")
 FORCE_NOW = Advice("stop a remaining full node and run 'dfs-core recovery force-quorum' there")
 FORCE = Advice(f"if you cannot bring {{it}} back, {FORCE_NOW.template}")
+FORCE_ON = Advice("if you cannot bring {it} back, stop {node} and run 'dfs-core recovery force-quorum {options}' there")
+CHECK_VOTERS = Advice("run 'dfs-core doctor' on each voter, and check the network between them")
+SEE_TWO_HISTORIES = Advice("keep all data directories, and follow 'Two histories' in emergencies.md")
 RESTORE = Advice("if no full node is left, run 'dfs-core recovery restore' on a new machine to restore from the vaults")
 ALLOW_OFFLINE = Advice("let the node be offline for days: 'dfs-core layout set {node} --away 3d'")
 

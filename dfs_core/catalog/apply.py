@@ -31,6 +31,7 @@ from dfs_core.catalog import (
     apply_files,
     apply_gc,
     apply_object_lock,
+    apply_rollback,
     content_token_index,
     folder_target_copies,
 )
@@ -83,6 +84,7 @@ from dfs_core.encoding.commands import (
     SetPresence,
     SetSetting,
     Settle,
+    SkipNumbers,
     Tick,
     decode_batch,
     decode_command,
@@ -129,6 +131,7 @@ _HANDLERS: dict[type[Any], Callable[[ApplyContext, Any], Outcome]] = {
     LockVersion: apply_object_lock.lock_version,
     SetCopies: folder_target_copies.set_copies,
     Recount: folder_target_copies.recount,
+    SkipNumbers: apply_rollback.skip_numbers,
 }
 
 

@@ -47,6 +47,7 @@ from dfs_core.catalog.schema import (
     SECRET_EPOCH,
     SETTING,
     SNAPSHOT,
+    SNAPSHOT_SKIP_LIMIT,
     SPENT,
     VERSION,
 )
@@ -289,13 +290,19 @@ def raise_level(context: ApplyContext, command: RaiseLevel) -> Outcome:
             "state",
             "the feature level was not raised: the member list has changed, and a new member may not support it",
         )
-    context.rows.set_counter("level", command.level)
+    set_level(context, command.level)
+    return context.applied()
+
+
+def set_level(context: ApplyContext, level: int) -> None:
+    """Record the higher feature level `level`, and create the tables that it needs."""
+    before = context.rows.counter("level")
+    context.rows.set_counter("level", level)
     for added_at, tables in ADDED_TABLES.items():
-        if level < added_at <= command.level:
+        if before < added_at <= level:
             for table in tables:
                 context.rows.execute(table.create)
-    context.rows.execute(f"PRAGMA user_version = {SCHEMA_VERSION + command.level}")
-    return context.applied()
+    context.rows.execute(f"PRAGMA user_version = {SCHEMA_VERSION + level}")
 
 
 def place_on_vaults(context: ApplyContext, command: PlaceOnVaults) -> Outcome:
@@ -487,7 +494,7 @@ def keep_snapshot(context: ApplyContext, command: KeepSnapshot) -> Outcome:
     if is_committed(context, command.snapshot_id):
         raise Refused("committed", "the snapshot's id already belongs to another snapshot or a version")
     newest = context.rows.counter("snapshot")
-    if command.number != newest + 1:
+    if not newest < command.number <= max(newest + 1, context.rows.counter(SNAPSHOT_SKIP_LIMIT)):
         raise Refused(
             "snapshot", f"cannot register catalog snapshot {command.number}: the next number must be {newest + 1}"
         )

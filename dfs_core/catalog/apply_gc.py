@@ -19,7 +19,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 
 from dfs_core.catalog.apply_context import ApplyContext, DeletionRecorded, RecoveryChanged, require
-from dfs_core.catalog.schema import CONDEMNED, GENERATION, Row
+from dfs_core.catalog.schema import CONDEMNED, GENERATION, LIFTED, PAUSED, PAUSED_AGAIN, Row
 from dfs_core.encoding.commands import BeginGeneration, Condemn, Forget, LiftHold, Outcome
 from dfs_core.errors import Refused
 from dfs_core.limits import CONDEMN_CHUNKS_MAX, SEALED_BYTES_MAX
@@ -136,9 +136,20 @@ def begin_generation(context: ApplyContext, command: BeginGeneration) -> Outcome
         raise Refused(
             "generation", f"cannot record forced recovery number {command.number}: the next number must be {newest + 1}"
         )
-    context.rows.insert(GENERATION, (command.number, command.generation_id, 0, context.index))
+    context.rows.insert(GENERATION, (command.number, command.generation_id, PAUSED, context.index))
     context.changes.append(RecoveryChanged())
     return context.applied()
+
+
+def pause_gc(context: ApplyContext) -> None:
+    """Pause garbage collection within the current generation of the log, until `lift_hold`."""
+    number = _newest_generation(context)
+    row = context.rows.get(GENERATION, number)
+    if row is None:  # generation 0 has no row otherwise
+        context.rows.insert(GENERATION, (number, b"", PAUSED_AGAIN, context.index))
+    elif row[_LIFTED] == LIFTED:
+        context.rows.replace(GENERATION, row, (*row[:_LIFTED], PAUSED_AGAIN, *row[_LIFTED + 1 :]))
+    context.changes.append(RecoveryChanged())
 
 
 def lift_hold(context: ApplyContext, command: LiftHold) -> Outcome:
@@ -150,8 +161,8 @@ def lift_hold(context: ApplyContext, command: LiftHold) -> Outcome:
             f"cannot resume deletions: the latest forced recovery is number {_newest_generation(context)},"
             f" not {command.number}",
         )
-    if not row[_LIFTED]:
-        context.rows.replace(GENERATION, row, (*row[:_LIFTED], 1, *row[_LIFTED + 1 :]))
+    if row[_LIFTED] != LIFTED:
+        context.rows.replace(GENERATION, row, (*row[:_LIFTED], LIFTED, *row[_LIFTED + 1 :]))
         context.changes.append(RecoveryChanged())
     return context.applied()
 
@@ -159,7 +170,7 @@ def lift_hold(context: ApplyContext, command: LiftHold) -> Outcome:
 def check_gc_not_paused(context: ApplyContext) -> None:
     """Raise Refused("held") if garbage collection is still paused after a forced recovery."""
     row = context.rows.get(GENERATION, _newest_generation(context))
-    if row is not None and not row[_LIFTED]:
+    if row is not None and row[_LIFTED] != LIFTED:
         raise Refused("held", "deletions are paused after a forced recovery; 'dfs-core recovery lift' resumes them")
 
 

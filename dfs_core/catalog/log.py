@@ -29,7 +29,7 @@ from pathlib import Path
 
 from blake3 import blake3
 
-from dfs_core.catalog.log_end_marker import LogEndMarker, LogPosition
+from dfs_core.catalog.log_end_marker import EndMarker, LogEndMarker, LogPosition
 from dfs_core.db.connection import (
     Connection,
     check_pages,
@@ -115,7 +115,8 @@ class LogStore:
 
     def __init__(self, path: Path | str) -> None:
         self._path = Path(path)
-        self._end_markers = [LogEndMarker(self._path.with_suffix(".end"))]
+        own_marker = LogEndMarker(self._path.with_suffix(".end"))
+        self._end_markers: list[EndMarker] = [own_marker]
         is_new = not self._path.exists()
         self._writer = open_writable(
             self._path, marker=MARKER, schema_version=SCHEMA_VERSION, schema=SCHEMA, durable=True
@@ -128,7 +129,7 @@ class LogStore:
                     self._writer.execute(_SEAL)
                     self._write_hashes(LogEntry(*row) for row in self._writer.execute(f"SELECT {_COLUMNS} FROM entry"))
             self._reload()
-        before = self._end_markers[0].read()
+        before = own_marker.read()
         self.start = before.start if before is not None else 0  # the last incarnation to use this log; 0 if unknown
         reached = self.reached
         if before is not None and not is_new and reached.is_behind(before):
@@ -244,6 +245,12 @@ class LogStore:
                 (second.write_synced if before and self.reached.is_behind(before) else second.write)(self.reached)
                 self._end_markers.append(second)
 
+    def add_end_marker(self, marker: EndMarker) -> None:
+        """Record the end of the log in `marker` too, now and after each change."""
+        with self._writing:
+            marker.write_synced(self.reached)
+            self._end_markers.append(marker)
+
     def is_whole(self) -> bool:
         """Return whether the log contains everything that this node has acknowledged (see `HardState.whole_from`)."""
         if self._whole_from:
@@ -272,6 +279,7 @@ class LogStore:
                 )
             ]
             whole_from, voters = _lost(self._reader)
+            last = list(self._verified_entries('entry."index" = ?', (newest or 0,)))
         last_index = first_index - 1 if newest is None else newest
         if not first_index - 1 <= applied <= last_index:
             raise record_damage(
@@ -285,7 +293,15 @@ class LogStore:
         kept = [place for place, (index, _) in enumerate(history) if index <= applied][-1]
         return LoadedLog(
             HardState(term, vote, whole_from),
-            LogStart(first_index, before_term, last_index, tuple(terms), applied, voters),
+            LogStart(
+                first_index,
+                before_term,
+                last_index,
+                tuple(terms),
+                applied,
+                voters,
+                any(each.marks_loss for each in last),
+            ),
             tuple((index, Configuration.decode(data)) for index, data in history[kept:]),
         )
 

@@ -20,7 +20,7 @@ import logging
 import os
 import struct
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from blake3 import blake3
 
@@ -50,6 +50,14 @@ class LogPosition(NamedTuple):
     def is_behind(self, other: LogPosition) -> bool:
         """Return whether a log at this position has lost an entry, term or vote compared to position `other`."""
         return self.entry < other.entry or (self.term, self.voted) < (other.term, other.voted)
+
+
+class EndMarker(Protocol):
+    """A file outside the log that records how far the log has reached. It may lag behind, but is never ahead."""
+
+    def write(self, position: LogPosition) -> None: ...
+    def write_synced(self, position: LogPosition) -> None: ...
+    def close(self) -> None: ...
 
 
 class LogEndMarker:

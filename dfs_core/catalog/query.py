@@ -22,7 +22,16 @@ from dfs_core.catalog import folder_target_copies as copies
 from dfs_core.catalog.apply_context import find_outcome
 from dfs_core.catalog.folder_queries import FolderSum, changes, count_hidden, sum_folders
 from dfs_core.catalog.listing import key_range, rows_with_delimiter, select_versions, stale_multipart_parts
-from dfs_core.catalog.schema import GIVEN_UP_BEFORE, LOST_BEFORE, VERSION, check_rows, open_catalog
+from dfs_core.catalog.schema import (
+    GIVEN_UP_BEFORE,
+    LIFTED,
+    LOST_BEFORE,
+    PAUSED_AGAIN,
+    SNAPSHOT_SKIP_LIMIT,
+    VERSION,
+    check_rows,
+    open_catalog,
+)
 from dfs_core.catalog.settings import SETTINGS
 from dfs_core.db.connection import Connection, batched_in_clauses, record_damage, snapshot, translate_errors
 from dfs_core.encoding.commands import ManifestPage, Outcome
@@ -218,15 +227,23 @@ class CatalogReader:
 
     def generation(self, at: int = _NUMBER_MAX) -> GenerationRecord:
         """Return the log's generation at log index `at`. Each forced recovery starts a new generation."""
-        query = "SELECT number, generation_id, lifted = 0 FROM generation WHERE log_index <= ? ORDER BY number DESC"
+        query = "SELECT number, generation_id, lifted FROM generation WHERE log_index <= ? ORDER BY number DESC"
         with self._borrowed() as connection:
             row = connection.execute(query, (at,)).fetchone()
-        return GenerationRecord(row[0], row[1], bool(row[2])) if row else GenerationRecord()
+        return GenerationRecord(row[0], row[1], row[2] != LIFTED, row[2] == PAUSED_AGAIN) if row else GenerationRecord()
 
     def snapshots(self) -> list[KeptSnapshot]:
         """Return the retained catalog snapshots, oldest first."""
         with self._borrowed() as connection:
             return [KeptSnapshot(*row) for row in connection.execute("SELECT * FROM snapshot ORDER BY number")]
+
+    def next_snapshot_number(self, used: int = 0) -> int:
+        """Return the number for the next catalog snapshot.
+
+        `used` is the highest number that any node knows. It counts only if the log may have lost entries.
+        """
+        with self._borrowed() as connection:
+            return max(counter(connection, "snapshot") + 1, min(used + 1, counter(connection, SNAPSHOT_SKIP_LIMIT)))
 
     def newest_version(self, at: int = _NUMBER_MAX) -> int:
         """Return the number of the newest existing version or tombstone as of log index `at`, or 0 if there is none.
@@ -921,6 +938,7 @@ class GenerationRecord:
     number: int = 0
     generation_id: bytes = b""
     held: bool = False
+    is_rolled_back: bool = False  # the pause began with `SkipNumbers`, not with the generation
 
 
 @dataclass(frozen=True, slots=True)

@@ -132,6 +132,8 @@ SNAPSHOT = _table(
 )
 
 GENERATION = _table("generation", 1, "number INTEGER, generation_id BLOB, lifted INTEGER, log_index INTEGER")
+# The values of `lifted`: garbage collection is paused since the generation began, runs, or is paused by `SkipNumbers`.
+PAUSED, LIFTED, PAUSED_AGAIN = 0, 1, 2
 
 COUNTER = _table("counter", 1, "name TEXT, value INTEGER")
 
@@ -247,6 +249,8 @@ COUNTERS = (
 # excluding N. An earlier generation of the log assigned those numbers, and they were either lost with it or discarded
 # when the owner chose to restore an older snapshot.
 LOST_BEFORE, GIVEN_UP_BEFORE = "lost before ", "given up before "
+# The counter with the highest snapshot number that need not follow the previous one. Only `SkipNumbers` sets it.
+SNAPSHOT_SKIP_LIMIT = "snapshot skip limit"
 
 
 Row = tuple[Any, ...]

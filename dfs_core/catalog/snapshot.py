@@ -20,6 +20,7 @@ from pathlib import Path
 
 from dfs_core.catalog import log, schema
 from dfs_core.catalog.apply import Applier
+from dfs_core.catalog.apply_rollback import first_version_after_gap, skip_versions
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.schema import Rows, check_rows, open_catalog
 from dfs_core.catalog.untrusted_snapshot import add_checksums
@@ -115,13 +116,8 @@ def _read_info(connection: Connection, path: Path) -> SnapshotInfo:
 # The log entries after the snapshot are lost, but surviving vaults may have seen their effects: later member lists and
 # deletion records. The new log therefore starts far above every index that a survivor can have seen, so that no index
 # has two meanings.
-#
-# Clients remember version numbers and assume that equal numbers mean equal content, so version numbers jump too.
-# Counters record which ones were lost (`schema.LOST_BEFORE`). Part of the jump is random, because the same snapshot may
-# be restored twice with no node that remembers the first time. JSON parsers read numbers up to 2^53 exactly, which
-# leaves enough for 900,000 jumps.
+# Version numbers jump too (`apply_rollback`).
 GAP = 10**9  # more entries than a log can receive in a day
-VERSIONS_GAP = 10 * GAP
 
 
 def first_free_index(seen: int) -> int:
@@ -137,8 +133,7 @@ def first_free_version(newest: int, begins: BeginGeneration) -> int:
 
     It is above `newest`, and above all numbers that were used after earlier recoveries, so that none is used twice.
     """
-    jumps = max(begins.number, newest // VERSIONS_GAP + 1)
-    return jumps * VERSIONS_GAP + int.from_bytes(begins.generation_id) % (VERSIONS_GAP - GAP)
+    return first_version_after_gap(newest, begins.generation_id, begins.number)
 
 
 def move_catalog(
@@ -167,10 +162,8 @@ def move_catalog(
     ):
         rows = Rows(connection)
         rows.put(schema.VOTING, (1, Configuration.of([founder]).encode(), index))
-        newest = rows.counter("version")
-        first = first_free_version(newest, begins)
-        rows.set_counter(f"{schema.GIVEN_UP_BEFORE if is_chosen else schema.LOST_BEFORE}{first}", newest + 1)
-        rows.set_counter("version", first - 1)
+        first = first_free_version(rows.counter("version"), begins)
+        skip_versions(rows, first, schema.GIVEN_UP_BEFORE if is_chosen else schema.LOST_BEFORE)
         before = begins.number - 1
         if before and rows.get(schema.GENERATION, before) is None:  # the snapshot predates that generation
             rows.insert(schema.GENERATION, (before, bytes(16), 1, index))

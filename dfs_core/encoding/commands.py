@@ -350,6 +350,17 @@ class Recount(Command, frozen=True, tag="recount"):
     """Apply changed per-folder numbers of copies to the next batch of chunk references. Needs feature level 6."""
 
 
+class SkipNumbers(Command, frozen=True, tag="skip_numbers"):
+    """Skip the version numbers and snapshot numbers that lost log entries may have used. Raises the feature level to 8.
+
+    A leader begins its term with this command if a majority of the voters may have lost entries. The random `id`
+    determines the next version number. `pause_gc` pauses garbage collection until `LiftHold`, because other nodes may
+    still have the files of the lost entries.
+    """
+
+    pause_gc: bool
+
+
 class Settle(Command, frozen=True, tag="settle"):
     """Find out for certain whether the command with the id `target` took effect.
 
@@ -391,6 +402,7 @@ AnyCommand = (
     | LockVersion
     | SetCopies
     | Recount
+    | SkipNumbers
     | Settle
     | Tick
 )

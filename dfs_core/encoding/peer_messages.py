@@ -523,6 +523,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     left_over: int = 0
     held: int = 0  # bytes in this vault's deletion hold
     waiting: list[str] = []  # client machines on which a synced folder waits for the user's confirmation
+    awaited: list[RawId] = []  # nodes that it must reach before it votes, because its log may lack entries
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):

@@ -23,6 +23,9 @@ Safety:
   never responded to any node (`_skip_term`). Until its log has an entry of this term or a later one (`is_whole`), it
   votes only for a log that is at least as up to date as the logs of all other voters, and campaigns only if its own log
   is (`_may_lead`).
+- If such nodes are a majority of the voters, acknowledged entries may be gone everywhere. Every majority then includes
+  one of them, which has heard from all voters and lists the others in its vote. The new leader records the loss in the
+  very entry that makes these logs count as complete again, so no crash can separate the two (`_first_entry`).
 - A read is served at or after the commit index of the time when it was requested. First, a majority must either respond
   to a heartbeat round that began after the request, or report after the request that it is in the leader's term
   (`read_index_if`). This does not rely on clocks.
@@ -93,6 +96,7 @@ from dfs_core.model.raft_log import Membership, RaftLog
 from dfs_core.model.raft_types import (
     COMMAND,
     CONFIGURATION,
+    LOSS_MARK,
     NOOP,
     TERM_JUMP_MAX,
     TERM_MAX,
@@ -141,6 +145,7 @@ class Raft:
         settings: RaftSettings,
         delay_s: Callable[[bytes], float] = lambda node: 0.0,
         chain: Callable[[Sequence[bytes]], Sequence[bytes]] = lambda nodes: (),
+        loss_command: Callable[[], bytes] | None = None,
     ) -> None:
         """Start as a follower.
 
@@ -153,6 +158,9 @@ class Raft:
 
         `chain(nodes)` is given the members that need the same large message, and returns those that should forward it
         to each other, in order. It may be wrong, too, since messages that do not arrive are sent again.
+
+        `loss_command()` returns the command with which a leader begins if acknowledged entries may be lost, or b"" for
+        none. A witness cannot create commands and passes None; it leaves that command to the next leader.
         """
         self.node = node
         self._hard_state = hard_state
@@ -172,6 +180,10 @@ class Raft:
         if self._membership.current.voters != (node,):  # a single voter starts its election immediately
             self._reset_election_timer(now)
         self._votes: set[bytes] = set()  # never iterated, so its order cannot affect a simulation
+        self._loss_command = loss_command
+        self._incomplete_voters: set[bytes] = set()  # according to the votes of the current campaign
+        self._ends_with_loss_mark = log.ends_with_loss_mark
+        self._conflict_at = -1  # the commit index at which a leader last contradicted a committed entry
         self._apply_fetch: Fetch | None = None
         self._apply_fetched: Sequence[LogEntry] = ()
         # For the next Ready:
@@ -252,6 +264,11 @@ class Raft:
         After losing log entries, this node needs all of these reports before it may vote. Otherwise the list is empty.
         """
         return [] if self.is_whole else self._log_ends.missing()
+
+    @property
+    def has_other_history(self) -> bool:
+        """Whether the leader's log contradicts an entry that this node has committed, so that it cannot follow."""
+        return self._conflict_at == self._commit_index
 
     def term_at(self, index: int) -> int | None:
         """Return the term of the entry at `index`, or None if this node's log has no such entry."""
@@ -424,6 +441,7 @@ class Raft:
         if place.index <= self._commit_index or self._lead is not None:
             return False
         keeps = self._log.install(place.index, place.term)
+        self._ends_with_loss_mark &= keeps
         base = (place.configuration_index, place.configuration)
         self._membership.install(place.index, base, keep=keeps)
         self._commit_index = self._delivered_index = place.index
@@ -542,12 +560,13 @@ class Raft:
     def _campaign(self, role: Role, now: float, *, transfer: bool = False) -> None:
         """Send RequestVote to all voters: a pre-vote if `role` is PRE_CANDIDATE, a real vote if it is CANDIDATE."""
         self._role, self._leader, self._votes = role, None, set()
+        self._incomplete_voters = set(self._known_incomplete())
         if role is Role.CANDIDATE:
             self._hard_state = replace(self._hard_state, term=self.term + 1, vote=self.node)
             self._reset_election_timer(now)
         pre_vote = role is Role.PRE_CANDIDATE
         term = self.term + 1 if pre_vote else self.term
-        request = RequestVote(term, self._log.last_index, self._log.last_term, pre_vote, transfer)
+        request = RequestVote(term, self._log.last_index, self._log.last_term, pre_vote, transfer, not self.is_whole)
         # If this node lost its own vote in a crash, it could vote again in the same term. So the request waits until
         # the vote is on disk, and the vote counts from `persisted` on. A pre-vote reveals this node's term to the
         # receiver's `_record_log_end`, so that term must be on disk, too.
@@ -572,7 +591,7 @@ class Raft:
             return
         if not request.transfer and self._leader_is_alive(now):
             return
-        self._record_log_end(sender, request.term - request.pre_vote, request.last_term, request.last_index)
+        self._record_log_end(sender, request.term - request.pre_vote, request, request.incomplete)
         grant = self._log_is_enough(request) and self._may_lead((request.last_term, request.last_index))
         if request.pre_vote:
             grant = grant and request.term > self.term
@@ -589,7 +608,13 @@ class Raft:
     def _answer_vote(self, candidate: bytes, term: int, grant: bool, request: RequestVote) -> None:
         index, voters = self._committed_voters()
         end = (self._log.last_index, self._log.last_term)
-        self._answer(candidate, VoteAnswer(term, grant, request.pre_vote, *end, index, sorted(voters)))
+        self._answer(
+            candidate, VoteAnswer(term, grant, request.pre_vote, *end, index, sorted(voters), self._known_incomplete())
+        )
+
+    def _known_incomplete(self) -> list[bytes]:
+        """Return the nodes whose logs may have lost entries, including this one, or nothing if its log is complete."""
+        return [] if self.is_whole else sorted(self._log_ends.incomplete)
 
     def _log_is_enough(self, request: RequestVote) -> bool:
         return (request.last_term, request.last_index) >= (self._log.last_term, self._log.last_index)
@@ -615,20 +640,20 @@ class Raft:
 
         The request also moves the receivers to this node's term. Votes in the responses are not counted.
         """
-        request = RequestVote(self.term, self._log.last_index, self._log.last_term)
+        request = RequestVote(self.term, self._log.last_index, self._log.last_term, incomplete=True)
         self._messages_after += [Envelope(voter, request) for voter in self._log_ends.to_query(now)]
         if fullest := self._log_ends.fullest():
             # This node votes only for the most complete log, whose owner may no longer be a voter: make it campaign.
             self._messages_after.append(Envelope(fullest, TimeoutNow(self.term)))
 
-    def _record_log_end(self, voter: bytes, term: int, last_term: int, last_index: int) -> None:
+    def _record_log_end(self, voter: bytes, term: int, end: RequestVote | VoteAnswer, is_incomplete: bool) -> None:
         """Record where the log of `voter` ends. This is needed only while this node recovers from losing log entries.
 
         A report from a term before `whole_from` is ignored. The voter could then still accept entries from an old
         leader, which may count on acknowledgements that this node has lost.
         """
-        if not self.is_whole and term >= self._hard_state.whole_from and last_index >= 0:
-            self._log_ends.record_end(voter, (last_term, last_index))
+        if not self.is_whole and term >= self._hard_state.whole_from and end.last_index >= 0:
+            self._log_ends.record_end(voter, (end.last_term, end.last_index), is_incomplete)
 
     def _may_lead(self, log_end: tuple[int, int]) -> bool:
         """Return whether this node may help to elect a candidate whose log ends at `log_end` (term, index)."""
@@ -643,12 +668,13 @@ class Raft:
 
     def _vote_answer(self, sender: bytes, answer: VoteAnswer, now: float) -> None:
         if not answer.pre_vote:
-            self._record_log_end(sender, answer.term, answer.last_term, answer.last_index)
+            self._record_log_end(sender, answer.term, answer, sender in answer.incomplete)
             self._log_ends.record_voters(answer.configuration_index, answer.voters)
         if answer.granted:
             asked = self.term + 1 if answer.pre_vote else self.term
             asking = Role.PRE_CANDIDATE if answer.pre_vote else Role.CANDIDATE
             if self._role is asking and answer.term == asked:
+                self._incomplete_voters.update(answer.incomplete)
                 self._count_vote(sender, now)
         elif answer.term > self.term:
             self._follow(answer.term, None, now)
@@ -747,6 +773,7 @@ class Raft:
             if entry.index < self._log.first_index or self._log.term(entry.index) == entry.term:
                 continue
             if entry.index <= self._commit_index:
+                self._conflict_at = self._commit_index
                 raise RemoteProtocolError(
                     f"the leader's log entry {entry.index} conflicts with an entry that this node has already committed"
                 )
@@ -755,6 +782,7 @@ class Raft:
                 self._membership.truncate_from(entry.index)
             self._log.append(entries[position:])
             self._membership.append(entries[position:])
+            self._ends_with_loss_mark = entries[-1].marks_loss
             return
 
     # -- leading
@@ -767,12 +795,26 @@ class Raft:
     def _begin_leading(self, now: float) -> None:
         self._role, self._leader = Role.LEADER, self.node
         self._lead = LeaderState(self.node, self.term, self._log, self._membership, self._settings, now, self._chain)
-        self._append_own(NOOP, b"")
+        self._append_own(*self._first_entry())
+
+    def _first_entry(self) -> tuple[int, bytes]:
+        """Return the kind and data of the entry with which this node begins its term as the leader."""
+        if not self._ends_with_loss_mark and not self._majority_is_incomplete():
+            return NOOP, b""
+        if self._loss_command is None:
+            return NOOP, LOSS_MARK
+        data = self._loss_command()
+        return COMMAND if data else NOOP, data
+
+    def _majority_is_incomplete(self) -> bool:
+        """Return whether the voters that may have lost entries are a majority, which may have committed them alone."""
+        return self._membership.is_majority(lambda voter: voter in self._incomplete_voters)
 
     def _append_own(self, kind: int, data: bytes) -> int:
         entry = LogEntry(self._log.last_index + 1, self.term, kind, data)
         self._log.append([entry])
         self._membership.append([entry])
+        self._ends_with_loss_mark = entry.marks_loss
         return entry.index
 
     def _is_settled(self, lead: LeaderState) -> bool:

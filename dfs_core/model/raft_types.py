@@ -21,7 +21,8 @@ from dfs_core.limits import KIB, MIB
 
 COMMAND = 0  # data is a batch of encoded commands
 CONFIGURATION = 1  # data is an encoded Configuration; it takes effect as soon as it is appended
-NOOP = 2  # no data; starts a leader's term, because only entries of its own term can be committed directly
+NOOP = 2  # starts a leader's term, because only entries of its own term can be committed directly
+LOSS_MARK = b"loss"  # the only data that a NOOP can have: a witness leaves it to the next leader to record a loss
 # More elections than a node can miss. A larger jump indicates damage, and would soon exhaust the term numbers.
 TERM_JUMP_MAX = 2**32
 TERM_MAX = 2**62
@@ -42,6 +43,11 @@ class LogEntry(msgspec.Struct, frozen=True):
     def size_bytes(self) -> int:
         """The size of the entry for flow control and cache limits, including an estimated overhead."""
         return len(self.data) + ENTRY_OVERHEAD_BYTES
+
+    @property
+    def marks_loss(self) -> bool:
+        """Whether a witness appended this entry to report that the cluster may have lost acknowledged entries."""
+        return self.kind == NOOP and self.data == LOSS_MARK
 
 
 class Configuration(msgspec.Struct, frozen=True, omit_defaults=False):
@@ -87,7 +93,7 @@ class RequestVote(msgspec.Struct, frozen=True, tag="request_vote"):
 
     The receiver responds with VoteAnswer or ignores the request. With `pre_vote`, it only checks whether the vote would
     be granted, and no term changes. With `transfer`, the leader is transferring leadership to the sender, so voters
-    respond although that leader is alive.
+    respond although that leader is alive. `incomplete` means that the sender's log may have lost entries.
     """
 
     term: int
@@ -95,6 +101,7 @@ class RequestVote(msgspec.Struct, frozen=True, tag="request_vote"):
     last_term: int
     pre_vote: bool = False
     transfer: bool = False
+    incomplete: bool = False
     reply: ClassVar[None] = None
 
 
@@ -103,7 +110,8 @@ class VoteAnswer(msgspec.Struct, frozen=True, tag="vote_answer"):
 
     The voter's log ends at `last_index` and `last_term`, which are -1 if an older release sent the message.
     `configuration_index` is the index of the last configuration that the voter knows to be committed. `voters` are the
-    voters of that configuration and of all newer ones.
+    voters of that configuration and of all newer ones. If the voter's log may have lost entries, `incomplete` lists the
+    voter and all nodes that have reported the same to it.
     """
 
     term: int
@@ -113,6 +121,7 @@ class VoteAnswer(msgspec.Struct, frozen=True, tag="vote_answer"):
     last_term: int = -1
     configuration_index: int = -1
     voters: list[bytes] = []
+    incomplete: list[bytes] = []
     reply: ClassVar[None] = None
 
 
@@ -243,6 +252,7 @@ class LogStart:
     `terms` lists the start of each term as ((first index, term), …) in ascending order, and is empty for an empty log.
     `before_term` is the term of the entry before `first_index`, or 0 if the log was never compacted. `voters_before` is
     set if entries were certainly lost, and contains all nodes that may have been voters then.
+    `ends_with_loss_mark` is `LogEntry.marks_loss` of the last entry.
     """
 
     first_index: int = 1
@@ -251,6 +261,7 @@ class LogStart:
     terms: tuple[tuple[int, int], ...] = ()
     applied: int = 0
     voters_before: frozenset[bytes] = frozenset()
+    ends_with_loss_mark: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -33,6 +33,9 @@ class PeerLogEnds:
         self._is_certain = bool(voters)
         self._others_until = now + _OTHERS_WAIT * timeout_s
         self._seen: set[bytes] = set()
+        # The nodes whose logs may lack entries. A node stays listed when it has caught up, because the entry that
+        # records the loss may not be committed yet.
+        self.incomplete = {node}
         self._ends: dict[bytes, tuple[int, int]] = {}  # last term, last index
         self._voters, self._voters_index = frozenset[bytes](), -1
 
@@ -42,13 +45,15 @@ class PeerLogEnds:
         self._seen.add(sender)
         return is_first
 
-    def record_end(self, voter: bytes, end: tuple[int, int]) -> None:
-        """Record where the log of `voter` ends.
+    def record_end(self, voter: bytes, end: tuple[int, int], is_incomplete: bool) -> None:
+        """Record where the log of `voter` ends, and whether it may have lost entries too.
 
         The caller must check that the voter's term is newer than any term before this node lost data. Otherwise an old
         leader could still extend the voter's log.
         """
         self._ends[voter] = end
+        if is_incomplete:
+            self.incomplete.add(voter)
 
     def record_voters(self, index: int, voters: Collection[bytes]) -> None:
         """Record the `voters` that another member reports.

@@ -105,6 +105,7 @@ class FullParts:
         return [
             self.consensus.run(),
             self.catalog_check.run(),
+            self.replica.number_skip.run(),
             self.apply_listener.run(),
             VoterManager(self.context, self.apply_listener.reload).run(),
             LeaderTransfer(self.context).run(),
@@ -260,7 +261,7 @@ def build_full_parts(
         audit=audit,
         gc=gc,
         recovery=recovery,
-        catalog_check=CatalogComparison(context, replica.catalog_path, replica.applier),
+        catalog_check=CatalogComparison(context, replica.catalog_path, replica.applier, local.state),
         drill=drill,
         alerts=alerts,
     )

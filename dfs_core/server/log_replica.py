@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -19,13 +20,16 @@ from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.compaction import LogCompactor
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.node_context import FullContext, NodeContext
+from dfs_core.replication.log.number_skip import NumberSkip
 from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.replication.log.snapshots import SnapshotFetcher, SnapshotSource
+from dfs_core.replication.log.waiting_voters import why_voters_wait
 from dfs_core.replication.log.witness import EntrySealer
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.db_repair import open_log_and_catalog
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.recovery.keyring import Keyring
+from dfs_core.store.node_state import NodeState
 from dfs_core.transport.exchange import Exchange
 
 
@@ -47,6 +51,7 @@ class LogReplica:
         context: NodeContext,
         *,
         data_dir: Path,
+        state: NodeState,
         start_counter: StartCounter,
         keyring: Keyring,
         disk_full: Callable[[], object],
@@ -61,6 +66,7 @@ class LogReplica:
         self.keyring, self.catalog_path = keyring, data_dir / "catalog.sqlite"
         self._observers: list[CatalogObserver] = []
         full_nodes = [member.node for member in context.members.layout.members if member.holds_secrets]
+        self.number_skip = NumberSkip(context, state)
         log, applier = open_log_and_catalog(data_dir, full_nodes, start_counter)
         fetcher = SnapshotFetcher(
             data_dir=data_dir,
@@ -82,6 +88,8 @@ class LogReplica:
             applied=self._applied,
             snapshots=fetcher,
             on_disk_full=disk_full,
+            loss_command=self.number_skip.entry,
+            why_voters_wait=partial(why_voters_wait, context),
             seals=EntrySealer(
                 cluster=context.cluster,
                 secrets=lambda: keyring.secrets,

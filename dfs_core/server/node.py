@@ -123,6 +123,7 @@ class Node:
             )
             group.create_task(chunk_service.fence.run(), name="fence")
             group.create_task(local.invitations.run(), name="uptime")
+            group.create_task(local.start_counter.run(self._clock), name="stamp")
             if chunk_service.disk_space is not None:  # a simulated disk has no reserve
                 group.create_task(chunk_service.disk_space.run(), name="disk space")
             group.create_task(parts.pointers.run(), name="pointers")

@@ -167,6 +167,7 @@ async def build_node_parts(
         left_over=full.aborted_upload_bytes if full else int,
         awaited=renewal.awaited if renewal else 0,
         witnessed=witness_role.voters if witness_role else tuple,
+        awaited_voters=voter.awaited_voters if (voter := full.consensus if full else witness_role) else tuple,
     )
     heartbeat = Heartbeat(
         context,
@@ -260,6 +261,7 @@ def _open_replica(
         return LogReplica(
             context,
             data_dir=local.data_dir.path,
+            state=local.state,
             start_counter=local.start_counter,
             keyring=local.keyring,
             disk_full=disk_full,

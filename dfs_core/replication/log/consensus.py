@@ -23,7 +23,19 @@ from functools import partial
 from random import Random
 from typing import Protocol, TypeVar
 
-from dfs_core.advice import AWAIT_LEADER, FORCE, FORCE_NOW, FREE_DISK, START, it, with_advice
+from dfs_core.advice import (
+    AWAIT_LEADER,
+    CHECK_VOTERS,
+    FORCE,
+    FORCE_NOW,
+    FREE_DISK,
+    SEE_HEALTH,
+    SEE_TWO_HISTORIES,
+    START,
+    advice_in,
+    it,
+    with_advice,
+)
 from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.catalog.log import LogStore
 from dfs_core.clock import Clock
@@ -79,7 +91,6 @@ from dfs_core.replication.log.entry_forwarding import EntryCipher, EntryForwarde
 from dfs_core.replication.log.outbox import RaftOutbox
 from dfs_core.replication.log.proposals import EXTRA_SUBMITTERS, Proposals
 from dfs_core.replication.log.read_index import ReadConfirmer
-from dfs_core.replication.log.rollback_detection import awaited_voters_message
 from dfs_core.store.blocking_io import InlineRunner
 from dfs_core.transport.mesh import Mesh
 from dfs_core.util.batcher import Batcher
@@ -127,6 +138,8 @@ READ_INDEX_CONCURRENCY = 2  # batches of reads in flight; with one, two alternat
 
 CATCH_UP_S = 5.0  # how long a read waits until this node has applied the leader's commit index
 
+ELECTION_S_MAX = 15.0  # several rounds of an election on a congested network
+
 
 Result = TypeVar("Result")
 
@@ -169,13 +182,16 @@ class Consensus:
         snapshots: Snapshots,
         on_disk_full: Callable[[], object] = lambda: None,
         seals: EntryCipher | None = None,
+        loss_command: Callable[[], bytes] | None = None,
+        why_voters_wait: Callable[[Sequence[NodeId], Sequence[NodeId]], str] = lambda awaited, voters: "",
     ) -> None:
         """Load the Raft state from `log`. Nothing happens until `run` is called.
 
         `applied` is called in the event loop with the results of each batch of applied entries, in log order.
-        `on_disk_full` is called in a thread whenever a write fails because the disk is full.
+        `on_disk_full` is called in a thread whenever a write fails because the disk is full. `loss_command` is passed
+        to `Raft`. `why_voters_wait(awaited, voters)` explains which nodes wait for others before they vote.
         """
-        self._seals = seals
+        self._seals, self._why_voters_wait = seals, why_voters_wait
         self._node, self._log, self._applier, self._peers = node, log, applier, peers
         self._clock, self._on_applied, self._snapshots, self._on_disk_full = clock, applied, snapshots, on_disk_full
         self._forwarder = EntryForwarder(node, peers, seals, lambda: self.durable_index)
@@ -190,6 +206,7 @@ class Consensus:
             settings=settings,
             delay_s=lambda other: peers.slow_s(NodeId(other)),
             chain=self._forwarder.chain,
+            loss_command=loss_command,
         )
         self._wake, self._written, self._apply_wake = asyncio.Event(), asyncio.Event(), asyncio.Event()
         self._to_write: deque[Ready] = deque()
@@ -206,6 +223,7 @@ class Consensus:
         self._reads: dict[int, asyncio.Future[int]] = {}
         self._read_context = 0
         self._last_invalid_error = ""
+        self._electable_since = clock.now()  # the last time at which a leader was known, or no majority was reachable
         self.waits_for_space = False  # the disk is full
         self._reset_read_batcher()
         self._last_entry_at, self._last_entry_term = clock.now(), 0
@@ -280,6 +298,11 @@ class Consensus:
         """
         return [NodeId(voter) for voter in self._raft.awaited]
 
+    @property
+    def has_other_history(self) -> bool:
+        """Whether the leader's log contradicts an entry that this node has committed, so that it cannot follow."""
+        return self._raft.has_other_history
+
     def missing_voters(self) -> list[str]:
         """Return the hexadecimal ids of the voters that this node cannot reach."""
         reachable = self._peers.alive() | {self._node}
@@ -288,13 +311,21 @@ class Consensus:
     def no_majority(self, detail: str = "") -> NoMajority:
         """Build the NoMajority error for a request that cannot be committed, with the unreachable voters and advice."""
         missing = [] if self.majority_alive() else self.missing_voters()
-        return NoMajority(missing, detail, lost=True, why=self.why_unavailable())
+        why = self.why_unavailable()
+        if not why and self.leader is not None:  # the default advice is to wait for an election
+            why = with_advice(f"the leader {self.leader.short} did not confirm the request in time", SEE_HEALTH())
+        return NoMajority(missing, detail, lost=True, why=why)
 
     def why_unavailable(self) -> str:
         """Return why this node cannot commit changes, with advice for the user, or "" if there is nothing to report."""
         if self.waits_for_space:
             return with_advice("the disk of this node is full, so it cannot write to its log", FREE_DISK())
+        if self.has_other_history:
+            fact = "this node cannot follow the leader, whose log contradicts changes that this node has committed"
+            return with_advice(fact, SEE_TWO_HISTORIES())
         majority, missing = self.majority_alive(), self.missing_voters()
+        voters = [NodeId(voter) for voter in self.configuration.voters]
+        waiting = self._why_voters_wait(self.awaited_voters(), voters) if self.leader is None else ""
         if missing and not majority:
             names, they = ", ".join(voter[:12] for voter in missing), it(len(missing))
             fact = (
@@ -303,13 +334,14 @@ class Consensus:
             )
             if all(will_not_return(self._peers.why_down(NodeId.parse(voter))) for voter in missing):
                 return with_advice(f"{fact}. Restarting {they} will not help; 'dfs-core peers' shows why", FORCE_NOW())
-            return with_advice(fact, START(it=they), FORCE(it=they))
-        if self.leader is not None:
-            return ""
-        if why := awaited_voters_message(self.awaited_voters()):
-            return why
+            return with_advice(fact, *([advice_in(waiting)] if waiting else [START(it=they), FORCE(it=they)]))
+        if self.leader is not None or waiting:
+            return waiting
         if not majority:  # no voter is known: this node has just joined and has not received the log yet
             return ""
+        if self._clock.now() - self._electable_since > ELECTION_S_MAX:
+            fact = "no leader is known although most voters are reachable, so nothing can be stored or changed"
+            return with_advice(fact, CHECK_VOTERS())
         return with_advice("no leader is known, so nothing can be stored or changed", AWAIT_LEADER())
 
     def majority_alive(self, *, without: NodeId | None = None) -> bool:
@@ -554,6 +586,8 @@ class Consensus:
     async def _drive(self) -> None:
         while True:
             now = self._clock.now()
+            if self._raft.leader is not None or not self.majority_alive():
+                self._electable_since = now
             self._raft.tick(now)
             if self.leads and self._last_entry_term == self.term:
                 with suppress(NotLeader):  # a leadership transfer is in progress

@@ -6,12 +6,13 @@ starts of a node are numbered in ascending order. Several files record this *inc
     state.sqlite            and its backup copy
     log.end, node.end       along with the end of the log (`catalog.log_end_marker`); a witness has `witness.end`
     node.start              recreated at each start
+    node.stamp              recreated at each start, and while the log advances (`stamp_file`)
 
 If the log, or both copies of state.sqlite, have a lower number than another file, they were restored. If all numbers
-agree but `node.start` has been replaced, the whole data directory was copied. The copy may be an old backup, or may
-just have been moved to another disk. A replaced file is recognised by its inode and ctime, which no program can set. A
-disk image preserves both, so a restored image is not detected here, but by peers that have seen a higher number
-(`model.incarnation`).
+agree but `node.stamp` or `node.start` is no longer the file that the node wrote, the whole data directory was copied.
+The copy may be an old backup, or may just have been moved to another disk. `node.start` covers the cases in which there
+is no current stamp, such as the first start after an upgrade. A disk image preserves inodes and birth times, so a
+restored image is not detected here, but by peers that have seen a higher number (`model.incarnation`).
 
 Only the other voters know what a rolled-back log lacks. A node whose log was or may have been rolled back therefore
 takes part in elections only after all of them have reported their logs (`is_whole` in `model.raft`).
@@ -19,20 +20,24 @@ takes part in elections only after all of them have reported their logs (`is_who
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import os
-from collections.abc import Collection, Sequence
+import time
+from collections.abc import Callable, Collection
 from pathlib import Path
 
 import msgspec
 from blake3 import blake3
 
-from dfs_core.advice import START, it, with_advice
 from dfs_core.catalog.log import LogStore
-from dfs_core.catalog.log_end_marker import read_end_marker
+from dfs_core.catalog.log_end_marker import LogPosition, read_end_marker
+from dfs_core.clock import Clock
+from dfs_core.disk.birth_time import birth_time_ns
 from dfs_core.disk.io_error_classification import read_or_empty
 from dfs_core.disk.mounts import devices_without_ctime
 from dfs_core.model.ids import NodeId
+from dfs_core.replication.log.stamp_file import REPLACE_INTERVAL_S, StampFile
 from dfs_core.store.node_state import NodeState
 
 LOG_NAMES = ("log.sqlite", "witness.sqlite")
@@ -43,9 +48,10 @@ _log = logging.getLogger(__name__)
 
 
 class _Stamp(msgspec.Struct, frozen=True, array_like=True):
-    """The attributes by which a file is distinguished from a copy of it.
+    """The attributes of `node.start` just after it was written, by which it is distinguished from a copy of it.
 
-    A copy has a different inode or ctime. The other fields reveal harmless changes that also update the ctime.
+    A copy has a different inode, or was born after this ctime. On a file system without birth times, a different ctime
+    counts instead, and the other fields reveal harmless changes that also update the ctime.
     """
 
     inode: int
@@ -66,37 +72,30 @@ class _StartRecord(msgspec.Struct, frozen=True, array_like=True):
     stamp: _Stamp | None = None  # of `node.start`; None if unknown
 
 
-def awaited_voters_message(voters: Sequence[NodeId]) -> str:
-    """Return the message that explains why this node stays out of elections until it has reached `voters`.
-
-    Returns "" if `voters` is empty.
-    """
-    if not voters:
-        return ""
-    names = ", ".join(node.short for node in voters)
-    fact = (
-        "the log of this node may lack entries, since it was damaged or restored from a backup. This node must reach"
-        f" all other voters before it helps to elect a leader (not reached yet: {names})"
-    )
-    return with_advice(fact, START(it=it(len(voters))))
-
-
 class StartCounter:
     """Numbers the starts of a node, and uses these *incarnation numbers* to detect a log restored from a backup.
 
-    At startup a node calls `count`, then `check` if it has a log, then `begin`. All methods do blocking I/O.
+    At startup a node calls `count`, then `check` if it has a log, then `begin`. Afterwards it runs `run`, and calls
+    `close` when it stops. All other methods do blocking I/O.
     """
 
-    def __init__(self, node: NodeId, state: NodeState, data_dir: Path) -> None:
+    def __init__(
+        self, node: NodeId, state: NodeState, data_dir: Path, now: Callable[[], float] = time.monotonic
+    ) -> None:
         """Read the number of the node's last start from its files. Raises StoreError if `state` cannot be read."""
         self._node, self._state, self._path = node, state, data_dir / FILE_NAME
         self._record = msgspec.msgpack.decode(state.get(DOCUMENT) or b"\x90", type=_StartRecord)
         self._in_file, self._end_path = _read(self._path), data_dir / END_NAME
         self._log_end = read_end_marker(self._end_path)
         ends = [self._log_end, *(read_end_marker((data_dir / name).with_suffix(".end")) for name in LOG_NAMES)]
+        self._stamp = StampFile(data_dir, node, now)
+        ends.append(self._stamp.found.position)
         self._elsewhere = max(self._in_file, *(end.start for end in ends))  # the last incarnation outside state.sqlite
         self.last = max(self._record.number, self._elsewhere)  # 0 if no incarnation is recorded yet
         self.number = 0  # the current incarnation
+        # An older release, or a power cut, may have left the stamp of an earlier incarnation.
+        self._has_stamp = self._stamp.found.position.start == self.last > 0
+        self._is_copy = self._stamp_is_copy() or self._start_file_is_copy()
 
     def count(self) -> int:
         """Assign the next number to this start of the node, and return it. Raises StoreError if it cannot be saved."""
@@ -107,20 +106,27 @@ class StartCounter:
         """Return the evidence that `log` was restored from a backup, as a message, or "" if there is none."""
         if 0 < log.start < self.last:
             return f"this node's log was rolled back: its start counter is {log.start}, but other files say {self.last}"
-        if log.reached.is_behind(self._log_end):
-            return f"the log was rolled back: it ends at entry {log.last_index}, but had reached {self._log_end.entry}"
+        for end in (self._log_end, *([self._stamp.found.position] if self._has_stamp else [])):
+            if log.reached.is_behind(end):
+                return f"the log was rolled back: it ends at entry {log.last_index}, but had reached {end.entry}"
         return ""
 
     def _was_copied(self) -> bool:
         """Return whether the whole data directory was replaced by a copy since the last start."""
-        return self._in_file == self._record.number > 0 and self._is_another_file()
+        return self._is_copy
 
-    def _is_another_file(self) -> bool:
+    def _stamp_is_copy(self) -> bool:
+        has_stable_inodes = stamp_of(self._path.parent) is not None
+        return self._has_stamp and has_stable_inodes and self._stamp.is_copy()
+
+    def _start_file_is_copy(self) -> bool:
         before, now = self._record.stamp, stamp_of(self._path)
-        if before is None or now is None:
+        if before is None or now is None or not self._in_file == self._record.number > 0:
             return False
         if before.inode != now.inode:
             return True
+        if birth_ns := birth_time_ns(self._path):
+            return birth_ns > before.ctime_ns
         # A changed owner, mode or hard link count explains a new ctime.
         return before.ctime_ns != now.ctime_ns and before == msgspec.structs.replace(now, ctime_ns=before.ctime_ns)
 
@@ -130,26 +136,41 @@ class StartCounter:
         `full_nodes` are all the nodes that may be voters.
         """
         consequence = "This node stays out of leader elections until it has reached all other voters"
+        term = max(self._log_end.term, self._stamp.found.position.term)
         if why := self.why_rolled_back(log):
             _log.warning("%s. %s", why, consequence)
-            log.mark_possibly_incomplete([node.digest for node in full_nodes], self._log_end.term)
+            log.mark_possibly_incomplete([node.digest for node in full_nodes], term)
         elif log.start == self.last and log.is_whole() and self._was_copied():
             _log.warning("the data directory was copied, and may be an outdated backup. %s", consequence)
-            log.mark_possibly_incomplete((), self._log_end.term)
+            log.mark_possibly_incomplete((), term)
 
     def begin(self, log: LogStore | None = None) -> None:
-        """Record the number of this start of the node in the log, `node.start` and state.sqlite.
+        """Record the number of this start of the node in the log, the stamp, `node.start` and state.sqlite.
 
         Raises StoreError if the log or state.sqlite cannot be written.
         """
         if log is not None:  # first and durably, because a lower number in the log would look like a rollback
             log.begin_start(self.number, self._end_path)
+            log.add_end_marker(self._stamp)
+        else:
+            self._stamp.write_synced(LogPosition(0, 0, False, self.number))
         try:
             _write(self._path, self.number)
         except OSError as error:  # the other files have the number
             _log.warning("cannot write %s: %s", self._path, error)
         record = _StartRecord(self.number, stamp_of(self._path))
         self._state.put(DOCUMENT, msgspec.msgpack.encode(record))
+
+    async def run(self, clock: Clock) -> None:
+        """Replace the stamp shortly after the last of a series of writes to the log, until cancelled."""
+        while True:
+            await clock.sleep(REPLACE_INTERVAL_S)
+            if self._stamp.is_outdated:
+                await asyncio.to_thread(self._stamp.refresh)
+
+    def close(self) -> None:
+        """Replace the stamp a last time, so that it differs from every backup that was made while the node ran."""
+        self._stamp.refresh()
 
 
 def stamp_of(path: Path) -> _Stamp | None:

@@ -44,7 +44,7 @@ from dfs_core.model.raft_types import (
 from dfs_core.model.raft_witness import WitnessCompaction
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.node_context import NodeContext
-from dfs_core.replication.log.rollback_detection import StartCounter, awaited_voters_message
+from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.store.node_state import NodeState
 
 LOG_NAME = "witness.sqlite"
@@ -223,12 +223,16 @@ class Witness:
         """The voters according to this witness's log, or an empty tuple while the witness is not running."""
         return tuple(map(NodeId, self._consensus.configuration.voters)) if self._consensus is not None else ()
 
+    def awaited_voters(self) -> list[NodeId]:
+        """Return the nodes that this witness must reach before it votes, because its log may lack entries."""
+        return self._consensus.awaited_voters() if self._consensus is not None else []
+
     def alarm(self) -> list[str]:
         """Return an alarm message if this witness is not voting or its log is filling up, else an empty list."""
         if self._error:
             return [self._error] if self._node in self._members.layout.witnesses else []
         if self._consensus is not None and self._consensus.leader is None:
-            return [*filter(None, [awaited_voters_message(self._consensus.awaited_voters())])]
+            return []
         if self._is_full or self.log.size_bytes > LOG_BYTES_MAX // 2:
             fact = (
                 f"this witness keeps {self.log.size_bytes >> 20} MiB of log for a full node that is offline. If this"

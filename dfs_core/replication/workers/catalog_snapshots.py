@@ -145,24 +145,25 @@ class SnapshotMaker:
         self._data_dir, self._secrets, self._writer = data_dir, secrets, writer
         self._one_at_a_time = asyncio.Lock()
 
-    async def take(self) -> KeptSnapshot:
+    async def take(self, used: int = 0) -> KeptSnapshot:
         """Create and store a snapshot of the catalog. Return its record once this node has applied the commit.
 
-        Raises Refused if another node created a snapshot concurrently, and StoreFull if there is no disk space for the
-        temporary copy. It can also raise any error of an upload.
+        `used` is the highest snapshot number that any node knows. Raises Refused if another node created a snapshot
+        concurrently, and StoreFull if there is no disk space for the temporary copy. It can also raise any error of
+        an upload.
         """
         async with self._one_at_a_time:
             temp_path = self._data_dir / "tmp" / _TEMP_NAME
             try:
                 info = await asyncio.to_thread(write_snapshot, self._data_dir / "catalog.sqlite", temp_path)
                 with await asyncio.to_thread(temp_path.open, "rb") as file:
-                    number = await self._store(info, file)
+                    number = await self._store(info, file, used)
             finally:
                 await asyncio.to_thread(temp_path.unlink, missing_ok=True)
         kept = await asyncio.to_thread(self._catalog.snapshots)
         return next(each for each in kept if each.number == number)
 
-    async def _store(self, info: SnapshotInfo, file: BufferedReader) -> int:
+    async def _store(self, info: SnapshotInfo, file: BufferedReader, used: int) -> int:
         epoch, chunk_bytes = self._writer.epoch, min(self._writer.chunk_bytes(), SNAPSHOT_CHUNK_BYTES)
         snapshot_id = VersionId(self._token(VersionId.size))
         request = UploadRequest(SNAPSHOT_KEY, snapshot_id, info.size_bytes, 0, 0)
@@ -176,7 +177,7 @@ class SnapshotMaker:
             needed = self._writer.write_quorum(request)
             group = group_size(upload.stats.chunks)
             parities, parity_as_of = await self._store_parity(file, chunk_bytes, group, epoch, needed)
-            number = await asyncio.to_thread(self._next_number)
+            number = await asyncio.to_thread(self._catalog.next_snapshot_number, used)
             root = Root(
                 format=FORMAT,
                 taken_at=info.index,
@@ -244,10 +245,6 @@ class SnapshotMaker:
             as_of = min(as_of, await self._put(sealed.address, sealed.data, needed))
             parities.append(_ParityChunk(sealed.address, sealed.secret, length, len(sealed.data)))
         return parities, as_of
-
-    def _next_number(self) -> int:
-        kept = self._catalog.snapshots()
-        return kept[-1].number + 1 if kept else 1
 
     def _open(self, page: ManifestPage, snapshot_id: VersionId) -> bytes:
         return open_manifest_part(
@@ -421,7 +418,7 @@ class SnapshotWorker:
         kept = await asyncio.to_thread(self._catalog.snapshots)
         await self._sign(kept)
         if await self._due(kept, cluster):
-            taken = await self.maker.take()
+            taken = await self.maker.take(self._highest_known())
             await self._sign([taken])
             self.stats.done += 1
             self.stats.done_bytes += taken.size
@@ -441,11 +438,22 @@ class SnapshotWorker:
 
     async def take(self) -> None:
         """Create a snapshot now and sign its pointer. This works on any full node, not only on the leader."""
-        taken = await self.maker.take()
+        taken = await self.maker.take(self._highest_known())
         await self._sign([taken])
+
+    def _highest_known(self) -> int:
+        """Return the highest snapshot number that a reachable node has a pointer to."""
+        return max((self._known(each.node) for each in self._members.layout.members if each.is_node), default=0)
+
+    async def _is_outranked(self, newest: int) -> bool:
+        """Return whether a node knows a snapshot from lost log entries, which a restore would prefer to `newest`."""
+        used = self._highest_known()
+        return used > newest and await asyncio.to_thread(self._catalog.next_snapshot_number, used) > used
 
     async def _due(self, kept: Sequence[KeptSnapshot], cluster: ClusterInfo) -> bool:
         period_ms = cluster.settings["snapshot_ms"]
+        if await self._is_outranked(kept[-1].number if kept else 0):
+            return True
         if not kept:
             return await self._has_files_for_long() or cluster.log_ms >= min(period_ms, FIRST_AFTER_MS)
         last = kept[-1]

@@ -154,6 +154,7 @@ class StatusSource:
         left_over: Callable[[], int],
         awaited: int,
         witnessed: Callable[[], Sequence[NodeId]],
+        awaited_voters: Callable[[], Sequence[NodeId]] = tuple,
     ) -> None:
         """Most arguments are callbacks that each supply one piece of the status.
 
@@ -161,6 +162,7 @@ class StatusSource:
         - `pending()` counts the chunks that await deletion, and may block.
         - `awaited` is 0, unless this node has lost its catalog. Then it is the log index that a new catalog must reach.
         - `witnessed()` returns the Raft voters, if this node is a vault that votes.
+        - `awaited_voters()` returns the nodes that this node must reach before it votes.
         - Each function in `alarms` returns the problems of one part of the node.
         - `met_voters`, `digests`, `coming` and `left_over` supply the corresponding fields of NodeReport.
         """
@@ -170,7 +172,7 @@ class StatusSource:
         self._info, self._store, self._transfers, self._agreed = info, store, transfers, agreed
         self._health, self._pending, self._awaited, self._witnessed = health, pending, awaited, witnessed
         self._met_voters, self._alarms, self._digests = met_voters, alarms, digests
-        self._coming, self._left_over = coming, left_over
+        self._coming, self._left_over, self._awaited_voters = coming, left_over, awaited_voters
 
     @property
     def applied_index(self) -> int:
@@ -236,6 +238,7 @@ class StatusSource:
             waiting=sorted({folder.waits_on[:ADDRESS_LENGTH_MAX] for folder in info.folders if folder.waits_on})[
                 :FOLDERS_MAX
             ],
+            awaited=[node.digest for node in self._awaited_voters()],
         )
         return info.own_report
 

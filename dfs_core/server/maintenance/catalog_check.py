@@ -6,7 +6,8 @@ the catalog. In a tie, each node reads all its rows, and the one whose rows do n
 node also reads all its rows at startup, because page checksums miss a disk that returns an older page or only zeros.
 
 If a rebuilt catalog still differs, the logs themselves have diverged. This happens when a node's disk is restored from
-an image, and the node then helps to elect a leader while all nodes with the newer entries are offline.
+an image, and the node then helps to elect a leader while all nodes with the newer entries are offline. The alarm
+about this is saved, and ends only when each node that differed agrees again or is no longer a member.
 """
 
 from __future__ import annotations
@@ -14,26 +15,41 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
+from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
+import msgspec
+
+from dfs_core.advice import SEE_TWO_HISTORIES, with_advice
 from dfs_core.catalog.apply import Applier
 from dfs_core.db.connection import record_damage
 from dfs_core.encoding.peer_messages import CatalogDigest
-from dfs_core.errors import FileDamaged, StoreError
+from dfs_core.errors import FileDamaged, StoreError, StoreFull
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext
+from dfs_core.store.node_state import NodeState
 
 _log = logging.getLogger(__name__)
 
 COMPARE_INTERVAL_S = 1.0
 SCAN_INTERVAL_S = 600.0  # the minimum time between two scans of all rows
 REBUILD_INTERVAL_S = 3600.0  # the minimum time between two rebuilds of the catalog
-_DIVERGED_LOGS = (
+ALARM_NAME = "differing catalogs"  # in state.sqlite
+_DIVERGED_LOGS = with_advice(
     "a node's disk was rolled back, and it voted while all up-to-date nodes were offline. Files stored since then are"
-    " on only some of the nodes: retrieve them from those, and keep all data directories ('Two histories' in"
-    " emergencies.md)"
+    " on only some of the nodes",
+    SEE_TWO_HISTORIES(),
 )
 _rebuilt_at: dict[Path, float] = {}  # by catalog; global, as a rebuild restarts the node within this process
+
+
+class _Difference(msgspec.Struct, frozen=True):
+    """An alarm that this node's catalog differs from those of `nodes` after the log entry `index`."""
+
+    nodes: tuple[bytes, ...] = ()
+    index: int = 0
+    text: str = ""
 
 
 def own_digests(applier: Applier) -> list[CatalogDigest]:
@@ -52,15 +68,15 @@ class CatalogComparison:
     wrong.
     """
 
-    def __init__(self, context: FullContext, path: Path, applier: Applier) -> None:
-        """`path` is the catalog's file."""
-        self._context, self._path, self._applier = context, path, applier
+    def __init__(self, context: FullContext, path: Path, applier: Applier, state: NodeState) -> None:
+        """Load the saved alarm from `state`. `path` is the catalog's file. Does blocking I/O."""
+        self._context, self._path, self._applier, self._state = context, path, applier, state
         self._checked, self._checked_at = 0, float("-inf")  # the log index and time of the last scan
-        self._alarm = ""
+        self._alarm = self._saved = msgspec.msgpack.decode(state.get(ALARM_NAME) or b"\x80", type=_Difference)
 
     def alarms(self) -> list[str]:
         """Return a warning if this node's catalog differs from a peer's, although no damage was found in it."""
-        return [self._alarm] if self._alarm else []
+        return [self._alarm.text] if self._alarm.nodes else []
 
     async def run(self) -> None:
         """Check all rows once, then compare digests every second until cancelled.
@@ -75,7 +91,10 @@ class CatalogComparison:
             _log.warning("cannot check the rows of the catalog: %s", error)
         while True:
             await self._context.clock.sleep(COMPARE_INTERVAL_S)
+            self._check_leader()
+            self._forget_removed_nodes()
             await self.compare()
+            await self._save()
 
     async def compare(self) -> None:
         """Compare this node's digests with those in the latest reports.
@@ -87,9 +106,9 @@ class CatalogComparison:
             votes = Counter(digests.values())
             if own is None:
                 continue
+            if index >= self._alarm.index:
+                self._resolve([node for node, digest in digests.items() if digest == own])
             if set(votes) <= {own}:
-                if index > self._checked:
-                    self._alarm = ""
                 continue
             others = max(count for digest, count in votes.items() if digest != own)
             alike = votes[own] + 1  # including this node
@@ -113,7 +132,9 @@ class CatalogComparison:
             )
         names = ", ".join(node.short for node in others)
         self._set_alarm(
-            f"the catalogs of this node and {names} differ, even after this node's was rebuilt: {_DIVERGED_LOGS}"
+            others,
+            index,
+            f"the catalogs of this node and {names} differ, even after this node's was rebuilt: {_DIVERGED_LOGS}",
         )
 
     def _peer_digests(self) -> dict[int, dict[NodeId, bytes]]:
@@ -128,11 +149,37 @@ class CatalogComparison:
         await asyncio.to_thread(self._context.catalog.check)
         names = ", ".join(node.short for node in others)
         self._set_alarm(
+            others,
+            index,
             f"the catalogs of this node and {names} differ after log entry {index}, but this node found no damage in"
-            f" its own. If {names} does not repair itself within minutes, then {_DIVERGED_LOGS}"
+            f" its own. If {names} does not repair itself within minutes, then {_DIVERGED_LOGS}",
         )
 
-    def _set_alarm(self, difference: str) -> None:
-        if difference != self._alarm:
-            self._alarm = difference
-            _log.error("%s", difference)
+    def _check_leader(self) -> None:
+        """Raise the alarm if the leader's log contradicts this node's. Their digests may then never be compared."""
+        consensus = self._context.consensus
+        if consensus.has_other_history and consensus.leader is not None and not self._alarm.nodes:
+            text = f"the logs of this node and {consensus.leader.short} contradict each other: {_DIVERGED_LOGS}"
+            self._set_alarm([consensus.leader], consensus.commit_index, text)
+
+    def _forget_removed_nodes(self) -> None:
+        members = self._context.members
+        nodes = map(NodeId, self._alarm.nodes)
+        self._resolve([node for node in nodes if (member := members.member(node)) is None or not member.listed])
+
+    def _resolve(self, nodes: Sequence[NodeId]) -> None:
+        """Remove `nodes` from the alarm, which ends when no node is left."""
+        left = tuple(node for node in self._alarm.nodes if NodeId(node) not in nodes)
+        self._alarm = msgspec.structs.replace(self._alarm, nodes=left) if left else _Difference()
+
+    def _set_alarm(self, others: Sequence[NodeId], index: int, text: str) -> None:
+        if text != self._alarm.text:
+            nodes = {*self._alarm.nodes, *(node.digest for node in others)}
+            self._alarm = _Difference(tuple(sorted(nodes)), index, text)
+            _log.error("%s", text)
+
+    async def _save(self) -> None:
+        if (alarm := self._alarm) != self._saved:
+            with suppress(StoreFull):  # tried again after the next comparison
+                await asyncio.to_thread(self._state.put, ALARM_NAME, msgspec.msgpack.encode(alarm))
+                self._saved = alarm

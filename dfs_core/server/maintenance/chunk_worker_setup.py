@@ -24,6 +24,7 @@ from dfs_core.replication.chunks.transfer_limits import Bandwidth
 from dfs_core.replication.chunks.verify import AddressLocks, Verifier, reread
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.node_context import NodeContext
+from dfs_core.replication.log.waiting_voters import why_voters_wait
 from dfs_core.replication.workers.resync import ChunkMover, PendingCopies, Rebalance, Resync, SurplusCopies
 from dfs_core.replication.workers.scrub import Scrub
 from dfs_core.replication.workers.worker import WorkerPool
@@ -144,7 +145,9 @@ class ChunkService:
         self._context, self._info, self._capacity_bytes = context, info, capacity_bytes
         self._events, self._peers, self._members = context.events, context.peers, context.members
         self.state, self.store, self.inventory = state, store, inventory
-        self.health_board = HealthBoard(context, replica.consensus.why_unavailable if replica else None)
+        self.health_board = HealthBoard(
+            context, replica.consensus.why_unavailable if replica else None, voters_wait=self._why_voters_wait
+        )
         self.pending_copies = PendingCopies(context, ResyncQueue(state), self._set_resync_length)
         self.fence = GcFence(
             store=store,
@@ -189,6 +192,11 @@ class ChunkService:
 
     def alarms(self) -> list[str]:
         return [*self.scrub.alarm(), *self._paused_alarms(), *(self.disk_space.alarm() if self.disk_space else [])]
+
+    def _why_voters_wait(self) -> str:
+        """Return which voters wait for other nodes, as a node without a catalog sees it, or "" if none does."""
+        awaited = self._info.own_report.awaited if self._info.own_report is not None else []
+        return why_voters_wait(self._context, [NodeId(node) for node in awaited], self._members.voters)
 
     def applied(self, results: Sequence[ApplyResult]) -> None:
         """Check for new deletion records after log entries were applied."""

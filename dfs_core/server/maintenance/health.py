@@ -46,15 +46,18 @@ _LEVELS = ("info", "warning", "error", "error")
 class HealthBoard:
     """Hold the latest health report that this node received. Reports are ordered by Raft term, then by number."""
 
-    def __init__(self, context: NodeContext, leaderless: Callable[[], str] | None = None) -> None:
+    def __init__(
+        self, context: NodeContext, leaderless: Callable[[], str] | None = None, *, voters_wait: Callable[[], str] = str
+    ) -> None:
         """On a full node, `leaderless()` returns why there is no leader, or "" if there is one.
 
-        A vault passes None, and infers a missing leader from missing reports.
+        A vault passes None, and infers a missing leader from missing reports. `voters_wait()` then returns which voters
+        wait for other nodes, or "" if none does.
         """
         self._clock, self._events = context.clock, context.events
         self._report, self._received_at = HealthReport(), context.clock.now()
         self._shown = ""
-        self._leaderless = leaderless
+        self._leaderless, self._voters_wait = leaderless, voters_wait
 
     def receive(self, report: HealthReport) -> None:
         """Accept `report` as the latest one, unless it is older or from an earlier leader."""
@@ -79,6 +82,8 @@ class HealthBoard:
     def _why_leaderless(self, silent_s: float) -> str:
         if self._leaderless is not None:
             return self._leaderless()
+        if (silent_s > 2 * REPEAT_S or not self._report.state) and (why := self._voters_wait()):
+            return why
         if silent_s < SILENT_S:
             return ""
         return with_advice(

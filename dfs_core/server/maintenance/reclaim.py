@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from dfs_core.encoding.commands import AnyCommand, EndVersion, Remove
 from dfs_core.encoding.space_messages import Freeable, FreeableFound, FreeSpace, HeldOn
-from dfs_core.errors import InvalidInput, NoMajority, Refused
+from dfs_core.errors import InvalidInput, Refused
 from dfs_core.limits import ENTRY_COMMANDS_MAX
 from dfs_core.model.ids import is_hidden
 from dfs_core.model.layout import LEVEL_S3
@@ -75,7 +75,7 @@ class ReclaimApi:
         consensus = self._context.consensus
         if not consensus.leads:
             if consensus.leader is None:
-                raise NoMajority([])
+                raise consensus.no_majority()
             answer = await self._context.peers.call(consensus.leader, request, timeout_s=LEADER_TIMEOUT_S)
             await exchange.respond(answer)
             return

@@ -200,6 +200,11 @@ _log = logging.getLogger(__name__)
 
 GC_PAUSED = "after the forced recovery (generation {} of the log), garbage collection and expiry are paused"
 
+GC_PAUSED_AFTER_ROLLBACK = (
+    "the newest changes may be missing, because the log was copied, restored from a backup or damaged. Garbage"
+    " collection and expiry are paused, since other nodes may still have those files"
+)
+
 
 SHARE_PAUSE_S = 1.0  # matches the interval of the peers' reports
 
@@ -266,7 +271,8 @@ class RecoveryService:
         self._update(self._catalog.secret_epochs(), self._catalog.generation())
 
     def _update(self, epochs: Sequence[SecretEpochRecord], log: GenerationRecord) -> None:
-        self.gc_pause_reason = with_advice(GC_PAUSED.format(log.number), LIFT()) if log.held else ""
+        paused = GC_PAUSED_AFTER_ROLLBACK if log.is_rolled_back else GC_PAUSED.format(log.number)
+        self.gc_pause_reason = with_advice(paused, LIFT()) if log.held else ""
         before = self.keyring.current
         self.keyring.follow(epochs)
         if self.keyring.current != before:
@@ -338,7 +344,7 @@ class RecoveryService:
             raise InvalidInput("there is nothing to lift: garbage collection and expiry are not paused")
         await self._writer.propose(LiftHold(self._writer.command_id(), log.number))
         await self.refresh()
-        self._context.events.record("warning", "garbage collection and expiry were resumed after the forced recovery")
+        self._context.events.record("warning", "garbage collection and expiry were resumed")
 
     @answers(GetSecretEpochs)
     async def _epochs(self, exchange: Exchange, _: GetSecretEpochs) -> None:

@@ -205,7 +205,7 @@ A, B, C, D = (NodeId(letter * 32) for letter in (b"a", b"b", b"c", b"d"))
 class Bench:
     """This node has digest `own` after entry 7, and rows that fit it unless `damaged`."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, state):
         self.reports: dict[NodeId, Any] = {}
         self.checks = 0
         self.clock = ManualClock()
@@ -216,6 +216,7 @@ class Bench:
             context(catalog=SimpleNamespace(check=self.check), reports=self.reports, peers=self, clock=self.clock),
             self.path,
             applier,
+            state,
         )
 
     def alive(self):
@@ -234,11 +235,17 @@ class Bench:
 
 
 @pytest.fixture
-def bench(tmp_path):
-    return Bench(tmp_path)
+def state(tmp_path):
+    with closing(NodeState(tmp_path / "state.sqlite")) as opened:
+        yield opened
 
 
-async def test_pages_that_only_the_digest_shows_to_be_wrong_are_noticed_at_the_start(tmp_path):
+@pytest.fixture
+def bench(tmp_path, state):
+    return Bench(tmp_path, state)
+
+
+async def test_pages_that_only_the_digest_shows_to_be_wrong_are_noticed_at_the_start(tmp_path, state):
     """The checksum of a blank page is right, and SQLite notices it only in some places."""
     path = tmp_path / "catalog.sqlite"
     drafts, applier = Drafts(1), Applier(path)
@@ -251,7 +258,7 @@ async def test_pages_that_only_the_digest_shows_to_be_wrong_are_noticed_at_the_s
     assert ends, "of rows that go on in other pages"
     path.write_bytes(whole[: ends[0]] + bytes(PAGE_BYTES) + whole[ends[0] + PAGE_BYTES :])
     applier, catalog = Applier(path), CatalogReader(path)
-    comparison = CatalogComparison(context(catalog=catalog, reports={}, clock=ManualClock()), path, applier)
+    comparison = CatalogComparison(context(catalog=catalog, reports={}, clock=ManualClock()), path, applier, state)
     with pytest.raises(FileDamaged):
         await comparison.run()
     catalog.close()
@@ -291,4 +298,5 @@ async def test_two_sound_catalogs_that_differ_are_reported_until_they_agree(benc
     bench.clock.advance(SCAN_INTERVAL_S)
     await bench.told(b"x", index=8)
     assert bench.checks == 2
+    assert await bench.told(b"x", b"own", index=9), "another node that agrees does not end the alarm"
     assert await bench.told(b"own", index=9) == []

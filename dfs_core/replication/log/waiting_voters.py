@@ -1,0 +1,51 @@
+"""Explain that no leader is elected because a voter waits for other nodes, and what the user can do about it.
+
+A voter whose log may lack entries takes part in elections only after it has reached all other voters (`model.raft`).
+It lists the missing nodes in its report, so that every node, including a vault, gives the same explanation.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+
+from dfs_core.advice import FORCE_ON, START, it, with_advice
+from dfs_core.model.ids import NodeId
+from dfs_core.replication.log.node_context import NodeContext
+
+
+def why_voters_wait(context: NodeContext, awaited: Collection[NodeId], voters: Collection[NodeId]) -> str:
+    """Return which nodes wait for which others, with advice, or "" if neither this node nor a reachable peer waits.
+
+    `awaited` are the nodes that this node waits for, and `voters` are the voters as far as it knows.
+    """
+    alive = context.peers.alive()
+    waits = {
+        node: set(map(NodeId, report.awaited))
+        for node, report in context.reports.items()
+        if node in alive and report.awaited
+    } | ({context.node: set(awaited)} if awaited else {})
+    if not waits:
+        return ""
+    missing = set[NodeId]().union(*waits.values())
+    unreachable = missing - alive - {context.node}
+    they = it(len(unreachable or missing))
+    fact = (
+        f"no leader can be elected until {_names(waits)} can reach {_names(unreachable or missing)}: the log of"
+        f" {_names(waits)} may lack entries, because it was copied, restored from a backup or damaged"
+    )
+    return with_advice(fact, START(it=they), _force_advice(context, waits, voters, they) if unreachable else "")
+
+
+def _force_advice(context: NodeContext, waits: Mapping[NodeId, object], voters: Collection[NodeId], they: str) -> str:
+    """Return the `force-quorum` command for the running full voter with the best log, or "" if none is running."""
+    running = context.peers.alive() | {context.node}
+    able = [node for node in voters if node in running and context.members.layout.has_role(node, "full")]
+    if not able:
+        return ""
+    chosen = min(able, key=lambda node: (node in waits, node))
+    options = [f"--destroyed {node.short}" for node in sorted(voters) if node != chosen]
+    return FORCE_ON(it=they, node=chosen.short, options=" ".join(options + ["--last-voter"] * (chosen in waits)))
+
+
+def _names(nodes: Iterable[NodeId]) -> str:
+    return ", ".join(node.short for node in sorted(nodes))
