@@ -64,6 +64,17 @@ tests/cluster/test_multi_site.py::test_without_relays_a_site_that_the_leader_can
 tests/cluster/test_rollback.py::test_without_each_rollback_check_a_majority_loses_an_acknowledged_write
     rollback detection: records in the node's other files
     rollback detection: copied data directories
+tests/unit/replication/test_rollback_detection.py::test_without_each_rule_of_the_stamp_a_restore_goes_unnoticed
+    rollback detection: the stamp describes its own inode and birth time
+    rollback detection: the stamp is replaced before the first acknowledgement after a quiet second
+    rollback detection: the stamp is replaced after the last of a series of writes
+    rollback detection: the stamp records the position of the log
+tests/cluster/test_lost_entries.py::test_without_each_rule_a_version_number_is_used_twice
+    lost entries: a leader skips version numbers if a majority may have lost entries
+    lost entries: a witness leaves the skip to the next leader
+    lost entries: the feature levels of offline members are saved
+tests/cluster/test_lost_entries.py::test_a_restore_from_the_vault_prefers_the_snapshots_after_a_rollback
+    lost entries: snapshot numbers skip those that a vault knows
 tests/cluster/test_intermittent_nodes.py::test_if_intermittent_nodes_voted_nothing_could_be_stored_while_they_are_offline
     intermittent nodes do not vote
 tests/cluster/test_intermittent_nodes.py::test_if_copies_on_intermittent_nodes_counted_the_cluster_would_be_degraded

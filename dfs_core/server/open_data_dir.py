@@ -76,7 +76,7 @@ async def open_local_state(config: NodeConfig, environment: Environment, stack: 
 
     state = await asyncio.to_thread(NodeState, data_dir.path / "state.sqlite")
     stack.push_async_callback(asyncio.to_thread, state.close)
-    start_counter = await asyncio.to_thread(StartCounter, identity.node_id, state, data_dir.path, environment.clock.now)
+    start_counter = await asyncio.to_thread(StartCounter, identity.node_id, state, data_dir.path)
     stack.push_async_callback(asyncio.to_thread, start_counter.close)
     boot = await asyncio.to_thread(start_counter.count)
     invitations = TimedInvitations(state, environment.clock)

@@ -212,6 +212,12 @@ def test_without_each_rollback_check_a_majority_loses_an_acknowledged_write(tmp_
         await cluster.start(current)
         await asyncio.sleep(15.0)
         assert "on only some of the nodes" in await alarms(current)
+        assert "Two histories" in current.ready.health.reasons[0]
         assert await cluster.ask(current, current.ready.retrieve("precious")) == b"precious"
+        for node in cluster.nodes:
+            await cluster.stop(node)
+        await cluster.start(current)
+        await asyncio.sleep(3.0)
+        assert "on only some of the nodes" in await alarms(current), "the alarm survives a restart"
 
     run_scenario(1, tmp_path / "nodes", scenario)

@@ -327,6 +327,7 @@ class Consensus:
         voters = [NodeId(voter) for voter in self.configuration.voters]
         waiting = self._why_voters_wait(self.awaited_voters(), voters) if self.leader is None else ""
         if missing and not majority:
+            self._electable_since = self._clock.now()  # `HealthBoard` calls this method every second
             names, they = ", ".join(voter[:12] for voter in missing), it(len(missing))
             fact = (
                 f"no majority of the voters can be reached ({names} missing), so nothing can be stored or changed, but"
@@ -586,7 +587,7 @@ class Consensus:
     async def _drive(self) -> None:
         while True:
             now = self._clock.now()
-            if self._raft.leader is not None or not self.majority_alive():
+            if self._raft.leader is not None:
                 self._electable_since = now
             self._raft.tick(now)
             if self.leads and self._last_entry_term == self.term:

@@ -23,8 +23,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-import time
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from pathlib import Path
 
 import msgspec
@@ -37,12 +36,13 @@ from dfs_core.disk.birth_time import birth_time_ns
 from dfs_core.disk.io_error_classification import read_or_empty
 from dfs_core.disk.mounts import devices_without_ctime
 from dfs_core.model.ids import NodeId
-from dfs_core.replication.log.stamp_file import REPLACE_INTERVAL_S, StampFile
+from dfs_core.replication.log.stamp_file import StampFile
 from dfs_core.store.node_state import NodeState
 
 LOG_NAMES = ("log.sqlite", "witness.sqlite")
 FILE_NAME, END_NAME = "node.start", "node.end"
 DOCUMENT = "start"
+STAMP_INTERVAL_S = 1.0
 _CHECK_BYTES, _NUMBER_BYTES = 16, 8
 _log = logging.getLogger(__name__)
 
@@ -79,16 +79,14 @@ class StartCounter:
     `close` when it stops. All other methods do blocking I/O.
     """
 
-    def __init__(
-        self, node: NodeId, state: NodeState, data_dir: Path, now: Callable[[], float] = time.monotonic
-    ) -> None:
+    def __init__(self, node: NodeId, state: NodeState, data_dir: Path) -> None:
         """Read the number of the node's last start from its files. Raises StoreError if `state` cannot be read."""
         self._node, self._state, self._path = node, state, data_dir / FILE_NAME
         self._record = msgspec.msgpack.decode(state.get(DOCUMENT) or b"\x90", type=_StartRecord)
         self._in_file, self._end_path = _read(self._path), data_dir / END_NAME
         self._log_end = read_end_marker(self._end_path)
         ends = [self._log_end, *(read_end_marker((data_dir / name).with_suffix(".end")) for name in LOG_NAMES)]
-        self._stamp = StampFile(data_dir, node, now)
+        self._stamp = StampFile(data_dir, node)
         ends.append(self._stamp.found.position)
         self._elsewhere = max(self._in_file, *(end.start for end in ends))  # the last incarnation outside state.sqlite
         self.last = max(self._record.number, self._elsewhere)  # 0 if no incarnation is recorded yet
@@ -162,11 +160,13 @@ class StartCounter:
         self._state.put(DOCUMENT, msgspec.msgpack.encode(record))
 
     async def run(self, clock: Clock) -> None:
-        """Replace the stamp shortly after the last of a series of writes to the log, until cancelled."""
+        """Replace the stamp every second while the log advances, until cancelled."""
         while True:
-            await clock.sleep(REPLACE_INTERVAL_S)
+            await clock.sleep(STAMP_INTERVAL_S)
             if self._stamp.is_outdated:
                 await asyncio.to_thread(self._stamp.refresh)
+            else:
+                self._stamp.expire()
 
     def close(self) -> None:
         """Replace the stamp a last time, so that it differs from every backup that was made while the node ran."""

@@ -10,8 +10,8 @@ content no longer describes the file. `chown`, `chmod` and hard links change nei
 Each stamp has another size than the previous one, because `rsync` skips files of equal size and date. The position of
 the log reveals a backup that copied the log first and the stamp later.
 
-The stamp is replaced at most once a second. It is fsynced only if the log becomes shorter, because a missing, torn or
-outdated stamp is never taken for a rollback.
+The stamp is replaced about once a second at most. The change is made durable only if the log becomes shorter, because
+a missing, torn or outdated stamp is never taken for a rollback.
 """
 
 from __future__ import annotations
@@ -20,9 +20,7 @@ import logging
 import os
 import struct
 import threading
-from collections.abc import Callable
 from contextlib import suppress
-from math import inf
 from pathlib import Path
 from typing import NamedTuple
 
@@ -35,7 +33,6 @@ from dfs_core.disk.io_error_classification import read_or_empty, translate_os_er
 from dfs_core.model.ids import NodeId
 
 STAMP_NAME = "node.stamp"
-REPLACE_INTERVAL_S = 1.0
 _FIELDS = struct.Struct(">32sQQQQQ?")
 _CHECK_BYTES = 16
 _BYTES = _CHECK_BYTES + _FIELDS.size
@@ -54,14 +51,14 @@ class Stamp(NamedTuple):
 class StampFile:
     """A node's stamp file. All methods do blocking I/O and may be called from any thread."""
 
-    def __init__(self, data_dir: Path, node: NodeId, now: Callable[[], float]) -> None:
-        """Read the stamp that the last run of `node` has left. `now()` returns the time of a monotonic clock."""
-        self._path, self._node, self._now = data_dir / STAMP_NAME, node, now
+    def __init__(self, data_dir: Path, node: NodeId) -> None:
+        """Read the stamp that the last run of `node` has left."""
+        self._path, self._node = data_dir / STAMP_NAME, node
         self._lock = threading.Lock()
         self.found = self._read()
         self._written = self.found.position
         self._position: LogPosition | None = None  # None until this run has written a stamp
-        self._replaced_at = -inf
+        self._is_recent = False
 
     def is_copy(self) -> bool:
         """Return whether the stamp that was found was written into another file than the one that contains it now."""
@@ -76,11 +73,15 @@ class StampFile:
         """Whether the log has advanced since the stamp was last replaced. Does not block."""
         return self._position not in (None, self._written)
 
+    def expire(self) -> None:
+        """Let the next `write` replace the stamp immediately. Does not block."""
+        self._is_recent = False
+
     def write(self, position: LogPosition) -> None:
-        """Note that the log has advanced to `position`, and replace the stamp unless that was done a moment ago."""
+        """Note that the log has advanced to `position`, and replace the stamp unless it is recent."""
         with self._lock:
             self._position = position
-            if self.is_outdated and self._now() - self._replaced_at >= REPLACE_INTERVAL_S:
+            if self.is_outdated and not self._is_recent:
                 self._try_replace(position)
 
     def write_synced(self, position: LogPosition) -> None:
@@ -107,7 +108,7 @@ class StampFile:
         """Do nothing, because the file is not kept open."""
 
     def _try_replace(self, position: LogPosition) -> None:
-        self._replaced_at = self._now()
+        self._is_recent = True
         try:
             self._replace(position)
         except OSError as error:  # such as a full disk; the stamp stays outdated, so this is tried again
