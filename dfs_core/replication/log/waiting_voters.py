@@ -14,7 +14,7 @@ from dfs_core.replication.log.node_context import NodeContext
 
 
 def why_voters_wait(context: NodeContext, awaited: Collection[NodeId], voters: Collection[NodeId]) -> str:
-    """Return which nodes wait for which others, with advice, or "" if neither this node nor a reachable peer waits.
+    """Return which nodes wait for which others, with advice, or "" if no waiting voter prevents an election.
 
     `awaited` are the nodes that this node waits for, and `voters` are the voters as far as it knows.
     """
@@ -24,7 +24,8 @@ def why_voters_wait(context: NodeContext, awaited: Collection[NodeId], voters: C
         for node, report in context.reports.items()
         if node in alive and report.awaited
     } | ({context.node: set(awaited)} if awaited else {})
-    if not waits:
+    ready = (alive | {context.node}).intersection(voters) - waits.keys()
+    if not waits or 2 * len(ready) > len(voters):
         return ""
     missing = set[NodeId]().union(*waits.values())
     unreachable = missing - alive - {context.node}
@@ -43,7 +44,8 @@ def _force_advice(context: NodeContext, waits: Mapping[NodeId, object], voters: 
     if not able:
         return ""
     chosen = min(able, key=lambda node: (node in waits, node))
-    options = [f"--destroyed {node.short}" for node in sorted(voters) if node != chosen]
+    # The command keeps running full voters as members, but it requires the name of every witness.
+    options = [f"--destroyed {node.short}" for node in sorted(voters) if node not in able]
     return FORCE_ON(it=they, node=chosen.short, options=" ".join(options + ["--last-voter"] * (chosen in waits)))
 
 
