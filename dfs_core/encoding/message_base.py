@@ -6,9 +6,9 @@ handlers validate them by converting them to the types in `model/ids.py`.
 
 A request names its response class in `reply`. `senders` lists the roles that may send a message unsolicited (for
 `ClientRequest`, operators and local programs); `transport/sender_authorization.py` refuses all other roles. `right` is
-the permission that an operator needs to send it (`server/members/operator_authorization.py`). Responses and events have no senders.
-The bytes of chunks and files are not part of messages: they follow as DATA frames with the id of their request
-(docs/protocol.md, "Exchanges").
+the permission that an operator needs to send it (`server/members/operator_authorization.py`).
+Responses and events have no senders. The bytes of chunks and files are not part of messages: they follow as DATA
+frames with the id of their request (docs/protocol.md, "Exchanges").
 """
 
 from __future__ import annotations

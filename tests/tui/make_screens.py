@@ -245,7 +245,7 @@ async def _dialogs(drive, tree, keep):
         await drive.press(key)
         await _settle(drive, lambda: len(drive.app.screen_stack) > 1)
         if name == "add":
-            await _settle(drive, lambda: "all free space" in drive.text)
+            await _settle(drive, lambda: "90% of" in drive.text)
         await keep(f"dialog-{name}", drive)
         await drive.press("escape")
     await _add(drive, keep)
