@@ -25,8 +25,8 @@ from typing import NamedTuple
 from blake3 import blake3
 
 from dfs_core.disk import fsync
+from dfs_core.disk.damage_tolerant_open import open_file
 from dfs_core.disk.io_error_classification import read_or_empty, translate_os_errors
-from dfs_core.disk.safe_open import open_file
 
 _log = logging.getLogger(__name__)
 

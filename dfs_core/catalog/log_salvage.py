@@ -15,7 +15,7 @@ import apsw
 from dfs_core.catalog.log import hash_of
 from dfs_core.db.page_checksums import checksum_matches
 from dfs_core.db.wal_check import Wal
-from dfs_core.disk.safe_open import read_data
+from dfs_core.disk.damage_tolerant_open import read_data
 from dfs_core.model.raft_types import LogEntry
 
 _PAGE_BYTES = 4096

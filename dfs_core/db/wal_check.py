@@ -19,7 +19,7 @@ import struct
 from collections.abc import Iterator
 from pathlib import Path
 
-from dfs_core.disk.safe_open import data_end, open_file
+from dfs_core.disk.damage_tolerant_open import data_end, open_file
 
 _HEADER_BYTES, _FRAME_BYTES = 32, 24  # `_FRAME_BYTES` is the frame header, without the page
 _CLOCK_ERROR_S = 60.0

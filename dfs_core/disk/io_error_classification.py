@@ -16,7 +16,7 @@ import logging
 from collections.abc import Iterator
 from pathlib import Path
 
-from dfs_core.disk.safe_open import SMALL_BYTES_MAX, read_small
+from dfs_core.disk.damage_tolerant_open import SMALL_BYTES_MAX, read_small
 from dfs_core.errors import StoreError, StoreFull
 
 _log = logging.getLogger(__name__)

@@ -234,7 +234,8 @@ class Membership:
         while self._history[-1][0] >= index:
             if len(self._history) == 1:
                 raise AssertionError(
-                    f"internal error: the Raft configuration at {self._history[0][0]} was applied and cannot be undone"
+                    f"internal error: tried to truncate the Raft log from index {index}, which would remove the"
+                    f" configuration at index {self._history[0][0]} that is already applied"
                 )
             self._history.pop()
 

@@ -15,8 +15,8 @@ from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any, Literal, get_args
 
+from dfs_core.disk.damage_tolerant_open import read_small
 from dfs_core.disk.io_error_classification import read_or_empty
-from dfs_core.disk.safe_open import read_small
 from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.limits import ZONE_BYTES_MAX
 from dfs_core.model.ids import as_list

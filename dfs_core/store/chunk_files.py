@@ -32,6 +32,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 
+from dfs_core.disk.damage_tolerant_open import open_file, restore_owner_access
 from dfs_core.disk.io_error_classification import (
     is_damage,
     read_or_empty,
@@ -40,7 +41,6 @@ from dfs_core.disk.io_error_classification import (
     translate_os_errors,
 )
 from dfs_core.disk.mounts import disk_id
-from dfs_core.disk.safe_open import open_file, restore_owner_access
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address

@@ -35,8 +35,8 @@ import msgspec
 from blake3 import blake3
 
 from dfs_core.advice import REJOIN_AS_NEW_NODE, with_advice
+from dfs_core.disk.damage_tolerant_open import check_file_type, open_file, restore_owner_access, truncate_trailing_hole
 from dfs_core.disk.io_error_classification import is_damage, read_or_empty, skip_damaged_file, translate_os_errors
-from dfs_core.disk.safe_open import check_file_type, open_file, restore_owner_access, truncate_trailing_hole
 from dfs_core.encoding.operator_file_format import OPERATOR_NAME
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.model.ids import ClusterId, NodeId

@@ -12,9 +12,9 @@ import os
 import secrets
 from pathlib import Path
 
+from dfs_core.disk.damage_tolerant_open import open_file
 from dfs_core.disk.fsync import drop_cached, fsync_file, fsync_path, fsync_tree
 from dfs_core.disk.io_error_classification import NO_ROOM, may_affect_whole_disk, skip_damaged_file, translate_os_errors
-from dfs_core.disk.safe_open import open_file
 from dfs_core.limits import MIB, RESERVE_FILE_BYTES
 from dfs_core.store.base import Buffer
 

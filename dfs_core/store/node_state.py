@@ -27,8 +27,8 @@ from blake3 import blake3
 from dfs_core.db import page_checksums
 from dfs_core.db.connection import record_damage, translate_errors
 from dfs_core.disk import fsync
+from dfs_core.disk.damage_tolerant_open import read_small
 from dfs_core.disk.io_error_classification import translate_os_errors
-from dfs_core.disk.safe_open import read_small
 from dfs_core.errors import InvalidInput, StoreFull
 from dfs_core.limits import (
     COPIES_MAX,

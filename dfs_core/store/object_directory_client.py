@@ -17,8 +17,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import BinaryIO
 
+from dfs_core.disk.damage_tolerant_open import open_file
 from dfs_core.disk.io_error_classification import is_damage, skip_damaged_file, translate_os_errors
-from dfs_core.disk.safe_open import open_file
 from dfs_core.errors import StoreError
 from dfs_core.store.base import Buffer
 from dfs_core.store.durable_io import Disk

@@ -16,8 +16,8 @@ import struct
 import zlib
 from collections.abc import Collection, Iterable
 
+from dfs_core.disk.damage_tolerant_open import data_end, open_file
 from dfs_core.disk.io_error_classification import NO_ROOM, skip_damaged_file
-from dfs_core.disk.safe_open import data_end, open_file
 from dfs_core.limits import CONDEMN_CHUNKS_MAX
 from dfs_core.store.data_dir import DELETIONS_NAME
 from dfs_core.store.durable_io import Disk

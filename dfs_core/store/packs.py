@@ -29,9 +29,9 @@ from typing import NamedTuple
 
 from blake3 import blake3
 
+from dfs_core.disk.damage_tolerant_open import data_end, open_file, size_of_file
 from dfs_core.disk.fsync import drop_cached
 from dfs_core.disk.io_error_classification import is_damage, read_or_empty, skip_damaged_file
-from dfs_core.disk.safe_open import data_end, open_file, size_of_file
 from dfs_core.limits import MIB, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
 from dfs_core.store.base import Buffer, Count

@@ -22,8 +22,8 @@ from typing import Protocol
 
 from dfs_core.clock import SystemClock
 from dfs_core.crypto.recovery import ROOT_MARKER
+from dfs_core.disk.damage_tolerant_open import check_file_type, read_small
 from dfs_core.disk.io_error_classification import is_damage, skip_damaged_file, translate_os_errors
-from dfs_core.disk.safe_open import check_file_type, read_small
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError
 from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address

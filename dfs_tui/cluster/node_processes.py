@@ -203,7 +203,11 @@ class Supervisor:
         self._step(name, step)
 
     def _step(self, name: str, step: str) -> None:
-        """Set the startup step shown for a node. Once it has joined, "joined" is shown in front of the later steps."""
+        """Record which startup step the node `name` has reached, so that the dashboard shows it as the node's state.
+
+        Any earlier failure of the node is forgotten. `READY` ends the startup and removes the text. After `JOINED`, a
+        later step is shown together with it, as in "joined, starting".
+        """
         self._failed.pop(name, None)
         if step == READY:
             self._steps.pop(name, None)

@@ -123,7 +123,8 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
         if self._steps:
             counts = Counter(step.act for step in self._steps.values())
             size = fmt.size(sum(step.size for step in self._transfer_steps()))
-            lines.append(cell(f"The sync will {describe_steps(counts, would=True)}; {size} to transfer.", "strong"))
+            summary = cell(f"The sync will {describe_steps(counts, would=True)}; {size} to transfer.", "strong")
+            lines += self.paragraphs([summary], self.size.width - 12)
         go = [("enter", "Sync")] if self._steps else []
         return [(), *lines, self.buttons([*go, ("tab", "Direction"), ("x", "Removing"), ("esc", "Cancel")])]
 

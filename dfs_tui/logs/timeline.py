@@ -282,7 +282,7 @@ class Timeline:
         seen = [(each.node, p.liveness, p.member_state) for each in others for p in each.peers if p.node == row.node]
         suspecting = sorted(names.get(node, fmt.short_id(node)) for node, liveness, _ in seen if liveness == "suspect")
         if suspecting:
-            text = f"{row.name} is suspected to be down by {fmt.names_or_count(suspecting, 'nodes')}"
+            text = f"{row.name} is not answering {fmt.names_or_count(suspecting, 'nodes')}"
             self._add_step("suspect", "warn", text, once=f"suspect {row.node}")
         down = sum(liveness == "down" for _, liveness, _ in seen)
         if down and 2 * down > len(seen):
@@ -294,7 +294,7 @@ class Timeline:
             goes_on = (
                 "its copies are rebuilt elsewhere" if free else "no node can take its copies; start it or add a node"
             )
-            self._add_step("attention", "warn", f"{row.name} is out (down too long): {goes_on}", once=f"out {row.node}")
+            self._add_step("attention", "warn", f"{row.name} is out: {goes_on}", once=f"out {row.node}")
 
     def _reset_node(self, node: str) -> None:
         """Reset the incident's state for a node that just became unreachable, so that its steps can be reported

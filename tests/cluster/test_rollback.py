@@ -78,7 +78,7 @@ def test_a_node_with_a_rolled_back_disk_is_refused_and_does_not_vote(tmp_path, m
         shutil.rmtree(rolled_back.data_dir)
         shutil.copytree(tmp_path / "copy", rolled_back.data_dir)
         await cluster.start(rolled_back)
-        await refused_by(cluster, rolled_back, [first, second], "another process has run as incarnation")
+        await refused_by(cluster, rolled_back, [first, second], "two processes have run as the same node")
         await cluster.stop(rolled_back)
         await cluster.start(rolled_back)  # a new incarnation, but still the old log
         await refused_by(cluster, rolled_back, [first, second], "its log ends at")
@@ -102,7 +102,7 @@ def test_of_two_processes_with_one_identity_only_the_later_incarnation_keeps_its
         await cluster.start(original)
         await cluster.until(lambda: alive(first, original) and alive(second, original), "the node is back again", 20.0)
         clone = cluster.clone(original, tmp_path / "copy", 9)
-        for why in ("was seen before", "another process has run"):  # each start increments the incarnation
+        for why in ("went back from", "two processes have run"):  # each start increments the incarnation
             await cluster.start(clone)
             await refused_by(cluster, clone, [], why)
             assert alive(first, original) and alive(second, original)

@@ -129,7 +129,7 @@ def test_no_color_is_respected(tmp_path):
     terminal.press("4")
     terminal.sees("[4 Keys]")
     terminal.press("D")
-    terminal.sees("Disconnect works in")
+    terminal.sees("Disconnect works only in")
     assert not re.search(rb"\x1b\[(?:\d+;)*(?:3[0-8]|4[0-8]|9[0-7]|10[0-7])(?:;\d+)*m", bytes(terminal.raw))
     terminal.press("q")
     assert terminal.leaves() == 0

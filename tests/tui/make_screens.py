@@ -161,7 +161,7 @@ async def _local_pane(size, tree, keep):
         steps = [SyncOutcome("store", "pics/a b.raw", "", 3000), SyncOutcome("remove", "pics/theirs.txt", "", 3000)]
         with mock.patch.object(tasks, "preview_sync", mock.AsyncMock(return_value=tasks.SyncPreview(steps, []))):
             await drive.press("tab", "ctrl+s")
-            await _settle(drive, lambda: "to move" in drive.text)
+            await _settle(drive, lambda: "The sync will" in drive.text)
             await keep("dialog-synchronise", drive)
             await drive.press("escape")
 

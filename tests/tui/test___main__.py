@@ -90,7 +90,7 @@ def test_an_invalid_number_is_refused_with_its_range(option, capsys):
 def test_options_to_stop_and_to_keep_the_nodes_exclude_each_other(capsys):
     with pytest.raises(SystemExit):
         command.options_of(["--owned", "--detached"])
-    assert "contradict" in capsys.readouterr().err
+    assert "cannot be used together" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(

@@ -398,8 +398,8 @@ def drill(
     compared = f"{counted(found.read, 'file')} ({format_size(found.read_bytes)}) read and compared"
     if found.ok:
         vaults = f"{counted(len(snapshot.vaults), 'vault')} and this sheet"
-        files = counted(snapshot.keys, "file")
-        out(f"OK: {vaults} can restore {files} from {_snapshot_time_text(snapshot)}; {compared}")
+        restorable = counted(snapshot.keys, "file")
+        out(f"OK: {vaults} can restore {restorable} from {_snapshot_time_text(snapshot)}; {compared}")
         return 0
     bad = len({*(each.key for each in snapshot.lost_files), *(key for key, _ in found.failed)})
     out(f"NOT OK: {bad:,} of {counted(snapshot.keys, 'file')} would not be restored completely; {compared}")

@@ -32,7 +32,7 @@ from dfs_core.model.version_retention import Policy, VersionAge, deletable
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.orphan_age_tracker import OrphanTracker
-from dfs_core.replication.workers.s3_version_retention import BucketVersions
+from dfs_core.replication.workers.s3_expiry_exemptions import BucketVersions
 from dfs_core.replication.workers.worker import WorkerStats
 
 STEP_S = 1.0

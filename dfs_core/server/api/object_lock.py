@@ -20,7 +20,7 @@ from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.replication.workers.s3_version_retention import BucketVersions
+from dfs_core.replication.workers.s3_expiry_exemptions import BucketVersions
 from dfs_core.store.blocking_io import InlineRunner
 
 _DAY_MS = 86_400_000

@@ -1,6 +1,6 @@
 """Watch the cluster for problems, and send an alert about each to all configured receivers.
 
-Every full node has an alert book (`AlertBook`), which lists the receivers and the alerts already sent, and merges it
+Every full node has an alert state (`AlertBook`), which lists the receivers and the alerts already sent, and merges it
 with those of the other full nodes. Only one node sends alerts: the leader, or the full node with the lowest id if the
 leader is unreachable or too old to support alerts. Each alert is therefore sent once, and a node that takes over knows
 which problems were already reported. During a network partition, both sides may send.
@@ -50,7 +50,8 @@ from dfs_core.server.maintenance.alert_delivery import TEXT_CHARS_MAX, checked_a
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.exchange import Exchange
 
-BOOK, COMMANDS, PENDING = "alerts", "alert commands", "alerts owed"  # node state keys; only BOOK is shared with peers
+# Keys in `NodeState`. Only ALERT_STATE is shared with peers.
+ALERT_STATE, COMMANDS, PENDING = "alerts", "alert commands", "alerts owed"
 CHECK_INTERVAL_S = 2.0
 SUSPEND_GAP_S = 30.0  # a longer gap between checks means that this machine slept, and its view of the peers is stale
 AT_RISK_S = 120.0  # longer than a congested network link or a leader election lasts
@@ -64,7 +65,7 @@ _log = logging.getLogger(__name__)
 
 
 def merged(one: AlertBook, other: AlertBook) -> AlertBook:
-    """Merge two alert books. The result does not depend on the order of the arguments."""
+    """Merge two alert states. The result does not depend on the order of the arguments."""
     receivers: dict[tuple[str, bytes], Receiver] = {}
     for each in (*one.receivers, *other.receivers):
         key = each.id, each.node
@@ -80,9 +81,9 @@ def _newer(receiver: Receiver) -> tuple[int, bool]:
     return receiver.changed, receiver.removed
 
 
-def book_digest(book: AlertBook) -> str:
-    """Return a short hash of `book`, by which nodes detect that their books differ."""
-    return blake3(msgspec.msgpack.encode(book, order="deterministic")).hexdigest(8)
+def alert_state_digest(state: AlertBook) -> str:
+    """Return a short hash of `state`, by which nodes detect that their alert states differ."""
+    return blake3(msgspec.msgpack.encode(state, order="deterministic")).hexdigest(8)
 
 
 class PendingAlert(NamedTuple):
@@ -111,16 +112,16 @@ class Alerts:
         self._consensus, self._members, self._peers = context.consensus, context.members, context.peers
         self._events, self._clock, self._info, self._state = context.events, context.clock, info, state
         self._health, self._out_s = health, out_s
-        kept, commands, pending = state.get(BOOK), state.get(COMMANDS), state.get(PENDING)
-        self._book = msgspec.msgpack.decode(kept, type=AlertBook) if kept else AlertBook()
+        kept, commands, pending = state.get(ALERT_STATE), state.get(COMMANDS), state.get(PENDING)
+        self._alert_state = msgspec.msgpack.decode(kept, type=AlertBook) if kept else AlertBook()
         self._commands = msgspec.msgpack.decode(commands, type=dict[str, str]) if commands else {}
         self._pending = (
             msgspec.msgpack.decode(pending, type=dict[str, list[PendingAlert]]) if pending else {}
         )  # by the receiver's id
         self._evaluator, self._checked_at = AlertEvaluator(), context.clock.now()
-        self._in_sync_at = context.clock.now() - ALERT_AGE_MAX_S  # when a peer last had the same book
+        self._in_sync_at = context.clock.now() - ALERT_AGE_MAX_S  # when a peer last had the same alert state
         self._sending: dict[str, asyncio.Task[None]] = {}  # by the receiver's id
-        info.alerts = book_digest(self._book)
+        info.alerts = alert_state_digest(self._alert_state)
 
     # -- watching
 
@@ -130,7 +131,7 @@ class Alerts:
         try:
             while True:
                 await self._clock.sleep(CHECK_INTERVAL_S)
-                await self._compare_books()
+                await self._merge_alert_state()
                 await self.send_due()
         finally:
             for task in self._sending.values():
@@ -150,15 +151,15 @@ class Alerts:
         notification = self._evaluator.evaluate(now, self._problems(reported), reported)
         if notification is None or not self._receivers() or not self._is_sender():
             return
-        number = self._book.sent[-1].number + 1 if self._book.sent else 1
+        number = self._alert_state.sent[-1].number + 1 if self._alert_state.sent else 1
         known = {name: Known(each.level, each.resolved_text) for name, each in notification.reported.items()}
         text, wall_ms = "\n".join(notification.lines)[:TEXT_CHARS_MAX], int(self._clock.wall() * 1000)
         message = AlertSent(number, self._info.node.digest, wall_ms, text, notification.is_good, known)
         _log.info("%s", message.line)
-        await self._try_merge_book(AlertBook([], [message]))
+        await self._try_update_alert_state(AlertBook([], [message]))
 
     def _reported_problems(self) -> Mapping[str, Known]:
-        return self._book.sent[-1].told if self._book.sent else {}
+        return self._alert_state.sent[-1].told if self._alert_state.sent else {}
 
     def _still_applies(self, problem: str) -> bool:
         """Return whether `problem` still applies. It does not if it is about a node that is no longer a member."""
@@ -218,47 +219,47 @@ class Alerts:
         capable, leader = self._capable_nodes(), self._consensus.leader
         return self._info.node == (leader if leader in capable else min(capable))
 
-    # -- the alert book
+    # -- the alert state
 
     def _receivers(self) -> list[Receiver]:
-        return [each for each in self._book.receivers if not each.removed]
+        return [each for each in self._alert_state.receivers if not each.removed]
 
-    async def _compare_books(self) -> None:
-        """Merge alert books with each full node whose book differs from this node's."""
+    async def _merge_alert_state(self) -> None:
+        """Merge the alert state with that of each full node where it differs from this node's."""
         for node in sorted(self._capable_nodes() - {self._info.node}):
             if self._info.reports[node].alerts == self._info.alerts:
                 self._in_sync_at = self._clock.now()
                 continue
             try:
-                answer = await self._peers.call(node, MergeAlerts(self._book), timeout_s=MERGE_TIMEOUT_S)
+                answer = await self._peers.call(node, MergeAlerts(self._alert_state), timeout_s=MERGE_TIMEOUT_S)
             except DfsError:
                 continue
             assert isinstance(answer, AlertBook)
-            await self._try_merge_book(answer)
+            await self._try_update_alert_state(answer)
 
     @answers(MergeAlerts)
     async def _merge(self, exchange: Exchange, request: MergeAlerts) -> None:
-        await self._try_merge_book(request.book)
-        await exchange.respond(self._book)
+        await self._try_update_alert_state(request.book)
+        await exchange.respond(self._alert_state)
 
-    async def _try_merge_book(self, incoming: AlertBook) -> None:
+    async def _try_update_alert_state(self, incoming: AlertBook) -> None:
         try:
-            await self._merge_book(incoming)
+            await self._update_alert_state(incoming)
         except DfsError as error:
             _log.warning("cannot save the list of alert receivers and sent alerts: %s", error)
 
-    async def _merge_book(self, incoming: AlertBook) -> None:
-        """Merge `incoming` into the book, save it, and start the deliveries that this node is responsible for.
+    async def _update_alert_state(self, incoming: AlertBook) -> None:
+        """Merge `incoming` into the alert state, save it, and start the deliveries that this node is responsible for.
 
-        Raises DfsError if the book cannot be saved.
+        Raises DfsError if the alert state cannot be saved.
         """
-        before, self._book = self._book, merged(self._book, incoming)
-        if self._book == before:
+        before, self._alert_state = self._alert_state, merged(self._alert_state, incoming)
+        if self._alert_state == before:
             return
-        self._info.alerts = book_digest(self._book)
+        self._info.alerts = alert_state_digest(self._alert_state)
         was_offline = self._clock.now() - self._in_sync_at >= ALERT_AGE_MAX_S  # or has just started
         now_ms = self._clock.wall() * 1000
-        for message in [each for each in self._book.sent if each not in before.sent]:
+        for message in [each for each in self._alert_state.sent if each not in before.sent]:
             # Timestamps alone are unreliable: clocks differ
             is_old = was_offline and abs(now_ms - message.at_ms) >= ALERT_AGE_MAX_S * 1000
             if not is_old or message.node == self._info.node.digest:
@@ -267,7 +268,7 @@ class Alerts:
                     self._pending.setdefault(receiver.id, []).append(PendingAlert(message.text, message.is_good))
         try:
             await self._save(PENDING, self._pending)
-            await self._save(BOOK, self._book)
+            await self._save(ALERT_STATE, self._alert_state)
         finally:
             self._deliver_all()
 
@@ -349,7 +350,7 @@ class Alerts:
         )
         if runs_here:
             await self._save_commands(self._commands | {digest: address})
-        await self._merge_book(AlertBook([made], []))
+        await self._update_alert_state(AlertBook([made], []))
         self._events.record("info", f"alerts now also go to {made.kind} {made.shown}")
         await exchange.respond(msgspec.structs.replace(made, address=""))
 
@@ -357,7 +358,7 @@ class Alerts:
     async def _remove(self, exchange: Exchange, request: RemoveAlert) -> None:
         chosen = self._find_receiver(request.id)
         gone = [msgspec.structs.replace(each, address="", removed=True, changed=self._next_change()) for each in chosen]
-        await self._merge_book(AlertBook(gone, []))
+        await self._update_alert_state(AlertBook(gone, []))
         left = {name: command for name, command in self._commands.items() if name != chosen[0].id}
         if left != self._commands:
             await self._save_commands(left)
@@ -374,7 +375,7 @@ class Alerts:
         return found
 
     def _next_change(self) -> int:
-        return max(int(self._clock.wall() * 1000), *(each.changed + 1 for each in self._book.receivers), 0)
+        return max(int(self._clock.wall() * 1000), *(each.changed + 1 for each in self._alert_state.receivers), 0)
 
     async def _save_commands(self, commands: dict[str, str]) -> None:
         await asyncio.to_thread(self._state.put, COMMANDS, msgspec.msgpack.encode(commands))
@@ -383,7 +384,7 @@ class Alerts:
     @answers(ListAlerts)
     async def _list(self, exchange: Exchange, _: ListAlerts) -> None:
         shown = [msgspec.structs.replace(each, address="") for each in self._receivers()]
-        await exchange.respond(AlertsListed(shown, self._book.sent))
+        await exchange.respond(AlertsListed(shown, self._alert_state.sent))
 
     @answers(TryAlerts)
     async def _try(self, exchange: Exchange, request: TryAlerts) -> None:

@@ -21,7 +21,7 @@ from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.gc import ID_BYTES, without_kept
-from dfs_core.replication.workers.s3_version_retention import BucketVersions
+from dfs_core.replication.workers.s3_expiry_exemptions import BucketVersions
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.maintenance.aborted_uploads import AbortedUploads
 from dfs_core.server.members.surplus_copy_grace import ReturnGrace

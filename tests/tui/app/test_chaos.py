@@ -32,7 +32,7 @@ async def test_nodes_are_killed_after_a_question_and_all_run_again_at_the_end_or
     await drive.pass_time(35.0)
     assert running(drive) == 5
     drive.app.chaos.run_command(("stop",))
-    assert "no chaos to stop" in drive.message
+    assert "No chaos run is in progress" in drive.message
 
 
 def bans(drive: Drive) -> int:
@@ -98,7 +98,7 @@ async def test_chaos_spares_nodes_that_are_still_needed():
         await drive.press("c")
         drive.cluster.kill("n2")
         drive.cluster.kill("n3")
-        await drive.until(lambda: "spares n" in "".join(line.text for line in drive.app.bridge.log.lines.values()))
+        await drive.until(lambda: "skips n" in "".join(line.text for line in drive.app.bridge.log.lines.values()))
 
 
 async def test_where_chaos_is_disabled_the_reason_is_shown():

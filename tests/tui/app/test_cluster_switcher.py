@@ -178,7 +178,7 @@ async def test_while_reconnecting_other_keys_work_and_escape_clears_a_filter_fir
         await drive.press("6", "L", "s")
         assert "warnings" in drive.text, "Logs have their own keys"
         await drive.press("2", "h")
-        assert "History works in" in drive.message
+        assert "History works only in" in drive.message
         await drive.press("s")
         assert "Cannot store files: no node is reachable" in drive.message
         drive.app.lists.filter_by("n3")
@@ -242,7 +242,7 @@ async def test_a_local_cluster_offers_to_start_and_no_other_address():
         await drive.look()
         assert "RECONNECTING" in drive.text
         await drive.press("e")
-        assert "Folders works in Keys" in drive.message
+        assert "Folders works only in Keys" in drive.message
         await drive.press("escape")
         assert "NOT CONNECTED" not in drive.text
 

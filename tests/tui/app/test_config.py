@@ -45,7 +45,7 @@ def test_the_printed_settings_are_the_defaults():
         ("[clusters]\nnas = ' '", 2, "nas needs HOST:PORT"),
         ("commands = ['ls']", 1, "must begin with a [[commands]] line"),
         ("[[commands]]\nname = 'a'\nrun = ' '", 1, "needs both 'name' and 'run'"),
-        ("mouse = true\nview = 'x", 2, "all settings have their defaults"),
+        ("mouse = true\nview = 'x", 2, "the whole settings file is ignored"),
     ],
 )
 def test_an_error_is_reported_with_its_line_and_other_settings_still_apply(text, line, said):

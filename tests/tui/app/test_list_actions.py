@@ -387,6 +387,6 @@ async def test_after_a_click_in_the_list_messages_are_visible_beside_a_filter(dr
     await drive.pilot.click("#keys-table", offset=(10, 3))
     await drive.look()
     await drive.press("1", "L")
-    assert "Link works in Keys." in drive.message
+    assert "Link works only in Keys." in drive.message
     await drive.press("4")
     assert drive.app.bridge.keys.filter.text == "alps"

@@ -181,7 +181,7 @@ async def test_the_first_minute_leads_new_users_through_a_lost_node(tmp_path):
         await drive.press("enter")
         await drive.sees("First minute 4/6  Watch the repair")
         await drive.sees("First minute 5/6  Press S")
-        assert "0 unreadable at any time" in drive.app.bridge.timeline.incidents[-1].outcome
+        assert "all data stayed readable" in drive.app.bridge.timeline.incidents[-1].outcome
         await drive.press("S")
         await drive.sees("First minute 6/6  Nothing was lost")
         await drive.press("question_mark", "escape")

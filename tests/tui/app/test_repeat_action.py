@@ -65,7 +65,7 @@ async def test_an_action_with_a_key_is_repeated_by_its_command(act, verb, words)
         (lambda bridge: bridge.files.remove([KEY, "other"]), "mark the keys"),
         (lambda bridge: bridge.files.restore(KEY, 3), "h on a key"),
         (lambda bridge: nodes.bring_up(bridge, [], 1), ":up 3"),
-        (lambda bridge: bridge.files.share(KEY), "cannot be repeated here"),
+        (lambda bridge: bridge.files.share(KEY), "cannot repeat this action"),
     ],
 )
 async def test_an_action_without_a_command_says_what_to_do(act, why):

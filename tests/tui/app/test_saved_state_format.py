@@ -35,7 +35,7 @@ def test_an_invalid_field_has_its_default_and_the_others_are_kept(fields):
 
 def test_an_invalid_field_is_named():
     document = json.dumps({"dfs_dashboard": 1, "sort": "weather", "theme": "nord"})
-    assert parse_state(document) == (SavedState(theme="nord"), "invalid values: sort")
+    assert parse_state(document) == (SavedState(theme="nord"), "the state file has invalid values for: sort")
 
 
 def test_a_limited_number_of_the_newest_commands_is_saved():

@@ -152,7 +152,7 @@ async def test_a_request_goes_to_the_node_of_its_link_and_its_errors_are_transla
             await source.call(lambda client: client.set_worker("nothing", "pause"), "node")
         with pytest.raises(SourceError, match="n9 does not answer"):
             await source.call(lambda client: client.start_scrub(), "n9")
-        with pytest.raises(SourceError, match="no answer within 0 s"):
+        with pytest.raises(SourceError, match="did not answer within 0 s"):
             await source.call(lambda _: asyncio.sleep(9), wait_s=0.01)
 
 

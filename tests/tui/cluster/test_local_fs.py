@@ -233,7 +233,7 @@ async def test_an_opener_that_keeps_running_is_not_waited_for(desktop, tmp_path,
 
 async def test_without_file_opener_or_desktop_the_reason_is_reported(desktop, tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(desktop))
-    with pytest.raises(SourceError, match=f"there is no {open_with.program()}"):
+    with pytest.raises(SourceError, match=f"{open_with.program()} is not installed"):
         await open_with.open_file(str(tmp_path / "f"))
     say(desktop, "exit 0")
     with pytest.raises(SourceError, match="no longer exists"):

@@ -114,7 +114,7 @@ async def test_a_silent_node_is_treated_like_a_disconnected_one(world, monkeypat
     world.hold(told.Watch)
     async with linked(world.control) as (_, heard, _, _):
         await heard.has(events.LinkLost)
-        assert "silent for" in heard.of(events.LinkLost)[0].reason
+        assert "nothing received for" in heard.of(events.LinkLost)[0].reason
 
 
 async def test_an_abandoned_node_is_dialled_only_on_request(tmp_path, world):

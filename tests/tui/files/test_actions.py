@@ -120,7 +120,7 @@ async def test_changing_the_copies_of_a_folder_shows_the_cost_first():
         await drive.press("N")
         await drive.sees("files survive the loss of one node")
         await drive.enter("2")
-        await drive.sees("freed")
+        await drive.sees("Disk usage falls")
         assert not drive.cluster.copies_chosen
         await drive.press("c")
         await drive.sees("photos is now set to 2 copies")
@@ -316,7 +316,7 @@ async def test_the_keys_of_an_earlier_point_in_time_are_listed_and_retrieved(tmp
         assert written.read_text() == content(key, old.version)
         while drive.app.bridge.past is not None:
             await drive.press("escape")
-        assert "These are the current keys" in drive.message
+        assert "shows the current keys again" in drive.message
         assert (drive.app.view_name, "as of" in drive.text) == ("keys", False)
         for line, said in (("at nonsense", "invalid time"), ("at 1999-01-01", "No files existed at that time")):
             await drive.command(line)

@@ -109,9 +109,9 @@ async def test_both_folders_are_synced_after_a_preview(world, here):
     await world.put("theirs")
     async with beside(world) as drive:
         await drive.press("ctrl+s")
-        await drive.sees("It will store 1 file")
+        await drive.sees("The sync will store 1 file")
         await drive.press("tab", "tab")
-        await drive.sees("It will store 1 file, retrieve 1 file")
+        await drive.sees("The sync will store 1 file, retrieve 1 file")
         await drive.press("enter")
         await drive.until(lambda: (here / "theirs").exists())
         await told(drive, "stored 1 file, retrieved 1 file")

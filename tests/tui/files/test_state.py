@@ -213,7 +213,7 @@ def said(facts: KeyDetail | str | None, entry: KeyEntry = ENTRY) -> str:
         (None, "asking the nodes"),
         (facts_of("other", CURRENT, 3), "asking the nodes"),
         ("no node answers; start one", "no node answers"),
-        (replace(FACTS, stale=True), "No majority"),
+        (replace(FACTS, stale=True), "too few nodes are reachable"),
     ],
     ids=["no answer yet", "another key's", "a failure", "old"],
 )

@@ -125,7 +125,7 @@ async def test_an_upload_is_not_undone_if_another_client_has_changed_the_file_si
     stored(bridge, source, "gone")
     source.cluster.remove("gone")
     await bridge.steps.undo()
-    assert said(bridge) == "The upload of gone needs no change: its keys are already in the intended state"
+    assert said(bridge) == "The upload of gone is already undone: no key had to be changed"
     assert (now(source), bridge.steps.next_undo()) == ({"a": 2}, ())
 
 
@@ -252,7 +252,7 @@ async def test_a_move_whose_outcome_is_unknown_is_undone_and_no_earlier_step(hap
     await bridge.files.move_or_copy({"y": ("x", ["x"])}, moves=False)
     monkeypatch.setattr(GeneratedClient, "move", unanswered(GeneratedClient.move if happened else None))
     await bridge.files.move_or_copy({"b": ("a", ["a"])}, moves=True)
-    assert said(bridge).startswith("It is not known whether a was moved to b; z restores the old name and leaves")
+    assert said(bridge).startswith("It is not known whether a was moved to b; z restores the old key but")
     await bridge.steps.undo()
     assert now(source) == {"a": 1, "x": 2, "y": 2} | ({"b": 1} if happened else {})
     if happened:
@@ -365,7 +365,7 @@ async def test_a_folder_that_was_moved_in_part_says_so(bridge, source, monkeypat
 
     monkeypatch.setattr(GeneratedClient, "move", refuse_first)
     await bridge.files.move_or_copy({"old": ("photos/", keys)}, moves=True)
-    assert said(bridge) == "photos/ was not moved: 1 of 3: no majority"
+    assert said(bridge) == "photos/ was not moved: 1 of 3 failed: no majority"
     assert [*now(source)] == ["old/2", "old/3", "photos/1"]
     await bridge.steps.undo()
     assert [*now(source)] == keys

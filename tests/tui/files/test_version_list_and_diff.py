@@ -28,7 +28,7 @@ def test_equal_contents_are_reported_as_equal():
 
 @pytest.mark.parametrize(
     ("before", "after", "why"),
-    [(b"\xff\xfe", b"x", "not text"), (b"a\0b", b"x", "not text"), (None, b"x", "longer than")],
+    [(b"\xff\xfe", b"x", "not text"), (b"a\0b", b"x", "not text"), (None, b"x", "a version is over")],
 )
 def test_binary_or_long_contents_are_compared_by_size_and_time(before, after, why):
     found = compare("k", OLD, before, NEW, after)

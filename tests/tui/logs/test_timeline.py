@@ -68,7 +68,7 @@ def test_an_incident_is_watched_while_a_new_node_joins():
     short = replace(report("n1", n3="down", health="DEGRADED"), under_chunks=7)
     timeline.observe(told(3.0, view, short), 3.0, 3.0)
     timeline.observe(told(9.0, view, report("n1", n3="down")), 9.0, 9.0)
-    assert "0 unreadable at any time" in said(timeline)[-1]
+    assert "all data stayed readable" in said(timeline)[-1]
 
 
 def test_a_node_that_returns_before_copies_are_counted_ends_the_incident():
@@ -175,11 +175,13 @@ def test_a_finished_incident_is_summarised_in_one_line():
     totals.note_slowest([(9, "n2"), (3, "n4")])
     totals.note_slowest([(0, "n2"), (1, "n4")])
     totals.note_slowest([(0, "n2"), (0, "n4")])
-    assert totals.summary(31.2) == "repaired in 31 s: 0 unreadable at any time, 718 chunks, 3.00 GiB, slowest n4"
+    assert (
+        totals.summary(31.2) == "repaired in 31 s: all data stayed readable; 718 chunks affected, 3.00 GiB, slowest n4"
+    )
     totals.blind = True
-    assert "0 seen unreadable" in totals.summary(31.2)
+    assert "no unreadable data was seen" in totals.summary(31.2)
     totals.unreadable = 12
-    assert "12 unreadable at worst" in totals.summary(31.2)
+    assert "12 chunks unreadable at worst" in totals.summary(31.2)
 
 
 def test_copies_made_before_the_first_count_have_a_size():
@@ -187,7 +189,7 @@ def test_copies_made_before_the_first_count_have_a_size():
     short = replace(report("n1"), under_chunks=232, under_bytes=226 << 20)
     totals.observe(short, {}, ("c",), 1.0)
     totals.observe(replace(short, repair=Repair(66, 66, 64 << 20)), {}, ("c",), 16.0)
-    assert totals.summary(19.0).endswith(", 232 chunks, 226 MiB")
+    assert totals.summary(19.0).endswith("; 232 chunks affected, 226 MiB")
 
 
 @pytest.mark.parametrize("state", STATES[1:])

@@ -34,7 +34,7 @@ async def answered(dialog: Shown) -> object:
 
 async def test_enter_accepts_the_defaults_even_before_a_field_has_the_focus():
     async with shown(dialog_of) as dialog:
-        for chosen in ("n4", "/data/n4", "5001", "all free space (12.0 GiB)", "this cluster", "dfs-core local add"):
+        for chosen in ("n4", "/data/n4", "5001", "90% of the 12.0 GiB", "this cluster", "dfs-core local add"):
             await dialog.sees(chosen)
         dialog.app.screen.set_focus(None)
         await dialog.press("enter")

@@ -51,8 +51,8 @@ def test_a_ban_explains_its_effects_and_that_only_the_leader_sends_the_log():
     assert "n2 and n3 will see each other as down" in told
     assert "is marked out and its copies are rebuilt" in told
     assert "is the leader" not in told
-    assert "n1 is the leader: n3 will get no new log entries" in said_link_actions("n1", "n3", N1)
-    assert "n2 is the leader: n1 will get no new log entries" in said_link_actions("n1", "n2", N2)
+    assert "n1 is the leader: n3 will miss all changes" in said_link_actions("n1", "n3", N1)
+    assert "n2 is the leader: n1 will miss all changes" in said_link_actions("n1", "n2", N2)
 
 
 def test_a_question_about_links_names_each_and_says_that_closed_ones_are_opened_again():
@@ -64,7 +64,7 @@ def test_a_question_about_links_names_each_and_says_that_closed_ones_are_opened_
     for lines in (disconnect_lines(links), ban_lines(view, links)):
         told = " ".join(line if isinstance(line, str) else text_of(line) for line in lines)
         assert all(f"{link.seen_by}>{link.name}" in told for link in links)
-    assert "One of them is the leader" in told
+    assert "One of these nodes is the leader" in told
     aside = [link for link in links if N1 not in link.nodes]
     assert "is the leader" not in str(ban_lines(view, aside))
 

@@ -24,8 +24,8 @@ async def on_link(drive: Drive, by: str, name: str) -> None:
 async def test_a_ban_is_explained_shown_at_both_ends_and_on_the_home_screen_and_lifted(drive):
     await on_link(drive, "n1", "n3")
     await drive.press("B")
-    assert "Ban n3 from n1?" in drive.text
-    assert "n1 is the leader: n3 will get no new log entries" in drive.text
+    assert "Make n1 ban n3?" in drive.text
+    assert "n1 is the leader: n3 will miss all changes" in drive.text
     await drive.press("h")
     await on_link(drive, "n3", "n1")
     await drive.sees("n1 refuses n3: banned, 59 min")
@@ -59,7 +59,7 @@ async def test_a_ban_that_is_refused_or_cannot_be_asked_for_says_why(drive):
 
 async def test_commands_ask_the_same_questions_as_keys(drive):
     await drive.command("peers ban n2 n4")
-    await drive.sees("Ban n4 from n2?")
+    await drive.sees("Make n2 ban n4?")
     await drive.press("B")
     await drive.until(lambda: bool(drive.cluster.nodes["n2"].bans))
     await drive.sees("○ banned")
@@ -123,7 +123,7 @@ async def test_the_menu_can_change_the_worker_on_all_nodes(drive):
     await drive.press("x", "S")
     await drive.sees("5 nodes are scrubbing their chunks")
     await drive.press("x", "c")
-    await drive.sees("0 chunks of 0 B are being freed")
+    await drive.sees("0 chunks (0 B) are being freed")
 
 
 async def test_commands_change_workers_and_name_unknown_ones(drive):
@@ -142,15 +142,15 @@ async def test_commands_change_workers_and_name_unknown_ones(drive):
 async def hurt(drive: Drive) -> None:
     drive.cluster.kill("n2")
     await drive.sees("Recovery: n2")
-    await drive.sees("max speed")
+    await drive.sees("repair speed")
 
 
 async def test_in_the_recovery_view_brackets_change_the_repair_limit(drive):
     await hurt(drive)
-    assert "max speed unlimited  [ ] change" in drive.text
+    assert "repair speed unlimited; press [ to limit" in drive.text
     assert "[ Slower  ] Faster" in drive.text
     await drive.press("left_square_bracket", "left_square_bracket")
-    assert "max speed 512 MiB/s per node" in drive.text
+    assert "repair speed up to 512 MiB/s per node" in drive.text
     await drive.until(lambda: drive.cluster.repair_limit == 512 << 20)
     await drive.press("right_square_bracket", "right_square_bracket", "right_square_bracket")
     await drive.until(lambda: drive.cluster.repair_limit == 0)
@@ -160,13 +160,13 @@ async def test_in_the_recovery_view_brackets_change_the_repair_limit(drive):
     drive.answer(change_setting=mock.AsyncMock(side_effect=SourceError("no majority")))
     await drive.press("1", "left_square_bracket")
     await drive.sees("not changed: no majority")
-    assert "max speed unlimited" in drive.text
+    assert "repair speed unlimited" in drive.text
 
 
 async def test_with_read_only_neither_workers_nor_the_repair_limit_are_changed(drive):
     drive.app.read_only = True
     await hurt(drive)
-    assert "[ ] change" not in drive.text
+    assert "[ to limit" not in drive.text
     await drive.press("left_square_bracket")
     assert "disabled by --read-only" in drive.message
     await on_worker(drive, "n3/scrub")
@@ -192,7 +192,7 @@ async def test_copies_on_a_restarted_node_are_reported_as_returned(drive):
     short = f"{incident.totals.worst_under:,}"
     assert f"{short} chunks" in incident.outcome
     assert f"{short} came back" in incident.outcome, "nobody had begun to make copies"
-    assert "0 unreadable at any time" in incident.outcome
+    assert "all data stayed readable" in incident.outcome
     assert drive.app.bridge.log.text.count(f"n2: {incident.outcome}") == 1
     await drive.press("at")
     await drive.sees("Killed n2; repaired in")

@@ -65,7 +65,7 @@ def test_the_repair_limit_changes_by_powers_of_two(limit, step, rate, then):
 
 
 def test_the_repair_limit_names_no_shortcut_where_none_works():
-    assert [text_of(line) for line in limit_line(0, changeable=False)] == ["max speed unlimited"]
+    assert [text_of(line) for line in limit_line(0, changeable=False)] == ["repair speed unlimited"]
     assert limit_line(-1, changeable=True) == []
 
 
@@ -80,7 +80,7 @@ def test_too_few_nodes_for_the_copies_are_named_instead_of_the_limit():
     assert said() == "Too few nodes for more copies: S starts n3, a adds one"
     assert said(changeable=False) == "Too few nodes for more copies: start n3 or add one"
     enough = NodeReported("n1", replace(short, copies=2, repair=Repair(7, 7, 7 << 20, 1e6, 7.0), repair_limit=1 << 20))
-    assert said(view=reduce(view, enough, 2.0)) == "max speed 1.00 MiB/s per node  [ ] change"
+    assert said(view=reduce(view, enough, 2.0)) == "repair speed up to 1.00 MiB/s per node  ] faster, [ slower"
     assert outlook(picture_of(healthy())) == [], "there is nothing to limit"
 
 

@@ -94,7 +94,7 @@ async def test_scrub_and_collect_report_their_results(bridge, monkeypatch):
     await repair.scrub(bridge, [("n1", "n1")], everywhere=False)
     assert said(bridge) == ["n1 is scrubbing its chunks; press 7 to see the progress"]
     for found, text in (
-        (CollectReported(2, 4096, PendingFree(chunks=1), ""), "2 chunks of 4.00 KiB are being freed; 1 more still"),
+        (CollectReported(2, 4096, PendingFree(chunks=1), ""), "2 chunks (4.00 KiB) are being freed; 1 more still"),
         (CollectReported(0, 0, PendingFree(), "the history of settings is frozen"), "Cannot collect garbage now"),
     ):
         monkeypatch.setattr(GeneratedClient, "collect", mock.AsyncMock(return_value=found))

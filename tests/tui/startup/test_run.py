@@ -46,6 +46,7 @@ def test_the_mouse_can_be_left_to_the_terminal(tmp_path):
 def test_a_dashboard_goes_on_while_its_program_is_replaced(tmp_path, monkeypatch):
     """It takes some seconds, because the rest of the program is imported when the first data are on screen."""
     monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
+    monkeypatch.delenv("PYTHONPYCACHEPREFIX", raising=False)  # the test looks for bytecode next to the source
     old = tmp_path / "old"
     for package in ("dfs_core", "dfs_tui"):
         shutil.copytree(Path(__file__).parents[3] / package, old / package)

@@ -36,7 +36,7 @@ def keep(path: Path | str, **state: object) -> SyncedFolder:
 
 async def test_a_folder_that_needs_confirmation_is_reported_and_can_be_confirmed(drive):
     keep("/srv/letters", state="waits", questions=(ASKED,))
-    await drive.until(lambda: "needs your confirmation: press 8" in drive.message)
+    await drive.until(lambda: "needs your confirmation to sync: press 8" in drive.message)
     await drive.press("8")
     await drive.until(lambda: "/srv/letters: is empty" in drive.text)
     await drive.press("enter")

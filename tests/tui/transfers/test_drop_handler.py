@@ -110,8 +110,8 @@ async def test_a_small_dropped_file_is_stored_immediately_unless_its_key_exists_
     path = tmp_path / "note.md"
     path.write_text("x" * 100)
     for line, said in (
-        ("drop perhaps", "Unknown mode 'perhaps'"),
-        ("drop", "Every dropped file needs confirmation"),
+        ("drop perhaps", "Unknown drop mode 'perhaps'"),
+        ("drop", "stored only after you confirm it"),
         ("drop instant", "stored as soon as it is dropped; z undoes it"),
     ):
         await drive.command(line)

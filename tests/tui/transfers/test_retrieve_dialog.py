@@ -67,11 +67,12 @@ async def test_several_keys_are_written_below_one_folder_with_their_subfolders()
 
 async def test_the_choices_for_existing_files_start_with_the_safe_one():
     async with shown(dialog_of) as dialog:
-        assert "ctrl+t [number] skip  overwrite  the new file gets a number" in dialog.text
+        assert "ctrl+t [number] skip  overwrite" in dialog.text and "the new one gets a number" in dialog.text
         await dialog.press("ctrl+t")
-        assert "number [skip] overwrite  the existing file stays" in dialog.text
+        assert "number [skip] overwrite" in dialog.text and "it stays and the new one is skipped" in dialog.text
         await dialog.press("ctrl+t")
-        assert f"skip [overwrite] {UNICODE.attention} the new file replaces it" in dialog.text
+        assert "skip [overwrite]" in dialog.text
+        assert f"{UNICODE.attention} if a file exists, the new one replaces it" in dialog.text
         await dialog.press("ctrl+t")
         assert "[number]" in dialog.text
         assert "names only" not in dialog.text, "there is but one name"

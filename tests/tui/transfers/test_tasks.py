@@ -248,7 +248,7 @@ ID, CHUNK = "ab" * 32, "cd" * 32
         (UPLOAD_ADVICE, OutcomeUnknown("00ff"), ("not known", "Check in Keys")),
         (UPLOAD_ADVICE, Cancelled("somebody else cancelled it"), ("somebody else cancelled it",)),
         (DOWNLOAD_ADVICE, KeyNotFound("a"), ("'a'", "has been removed", "Nothing was written")),
-        (DOWNLOAD_ADVICE, VersionNotFound("a", 3), ("no version 3", "h shows")),
+        (DOWNLOAD_ADVICE, VersionNotFound("a", 3), ("no version 3", "h on the key lists")),
         (
             DOWNLOAD_ADVICE,
             ChunkCorrupt(CHUNK, f"every node ({ID[:12]})"),

@@ -59,7 +59,7 @@ async def test_only_the_name_itself_confirms():
         await dialog.write("n2")
         await dialog.press("enter")
         assert dialog.app.answers == []
-        assert "That does not match n3: nothing was changed." in dialog.text
+        assert "What you typed is not n3: nothing was changed." in dialog.text
         await dialog.press("backspace")
         assert "nothing was changed" not in dialog.text
         await dialog.write("3")

@@ -87,7 +87,7 @@ async def test_an_empty_directory_says_so_and_selects_nothing():
         await dialog.press("s", "space", "enter")
         assert dialog.app.answers == []
     async with shown(lambda: dialog_of("/data/ann/only")) as dialog:
-        await dialog.sees("Only 1 hidden name")
+        await dialog.sees("only 1 hidden name")
 
 
 async def test_the_target_file_is_shown_and_completed():

@@ -60,7 +60,7 @@ async def test_a_node_that_does_not_hold_the_newest_secret_prints_no_sheet(own_a
     newer = SecretEpochEntry(2, "ab" * 32, confirmed=False, held=False)
     own_world.answers[GetSecretEpochs] = SecretEpochsListed([*listed.epochs, newer], False)
     ended = await own_at("recovery", "show")
-    assert (ended.code, ended.out, "epoch 2" in ended.err) == (2, "", True)
+    assert (ended.code, ended.out, "lacks version 2" in ended.err) == (2, "", True)
 
 
 def test_restore_repairs_the_secrets_of_an_existing_node(run, tmp_path):

@@ -18,7 +18,7 @@ def raising(error):
     ("error", "code", "line"),
     [
         (KeyNotFound("a\x1b[2Jb"), 3, "dfs-core: no such key: 'a\\x1b[2Jb'; 'dfs-core ls' lists what is stored\n"),
-        (click.UsageError("what?"), 2, "dfs-core: what?; see 'dfs-core --help'\n"),
+        (click.UsageError("what?"), 2, "dfs-core: what? See 'dfs-core --help'\n"),
         (KeyboardInterrupt(), 130, "dfs-core: interrupted; run the same command again to continue\n"),
         (BrokenPipeError(), 141, ""),
         (OSError(13, "Permission denied", "/x"), 1, "dfs-core: /x: Permission denied\n"),

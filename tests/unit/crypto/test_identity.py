@@ -26,9 +26,9 @@ def test_one_key_has_one_certificate():
 def test_a_certificate_signed_by_somebody_else_or_of_another_kind_is_refused():
     private, other = Ed25519PrivateKey.from_private_bytes(b"a" * 32), Ed25519PrivateKey.from_private_bytes(b"b" * 32)
     for change in ({"signer": other}, {"issuer": "y"}, {"signer": other, "issuer": "y"}):
-        with pytest.raises(InvalidInput, match="valid self-signed"):
+        with pytest.raises(InvalidInput, match="not correctly self-signed"):
             node_id_of_certificate(certificate_of(private, **change))
-    with pytest.raises(InvalidInput, match="not a certificate of an Ed25519 key"):
+    with pytest.raises(InvalidInput, match="not an Ed25519 key"):
         node_id_of_certificate(certificate_of(ec.generate_private_key(ec.SECP256R1())))
     with pytest.raises(InvalidInput, match="at most"):  # before it is parsed
         node_id_of_certificate(ANNA.certificate + bytes(CERTIFICATE_BYTES_MAX))
@@ -88,7 +88,7 @@ def test_a_signature_holds_for_its_key_purpose_and_message_only():
         (ANNA.public_key, "purpose", b"message", b""),
         (ANNA.public_key[:-1], "purpose", b"message", signature),
     ):
-        with pytest.raises(InvalidInput, match="not a valid signature"):
+        with pytest.raises(InvalidInput, match="does not have a valid signature"):
             verify(*args)
 
 

@@ -133,7 +133,7 @@ def test_each_epoch_has_its_own_authority_derived_from_its_secret():
     assert one.node_id != two.node_id
     assert recovery_authority(RecoverySheet.parse(SHEET.code()).secrets, 2).node_id == two.node_id
     removed = ClusterSecrets({1: SECRETS.epochs[1]}, 1)
-    with pytest.raises(SealBroken, match="epoch 2"):
+    with pytest.raises(SealBroken, match="does not hold version 2"):
         recovery_authority(removed, 2)
 
 
@@ -157,7 +157,7 @@ def test_a_root_opens_for_its_own_cluster_number_and_epochs_secret_only():
     for secrets, cluster, number in ((SECRETS, ClusterId(b"o" * 16), 5), (SECRETS, CLUSTER, 6), (foreign, CLUSTER, 5)):
         with pytest.raises(SealBroken):
             open_root(sealed(), secrets=secrets, cluster=cluster, number=number)
-    with pytest.raises(SealBroken, match="epoch 2"):
+    with pytest.raises(SealBroken, match="does not hold version 2"):
         open_root(sealed(), secrets=older, cluster=CLUSTER, number=5)
 
 

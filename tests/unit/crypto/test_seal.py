@@ -113,7 +113,7 @@ def test_an_invalid_chunk_length_is_not_sealed(size):
 
 
 def test_without_the_secret_of_an_epoch_nothing_is_sealed():
-    with pytest.raises(SealBroken, match="epoch 3"):
+    with pytest.raises(SealBroken, match="does not hold version 3"):
         sealed_chunk(epoch=3)
 
 
@@ -130,7 +130,7 @@ def test_a_manifest_part_round_trips(plain, key, part):
 
 def test_a_part_of_any_epoch_opens_while_its_secret_is_held():
     assert opened_part(sealed_part(epoch=1)) == opened_part(sealed_part(epoch=2)) == CANARY
-    with pytest.raises(SealBroken, match="epoch 1"):
+    with pytest.raises(SealBroken, match="does not hold version 1"):
         opened_part(sealed_part(epoch=1), secrets=ClusterSecrets({2: b"2" * 32}, 2))
 
 

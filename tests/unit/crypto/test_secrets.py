@@ -22,7 +22,7 @@ def test_a_new_cluster_has_one_epoch_with_a_random_secret():
 
 def test_a_missing_epoch_is_named_in_the_error():
     for derive in (SECRETS.convergence, SECRETS.manifest, SECRETS.token):
-        with pytest.raises(SealBroken, match="epoch 3, which this node does not hold"):
+        with pytest.raises(SealBroken, match="this node does not hold version 3"):
             derive(3)
 
 

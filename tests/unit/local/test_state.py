@@ -143,7 +143,7 @@ def test_given_options_are_kept_and_the_directory_is_named_after_the_node(tmp_pa
 @pytest.mark.parametrize(
     ("wish", "problem"),
     [
-        *(({"name": name}, "begin with a letter") for name in ("a b", ".tea", "a/b", "../up", "x" * 25, "tea\n", "té")),
+        *(({"name": name}, "start with a letter") for name in ("a b", ".tea", "a/b", "../up", "x" * 25, "tea\n", "té")),
         ({"name": "N1"}, "a node named N1 already exists; choose another name"),
         ({"name": "lock"}, "has a file named lock"),
         ({"name": "cluster.json"}, ""),

@@ -48,7 +48,8 @@ def test_padding_is_padme_above_a_floor_and_costs_less_than_a_sixteenth(length):
         (ValueError, "cannot pad 10 bytes", pad, [(b"tea", 10)]),
         (ValueError, "does not exist", chunk_length, [(-1, MIB + 1, MIB), (2, MIB + 1, MIB)]),
         (InvalidInput, "a power of two", check_chunk_bytes, [(0,), (1,), (KIB,), (MIB + 1,), (3 * MIB,), (16 * MIB,)]),
-        (InvalidInput, "outside the file's", check_range, [(-1, 5, 10), (11, None, 10), (5, 4, 10), (11, 20, 10)]),
+        (InvalidInput, "outside the file's", check_range, [(-1, 5, 10), (11, None, 10), (11, 20, 10)]),
+        (InvalidInput, "ends before its start", check_range, [(5, 4, 10)]),
         (InvalidInput, "at most", lambda *file: next(chunk_spans(*file)), [(FILE_BYTES_MAX + 1, MIB)]),
     ],
 )

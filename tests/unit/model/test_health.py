@@ -116,7 +116,7 @@ def test_a_cluster_that_replaced_the_copies_of_an_out_node_is_healthy_and_names_
     layout = replace(LAYOUT, members=(*LAYOUT.members[:3], member(3, "out")))
     assert judged(layout=layout, reachable=NODES[:3]) == (
         HEALTHY,
-        f"out, with their copies made up for by others: {NAMES[3]}",
+        f"nodes that are marked out, with their copies made up for by others: {NAMES[3]}",
     )
 
 
@@ -129,7 +129,7 @@ def test_operators_and_removed_members_do_not_count_as_absent():
 def test_a_node_without_an_inventory_or_behind_the_log_is_named():
     state, reasons = judged(counting=NODES[:3])
     assert state == DEGRADED
-    assert f"no chunk report yet from {NAMES[3]}" in reasons
+    assert f"no list of stored chunks yet from {NAMES[3]}" in reasons
     state, (reason,) = cluster_health(WELL, LAYOUT, NODES, NODES, behind=NODES[3:])
     assert state == DEGRADED
     assert f"not catching up with the cluster's log: {NAMES[3]}" in reason
@@ -154,7 +154,7 @@ def test_a_cluster_with_files_and_fewer_nodes_than_copies_is_not_healthy(nodes, 
     for totals in (chunks, Totals(stored=True)):  # files of some KiB have no chunks
         found, reasons = judged(totals, few, NODES[:nodes])
         assert found == state
-        assert (f"the target is 3 copies, but {takers} chunks" in reasons) == (nodes < 3)
+        assert (f"should have 3 copies, but only {takers} chunks" in reasons) == (nodes < 3)
         assert (f"'dfs-core settings copies {nodes}'" in reasons) == (nodes < 3)
     assert judged(Totals(), few, NODES[:nodes]) == (HEALTHY, "")
     assert judged(chunks, replace(few, copies=nodes), NODES[:nodes]) == (HEALTHY, "")
@@ -378,9 +378,9 @@ SEALED = LatestSnapshot(1_700_000_000_000, 0, 1_204)
         (1, 3, 2, LatestSnapshot(1, 0, 9, "level 1 waits for n2"), False, "reachable vault; level 1 waits for n2"),
         (1, 3, -1, SEALED, False, "counted"),
         (1, 3, 0, LatestSnapshot(), False, "no vault knows of a catalog snapshot"),
-        (0, 3, 0, SEALED, False, "all 3 full nodes are lost, so are all 1,204 files → 'dfs-core invite --role vault'"),
+        (0, 3, 0, SEALED, False, "losing all 3 full nodes would lose all 1,204 files → 'dfs-core invite --role vault'"),
         (0, 3, 0, LatestSnapshot(), False, "there is no vault → 'dfs-core invite"),
-        (0, 1, 0, LatestSnapshot(0, 0, 1), False, "if the only full node is lost, so is the only file"),
+        (0, 1, 0, LatestSnapshot(0, 0, 1), False, "losing the only full node would lose 1 file"),
     ],
 )
 def test_whether_a_cluster_can_be_restored_is_answered_with_a_reason(vaults, full, missing, sealed, answer, words):

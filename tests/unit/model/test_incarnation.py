@@ -30,8 +30,8 @@ def test_a_later_incarnation_with_all_durable_entries_is_accepted(met, start):
 @pytest.mark.parametrize(
     ("start", "said"),
     [
-        (Incarnation(6, b"b", 3, 100), "incarnation (start number) 6, but incarnation 7 was seen before"),
-        (Incarnation(7, b"b", 3, 100), "another process has run as incarnation (start number) 7"),
+        (Incarnation(6, b"b", 3, 100), "start counter (incarnation) went back from 7 to 6"),
+        (Incarnation(7, b"b", 3, 100), "both with the start counter (incarnation) 7"),
         (Incarnation(8, b"b", 3, 99), "its log ends at entry 99 in term 3, but had reached entry 100"),
         (Incarnation(8, b"b", 2, 100), "in term 2, but had reached entry 100 in term 3"),
     ],
@@ -85,7 +85,7 @@ def test_an_incarnation_is_refused_once_another_node_has_seen_a_later_one(met):
     assert not met.learn(NODE, 7, b"a")
     assert not met.learn(OTHER, 1, b"x")
     assert met.learn(NODE, 8, b"b")
-    assert "incarnation 8 was seen" in met.observe(NODE, Incarnation(7, b"a", 3, 200))
+    assert "went back from 8 to 7" in met.observe(NODE, Incarnation(7, b"a", 3, 200))
     assert met.observe(NODE, Incarnation(8, b"b", 3, 100)) == ""
 
 
@@ -93,7 +93,7 @@ def test_two_incarnations_with_one_number_are_both_refused_until_a_later_one(met
     assert met.learn(NODE, 7, b"b")
     assert not met.learn(NODE, 7, b"a"), "told once"
     for nonce in (b"a", b"b"):
-        assert "another process" in met.observe(NODE, Incarnation(7, nonce, 3, 100))
+        assert "two processes" in met.observe(NODE, Incarnation(7, nonce, 3, 100))
     met.record_progress(NODE, 7, 9, 900)
     assert met.to_share([NODE.digest]) == []
     assert met.observe(NODE, Incarnation(8, b"c", 3, 100)) == ""

@@ -65,7 +65,7 @@ def test_a_number_of_copies_out_of_bounds_is_refused(copies):
 
 
 def test_a_member_listed_twice_is_refused():
-    with pytest.raises(InvalidInput, match="once"):
+    with pytest.raises(InvalidInput, match="a member twice"):
         layout(member(1), member(1, role="vault"))
 
 

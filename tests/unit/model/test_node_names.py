@@ -89,7 +89,7 @@ def test_a_name_of_several_machines_matches_none_and_the_error_lists_them():
     members = [(str(ONE), "nas-1a2b"), (str(THREE), "NAS-9f00"), (str(TWO), "nas-old")]
     assert no_match_error("Nas", members) == "several machines are called 'Nas': nas-1a2b, NAS-9f00"
     assert no_match_error("attic", members) == "no node is called 'attic', and no id starts with that"
-    assert no_match_error("1A", members) == "no node is called '1A', and an id needs at least 4 digits"
+    assert no_match_error("1A", members) == "no node is called '1A', and a node id prefix needs at least 4 digits"
 
 
 def test_labels_replace_the_ids_of_members_in_a_text_and_nothing_else():

@@ -34,5 +34,5 @@ def test_term_vote_entries_and_a_snapshot_must_be_persisted():
 
 @pytest.mark.parametrize(("shortest", "longest", "heartbeat"), [(1.0, 1.0, 0.1), (1.0, 2.0, 0.6), (1.0, 2.0, 0.0)])
 def test_timeouts_that_cannot_keep_a_leader_are_refused(shortest, longest, heartbeat):
-    with pytest.raises(ValueError, match="heartbeats"):
+    with pytest.raises(ValueError, match="two heartbeat intervals"):
         RaftSettings(election_timeout_s_min=shortest, election_timeout_s_max=longest, heartbeat_s=heartbeat)

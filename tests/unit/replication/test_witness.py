@@ -144,7 +144,7 @@ async def test_a_witness_with_a_damaged_log_stops_voting_and_nothing_else(tmp_pa
         log.execute("UPDATE entry SET data = ?", (Configuration.of([VAULT]).encode(),))
     assert here.witness.alarm() == []
     await here.witness.run()
-    assert "does not vote" in here.witness.alarm()[0]
+    assert "has stopped voting" in here.witness.alarm()[0]
     here.members.offer(MembersKnown(2, 3, []))
     assert here.witness.alarm() == [], "the advice was followed: it is no witness any more"
     here.witness.receive(NodeId(FULL), ENTRIES)

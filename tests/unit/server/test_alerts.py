@@ -1,4 +1,4 @@
-"""Which alerts are sent, when, and by which of the full nodes that share the alert book."""
+"""Which alerts are sent, when, and by which of the full nodes that share the alert state."""
 
 import asyncio
 from types import SimpleNamespace
@@ -27,7 +27,7 @@ async def test_a_full_node_watches_by_itself(own_world, monkeypatch):
     await until(lambda: looked.called)
 
 
-def test_merging_books_is_commutative_and_many_commands_evict_no_receiver():
+def test_merging_alert_states_is_commutative_and_many_commands_evict_no_receiver():
     hook = Receiver("a1", "webhook", "https://h/…", "https://h/1", changed=1)
     gone = Receiver("a1", "webhook", "https://h/…", changed=2, removed=True)
     sent = [AlertSent(number, bytes([number % 2]) * 32, number, "x") for number in range(1, 80)]

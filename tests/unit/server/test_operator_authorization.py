@@ -155,7 +155,7 @@ async def test_all_that_a_removed_operator_created_ends_with_it(node, client, en
         with pytest.raises(PeerError):
             await gone.status()
     await friend.status()
-    with pytest.raises(NotAllowed, match="not valid"):
+    with pytest.raises(NotAllowed, match="invalid or has expired"):
         await asyncio.to_thread(join, unused, tmp_path / "late")
 
 

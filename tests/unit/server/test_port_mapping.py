@@ -228,7 +228,7 @@ async def test_a_router_without_a_public_address_is_not_announced(router, mappin
 )
 def test_only_the_machine_that_responded_can_be_the_router(host, sender):
     check_router("http://192.168.1.1:49000/igd.xml", "192.168.1.1")
-    with pytest.raises(OSError, match="not a home network address"):
+    with pytest.raises(OSError, match="not on a home network"):
         check_router(f"http://{host}:49000/igd.xml", sender)
 
 

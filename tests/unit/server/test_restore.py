@@ -207,7 +207,7 @@ def test_only_missing_or_damaged_secrets_are_restored_as_the_error_says(tmp_path
         path.write_bytes(path.read_bytes()[:-3])
     with DataDir.open(home) as folder, pytest.raises(StoreError) as raised:
         Keyring(folder)
-    assert f"{path}: the secrets document is damaged" in str(raised.value) or is_missing
+    assert f"{path}: the list of cluster secrets is damaged" in str(raised.value) or is_missing
     assert f"dfs-core recovery restore SHEET --data-dir '{home}'" in str(raised.value)
     assert restore_secrets(RecoverySheet(sheet.cluster, both), home)
     with DataDir.open(home) as folder:
@@ -280,7 +280,7 @@ async def test_files_that_were_purged_before_the_last_snapshot_come_back(cluster
     assert (made.snapshot.number, made.snapshot.keys, made.snapshot.removed_later) == (2, 6, 5)
     newest = await restored(cluster, "newest", at_ms=int(time.time() * 1000))
     assert (newest.snapshot.number, newest.snapshot.keys) == (last, 1)
-    with pytest.raises(NotFound, match="no snapshot that old"):
+    with pytest.raises(NotFound, match="no snapshot as old as"):
         await restored(cluster, "oldest", at_ms=1)
 
 

@@ -66,7 +66,7 @@ async def test_known_incarnations_of_members_survive_a_restart(bench):
     assert bench.meet(OTHER, 3) == ""
     running = asyncio.create_task(bench.standing.run(bench, bench.clock))
     await bench.clock.sleeping()
-    assert "incarnation 3 was seen" in bench.meet(OTHER, 2, by=bench.again())
+    assert "went back from 3 to 2" in bench.meet(OTHER, 2, by=bench.again())
     bench.report(OTHER, boot=3, log_term=2, applied=500)
     bench.clock.advance(SAVE_PERIOD_S - 1.0)
     await bench.clock.sleeping()
@@ -87,7 +87,7 @@ async def test_a_full_disk_only_delays_saving_known_incarnations(bench):
     assert bench.meet(OTHER, 2, by=bench.again()) == ""
     bench.clock.advance(CHECK_INTERVAL_S)
     await bench.clock.sleeping()
-    assert "incarnation 3 was seen" in bench.meet(OTHER, 2, by=bench.again())
+    assert "went back from 3 to 2" in bench.meet(OTHER, 2, by=bench.again())
     running.cancel()
 
 

@@ -77,7 +77,7 @@ async def test_attributes_are_kept_with_the_version(world, size):
     for name in (world.key("copy"), key):
         assert (await client.stat(name)).entry.attributes == attributes
         assert await client.retrieve(name) == b"a" * size
-    with pytest.raises(InvalidInput, match="at most 16384 bytes"):
+    with pytest.raises(InvalidInput, match="the limit is 16384"):
         await client.store(key, b"a", attributes={"note": "x" * 16_384})
 
 
@@ -138,7 +138,7 @@ async def test_attributes_can_be_given_at_the_end_of_the_stream_unless_they_are_
     entry = (await client.stat(world.key("key"))).entry
     assert entry.attributes == {"content-type": "text/plain", "etag": "known at last"}
     assert entry.size == blocks * 50_000
-    with pytest.raises(InvalidInput, match="at most 16384"):
+    with pytest.raises(InvalidInput, match="the limit is 16384"):
         await client.store_stream(stream("x" * 20_000), world.key("other"), attributes=attributes)
     world.answers[StoreFileWith] = Mock(side_effect=StoreFull("full"))
     with pytest.raises(StoreFull):

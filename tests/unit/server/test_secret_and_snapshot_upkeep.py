@@ -114,7 +114,7 @@ def test_without_the_current_secret_a_node_reads_but_does_not_store(folder):
     keyring = Keyring(folder)
     keyring.follow([decided(1, ONE), decided(2, TWO)])
     assert (keyring.missing_epoch, keyring.current, dict(keyring.secrets.epochs)) == (decided(2, TWO), 2, {1: ONE})
-    with pytest.raises(Refused, match="epoch 2"):
+    with pytest.raises(Refused, match="lacks version 2"):
         keyring.for_sealing()
     keyring.save(2, TWO)
     assert keyring.follow([decided(1, ONE), decided(2, TWO)])

@@ -355,7 +355,7 @@ async def test_bytes_can_be_sent_and_received():
         assert fetched == content(100_000)
         lanes, ann.mesh.lanes = ann.mesh.lanes, None  # a lane would stand still until it is given up
         for odd in (b"short 1000", b"long 1000", b"any 2000000"):
-            with pytest.raises(RemoteProtocolError, match="announces"):
+            with pytest.raises(RemoteProtocolError, match="announced"):
                 await ann.mesh.fetch_bytes(ben.id, FetchChunk(odd), size_max=MIB, timeout_s=20)
         with pytest.raises(PeerTimeout):
             await ann.mesh.call(ben.id, AskChunks(b"a"), timeout_s=0.05)

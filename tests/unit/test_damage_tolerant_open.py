@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from dfs_core.disk.safe_open import open_file, read_small
+from dfs_core.disk.damage_tolerant_open import open_file, read_small
 from tests.support.odd_files import KINDS, lengthen, make_odd, without_root
 
 
