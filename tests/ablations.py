@@ -73,8 +73,9 @@ tests/cluster/test_lost_entries.py::test_without_each_rule_a_version_number_is_u
     lost entries: a leader skips version numbers if a majority may have lost entries
     lost entries: a witness leaves the skip to the next leader
     lost entries: the feature levels of offline members are saved
-tests/cluster/test_lost_entries.py::test_a_restore_from_the_vault_prefers_the_snapshots_after_a_rollback
+tests/cluster/test_lost_entries.py::test_a_vault_prefers_the_snapshots_and_members_from_after_a_rollback
     lost entries: snapshot numbers skip those that a vault knows
+    lost entries: the member list gets a higher revision than the one on a vault
 tests/cluster/test_intermittent_nodes.py::test_if_intermittent_nodes_voted_nothing_could_be_stored_while_they_are_offline
     intermittent nodes do not vote
 tests/cluster/test_intermittent_nodes.py::test_if_copies_on_intermittent_nodes_counted_the_cluster_would_be_degraded

@@ -77,6 +77,7 @@ from dfs_core.encoding.commands import (
     Recount,
     Refer,
     Remove,
+    ReviseMembers,
     RevokeAccess,
     SecretEpoch,
     SetCopies,
@@ -132,6 +133,7 @@ _HANDLERS: dict[type[Any], Callable[[ApplyContext, Any], Outcome]] = {
     SetCopies: folder_target_copies.set_copies,
     Recount: folder_target_copies.recount,
     SkipNumbers: apply_rollback.skip_numbers,
+    ReviseMembers: apply_rollback.revise_members,
 }
 
 

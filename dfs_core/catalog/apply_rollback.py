@@ -8,11 +8,11 @@ exactly, which leaves enough for 900,000 jumps.
 
 from __future__ import annotations
 
-from dfs_core.catalog.apply_cluster import set_level
-from dfs_core.catalog.apply_context import ApplyContext
+from dfs_core.catalog.apply_cluster import layout_changed, set_level
+from dfs_core.catalog.apply_context import ApplyContext, require_level
 from dfs_core.catalog.apply_gc import pause_gc
 from dfs_core.catalog.schema import LOST_BEFORE, SNAPSHOT_SKIP_LIMIT, Rows
-from dfs_core.encoding.commands import Outcome, SkipNumbers
+from dfs_core.encoding.commands import Outcome, ReviseMembers, SkipNumbers
 from dfs_core.model.layout import LEVEL_SKIPPED_NUMBERS
 
 VERSIONS_GAP = 10**10
@@ -44,4 +44,11 @@ def skip_numbers(context: ApplyContext, command: SkipNumbers) -> Outcome:
     rows.set_counter(SNAPSHOT_SKIP_LIMIT, rows.counter("snapshot") + _SNAPSHOTS_SKIPPED_MAX)
     if command.pause_gc:
         pause_gc(context)
+    return context.applied()
+
+
+def revise_members(context: ApplyContext, command: ReviseMembers) -> Outcome:
+    """Make the index of this entry the revision of the member list."""
+    require_level(context, LEVEL_SKIPPED_NUMBERS)
+    layout_changed(context, b"")
     return context.applied()

@@ -361,6 +361,10 @@ class SkipNumbers(Command, frozen=True, tag="skip_numbers"):
     pause_gc: bool
 
 
+class ReviseMembers(Command, frozen=True, tag="revise_members"):
+    """Give the unchanged member list a new revision, to replace a list from lost log entries. Needs feature level 8."""
+
+
 class Settle(Command, frozen=True, tag="settle"):
     """Find out for certain whether the command with the id `target` took effect.
 
@@ -403,6 +407,7 @@ AnyCommand = (
     | SetCopies
     | Recount
     | SkipNumbers
+    | ReviseMembers
     | Settle
     | Tick
 )

@@ -26,6 +26,7 @@ from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.leader_transfer import LeaderTransfer
+from dfs_core.replication.log.lost_member_lists import replace_lost_member_lists
 from dfs_core.replication.log.member_admission import Admission
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.log.voters import VoterManager
@@ -106,6 +107,7 @@ class FullParts:
             self.consensus.run(),
             self.catalog_check.run(),
             self.replica.number_skip.run(),
+            replace_lost_member_lists(self.context),
             self.apply_listener.run(),
             VoterManager(self.context, self.apply_listener.reload).run(),
             LeaderTransfer(self.context).run(),

@@ -546,6 +546,33 @@ async def test_a_machine_that_is_refused_joins_again(own_world, monkeypatch):
         await until_output(own_world, "HEALTHY")
 
 
+@covers(advice.FORCE_ON)
+async def test_a_moved_voter_continues_if_the_voter_that_it_waits_for_is_lost(own_world):
+    lost = await own_world.join("full")
+    await run_command(own_world, "dfs-core settings copies 2")
+    await own_world.put("a", data=FILES["file 1"])
+    await until_output(own_world, "2 of 2 voters up", "status")
+    await own_world.end(lost)
+    async with own_world.stopped():
+        shutil.copytree(own_world.place / "n1", own_world.place / "copy")
+        roll_back(own_world, "n1")
+    name = own_world.node.in_text(lost.node_id.short)
+    (force,) = await until_advice(own_world, advice.FORCE_ON, options=f"--destroyed {name} --last-voter")
+    async with own_world.stopped():
+        await run_command(own_world, force, folder="n1")
+    await until(own_world, lambda: own_world.node.full.consensus.leads)
+    assert await own_world.node.retrieve(own_world.key("a")) == FILES["file 1"]
+
+
+@covers(advice.CHECK_VOTERS, advice.SEE_TWO_HISTORIES)
+async def test_a_node_that_cannot_follow_a_leader_does_not_advise_waiting(own_world, monkeypatch):
+    monkeypatch.setattr(Consensus, "leader", None)
+    monkeypatch.setattr(f"{Consensus.__module__}.ELECTION_S_MAX", -1.0)
+    (doctor,) = await until_advice(own_world, advice.CHECK_VOTERS)
+    monkeypatch.setattr(Consensus, "has_other_history", True)
+    await until_advice(own_world, advice.SEE_TWO_HISTORIES, *shlex.split(doctor)[1:])
+
+
 @covers(advice.AWAIT_LEADER, advice.FREE_DISK, advice.UPGRADE, advice.FREE_SPACE)
 async def test_a_node_recovers_when_a_temporary_problem_ends(own_world, monkeypatch):
     other = await own_world.join("full")

@@ -8,8 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from dfs_core.encoding.commands import SetMember
 from dfs_core.errors import NoMajority
 from dfs_core.model import raft
+from dfs_core.replication.log import lost_member_lists
 from dfs_core.replication.log.number_skip import NumberSkip
 from dfs_core.replication.workers.catalog_snapshots import SnapshotWorker
 from dfs_core.server.api import status
@@ -124,10 +126,11 @@ def test_nothing_jumps_if_a_minority_was_restored_or_a_full_node_is_too_old(
     run_scenario(1, tmp_path, scenario, nodes=nodes, copies=nodes)
 
 
-@pytest.mark.parametrize("skips", [True, False], ids=["with the rule", "without it"])
-def test_a_restore_from_the_vault_prefers_the_snapshots_after_a_rollback(tmp_path, monkeypatch, skips):
-    if not skips:
+@pytest.mark.parametrize("has_rules", [True, False], ids=["with the rules", "without them"])
+def test_a_vault_prefers_the_snapshots_and_members_from_after_a_rollback(tmp_path, monkeypatch, has_rules):
+    if not has_rules:
         monkeypatch.setattr(SnapshotWorker, "_highest_known", lambda _: 0)
+        monkeypatch.setattr(lost_member_lists, "ENTRIES_MAX", 0)
 
     async def scenario(cluster: SimCluster) -> None:
         one, vault = cluster.nodes
@@ -135,11 +138,13 @@ def test_a_restore_from_the_vault_prefers_the_snapshots_after_a_rollback(tmp_pat
         back_up([one])
         for _ in range(3):
             await cluster.ask(one, one.ready.full.recovery.snapshot_worker.take())
+        await cluster.ask(one, one.ready.full.consensus.propose(SetMember(b"i" * 16, one.node_id.digest, zone="lost")))
         await asyncio.sleep(3.0)
         await restore(cluster, [one])
-        await asyncio.sleep(40.0)
+        await asyncio.sleep(30.0)
         newest = one.ready.full.catalog.snapshots()[-1]
-        assert (vault.ready.pointers.pointers[-1].root.digest == newest.root) == skips
+        assert (vault.ready.pointers.pointers[-1].root.digest == newest.root) == has_rules
+        assert (vault.ready.context.members.layout == one.ready.context.members.layout) == has_rules
 
     run_scenario(1, tmp_path, scenario, nodes=1, vaults=1, copies=2)
 

@@ -334,7 +334,7 @@ class SyncBase:
         `lost` are the ranges of versions that the cluster lost in recoveries (`NodeStatus.versions_lost`). `path`
         overrides the default location of the database.
         """
-        self._lost = lost
+        self.lost = lost
         self._state_file = StateFile(path or _sync_base_path(cluster, folder, key), _SYNC_BASE_SCHEMA)
 
     def below(self, key: str) -> SyncBaseCursor:
@@ -342,7 +342,7 @@ class SyncBase:
 
         Do not write to the database until the cursor has been read to the end.
         """
-        return SyncBaseCursor(self._state_file.read(f"{_ROWS} {_BELOW}", *_range(key)), self._lost)
+        return SyncBaseCursor(self._state_file.read(f"{_ROWS} {_BELOW}", *_range(key)), self.lost)
 
     def record_uploads(self, files: Iterable[Found]) -> None:
         """Record that these files are about to be uploaded. `write` clears each record once the outcome is known.

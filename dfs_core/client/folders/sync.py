@@ -198,6 +198,9 @@ class _SyncPass:
         started = monotonic()
         steps = await run.planner.steps(only, changed)
         self.took_s = monotonic() - started
+        if steps and not run.dry_run and await self._update_lost_versions():
+            run.needs_repeat = True
+            return run.planner.comparison
         if (
             run.planner.recovered_uploads and not run.dry_run
         ):  # save now: these files may be uploaded again, which may fail
@@ -224,6 +227,15 @@ class _SyncPass:
         if self._run.options.policy.direction is not Direction.DOWN and not self._run.dry_run:
             raise await stale_listing_error(self._run.client)
         return [step for step in steps if step.action is not SyncAction.DELETE]
+
+    async def _update_lost_versions(self) -> bool:
+        """Return whether the cluster has recorded lost versions during this sync, which makes the plan invalid.
+
+        A node that was restored from a backup records them only once it has a leader, which the listing waits for.
+        """
+        before = self._sync_base.lost
+        self._sync_base.lost = (await with_reconnect(self._run.client.status)).versions_lost
+        return list(before[:-1]) != self._sync_base.lost[:-1]  # the last range moves with each new version
 
     async def _apply_guard(self, steps: list[Step], *, whole: bool) -> list[Step]:
         """Check the steps for mass deletions, and return those that need no confirmation from the user.

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, MagicMock, patch
 
+import msgspec
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
@@ -36,7 +37,15 @@ from dfs_core.client.tree import Walked, root_of
 from dfs_core.disk import mounts
 from dfs_core.disk.mounts import Mount
 from dfs_core.encoding.admin_messages import MarkKeyRemoved
-from dfs_core.encoding.control_messages import CopyKey, ListKeys, RetrieveFile, RetrieveFiles, StoreFile, StoreFiles
+from dfs_core.encoding.control_messages import (
+    CopyKey,
+    ListKeys,
+    NodeStatus,
+    RetrieveFile,
+    RetrieveFiles,
+    StoreFile,
+    StoreFiles,
+)
 from dfs_core.errors import Refused, Unconfirmed
 from dfs_core.limits import MIB
 from dfs_core.replication.workers import catalog_snapshots
@@ -1146,3 +1155,30 @@ def test_what_nobody_deleted_is_still_there_and_both_sides_become_the_same():
                 raise
 
         all_of()
+
+
+async def test_a_file_that_a_restored_node_has_lost_is_stored_again_even_if_the_sync_began_before_the_election(
+    own_world, tmp_path
+):
+    folder, data_dir = tmp_path / "laptop", own_world.place / "n1"
+    folder.mkdir()
+    for name in "abcdef":
+        (folder / name).write_text(name)
+    await synchronise(own_world, folder, BOTH, delete=True)
+    async with own_world.stopped():
+        shutil.copytree(data_dir, tmp_path / "backup")
+    (folder / "new").write_text("the only copy")
+    async with Client.connect(own_world.control) as client:
+        await synchronise_key(client, folder, BOTH, own_world.key("k"), delete=True)
+    async with own_world.stopped():
+        shutil.rmtree(data_dir)
+        shutil.copytree(tmp_path / "backup", data_dir)
+
+    def before_the_election(status: NodeStatus) -> NodeStatus:
+        del own_world.changes[NodeStatus]
+        return msgspec.structs.replace(status, versions_lost=[])
+
+    own_world.changes[NodeStatus] = before_the_election
+    async with Client.connect(own_world.control) as client:
+        await synchronise_key(client, folder, BOTH, own_world.key("k"), delete=True)
+        assert await client.retrieve(own_world.key("k/new")) == b"the only copy"
