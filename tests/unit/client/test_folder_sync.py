@@ -1162,12 +1162,11 @@ async def test_a_file_that_a_restored_node_has_lost_is_stored_again_even_if_the_
 ):
     folder, data_dir = tmp_path / "laptop", own_world.place / "n1"
     folder.mkdir()
-    for name in "abcdef":
-        (folder / name).write_text(name)
+    (folder / "a").write_text("old")
     await synchronise(own_world, folder, BOTH, delete=True)
     async with own_world.stopped():
         shutil.copytree(data_dir, tmp_path / "backup")
-    (folder / "new").write_text("the only copy")
+    (folder / "a").write_text("the only copy")
     async with Client.connect(own_world.control) as client:
         await synchronise_key(client, folder, BOTH, own_world.key("k"), delete=True)
     async with own_world.stopped():
@@ -1181,4 +1180,4 @@ async def test_a_file_that_a_restored_node_has_lost_is_stored_again_even_if_the_
     own_world.changes[NodeStatus] = before_the_election
     async with Client.connect(own_world.control) as client:
         await synchronise_key(client, folder, BOTH, own_world.key("k"), delete=True)
-        assert await client.retrieve(own_world.key("k/new")) == b"the only copy"
+        assert await client.retrieve(own_world.key("k/a")) == b"the only copy"
