@@ -66,8 +66,8 @@ tests/cluster/test_rollback.py::test_without_each_rollback_check_a_majority_lose
     rollback detection: copied data directories
 tests/unit/replication/test_rollback_detection.py::test_without_each_rule_of_the_stamp_a_restore_goes_unnoticed
     rollback detection: the stamp describes its own inode and birth time
-    rollback detection: the stamp is replaced before the first acknowledgement after a quiet second
-    rollback detection: the stamp is replaced after the last of a series of writes
+    rollback detection: the stamp is replaced before a write is acknowledged
+    rollback detection: the stamp is replaced after the last write of a busy log
     rollback detection: the stamp records the position of the log
 tests/cluster/test_lost_entries.py::test_without_each_rule_a_version_number_is_used_twice
     lost entries: a leader skips version numbers if a majority may have lost entries

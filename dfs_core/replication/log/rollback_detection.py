@@ -160,13 +160,12 @@ class StartCounter:
         self._state.put(DOCUMENT, msgspec.msgpack.encode(record))
 
     async def run(self, clock: Clock) -> None:
-        """Replace the stamp every second while the log advances, until cancelled."""
+        """Bring the stamp up to date every second if it has fallen behind a busy log, until cancelled."""
         while True:
             await clock.sleep(STAMP_INTERVAL_S)
+            self._stamp.begin_interval()
             if self._stamp.is_outdated:
                 await asyncio.to_thread(self._stamp.refresh)
-            else:
-                self._stamp.expire()
 
     def close(self) -> None:
         """Replace the stamp a last time, so that it differs from every backup that was made while the node ran."""

@@ -10,8 +10,8 @@ content no longer describes the file. `chown`, `chmod` and hard links change nei
 Each stamp has another size than the previous one, because `rsync` skips files of equal size and date. The position of
 the log reveals a backup that copied the log first and the stamp later.
 
-The stamp is replaced about once a second at most. The change is made durable only if the log becomes shorter, because
-a missing, torn or outdated stamp is never taken for a rollback.
+To keep a busy node fast, the number of replacements per second is limited. A replacement is made durable only if the
+log becomes shorter, because a missing, torn or outdated stamp is never taken for a rollback.
 """
 
 from __future__ import annotations
@@ -33,6 +33,7 @@ from dfs_core.disk.io_error_classification import read_or_empty, translate_os_er
 from dfs_core.model.ids import NodeId
 
 STAMP_NAME = "node.stamp"
+REPLACEMENTS_MAX = 10  # in one interval
 _FIELDS = struct.Struct(">32sQQQQQ?")
 _CHECK_BYTES = 16
 _BYTES = _CHECK_BYTES + _FIELDS.size
@@ -58,7 +59,7 @@ class StampFile:
         self.found = self._read()
         self._written = self.found.position
         self._position: LogPosition | None = None  # None until this run has written a stamp
-        self._is_recent = False
+        self._replacements = 0
 
     def is_copy(self) -> bool:
         """Return whether the stamp that was found was written into another file than the one that contains it now."""
@@ -73,15 +74,15 @@ class StampFile:
         """Whether the log has advanced since the stamp was last replaced. Does not block."""
         return self._position not in (None, self._written)
 
-    def expire(self) -> None:
-        """Let the next `write` replace the stamp immediately. Does not block."""
-        self._is_recent = False
+    def begin_interval(self) -> None:
+        """Allow REPLACEMENTS_MAX further replacements by `write`. Does not block."""
+        self._replacements = 0
 
     def write(self, position: LogPosition) -> None:
-        """Note that the log has advanced to `position`, and replace the stamp unless it is recent."""
+        """Note that the log has advanced to `position`, and replace the stamp unless this interval has had too many."""
         with self._lock:
             self._position = position
-            if self.is_outdated and not self._is_recent:
+            if self.is_outdated and self._replacements < REPLACEMENTS_MAX:
                 self._try_replace(position)
 
     def write_synced(self, position: LogPosition) -> None:
@@ -108,7 +109,7 @@ class StampFile:
         """Do nothing, because the file is not kept open."""
 
     def _try_replace(self, position: LogPosition) -> None:
-        self._is_recent = True
+        self._replacements += 1
         try:
             self._replace(position)
         except OSError as error:  # such as a full disk; the stamp stays outdated, so this is tried again

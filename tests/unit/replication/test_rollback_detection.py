@@ -14,7 +14,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.raft_types import NOOP, HardState, LogEntry
 from dfs_core.replication.log import rollback_detection, stamp_file
 from dfs_core.replication.log.rollback_detection import STAMP_INTERVAL_S, StartCounter
-from dfs_core.replication.log.stamp_file import STAMP_NAME, StampFile
+from dfs_core.replication.log.stamp_file import REPLACEMENTS_MAX, STAMP_NAME, StampFile
 from dfs_core.store.node_state import NodeState
 from tests.simulation.cluster import SimClock, run_simulated
 
@@ -93,9 +93,10 @@ async def restore_of_a_stopped_node(folder: Path, backup: str, restore: str) -> 
     return await is_detected_after(folder, restore)
 
 
-async def restore_from_between_two_writes(folder: Path) -> bool:
+async def restore_of_a_busy_node(folder: Path) -> bool:
     async with running(folder, killed=True) as log:
-        append(log)
+        for _ in range(REPLACEMENTS_MAX):
+            append(log)
         shell(folder, COPY)
         append(log)
         await quiet()
@@ -120,17 +121,19 @@ def test_a_restore_is_detected(tmp_path, tool, scenario):
     ("rule", "scenario"),
     [
         ("is_copy", restore_after_one_write),
-        ("expire", restore_after_one_write),
-        ("refresh", restore_from_between_two_writes),
+        ("write", restore_after_one_write),
+        ("refresh", restore_of_a_busy_node),
         ("position", restore_with_a_stamp_that_was_copied_last),
     ],
 )
 def test_without_each_rule_of_the_stamp_a_restore_goes_unnoticed(tmp_path_factory, monkeypatch, rule, scenario):
     assert simulated(scenario, tmp_path_factory.mktemp("with"))
-    if rule == "position":
+    if rule == "write":
+        monkeypatch.setattr(stamp_file, "REPLACEMENTS_MAX", 0)
+    elif rule == "position":
         monkeypatch.setattr(StartCounter, "why_rolled_back", lambda *_: "")
     else:
-        monkeypatch.setattr(StampFile, rule, lambda _: None)
+        monkeypatch.setattr(StampFile, rule, lambda *_: None)
     assert not simulated(scenario, tmp_path_factory.mktemp("without"))
 
 
@@ -179,7 +182,7 @@ def test_a_stamp_that_an_older_release_left_in_place_is_ignored(tmp_path):
     assert not simulated(scenario)
 
 
-def test_a_log_that_a_leader_has_shortened_is_no_rollback_and_an_idle_node_writes_nothing(tmp_path):
+def test_a_log_that_a_leader_has_shortened_is_no_rollback_and_an_idle_node_writes_nothing(tmp_path, monkeypatch):
     async def scenario() -> bool:
         async with running(tmp_path, killed=True) as log:
             for _ in range(3):
@@ -188,7 +191,7 @@ def test_a_log_that_a_leader_has_shortened_is_no_rollback_and_an_idle_node_write
             before = (tmp_path / "data" / STAMP_NAME).read_bytes()
             await quiet()
             assert (tmp_path / "data" / STAMP_NAME).read_bytes() == before
-            append(log)
+            monkeypatch.setattr(stamp_file, "REPLACEMENTS_MAX", 0)
             log.save(HardState(2), [LogEntry(2, 2, NOOP)])
         return await is_detected(tmp_path)
 
