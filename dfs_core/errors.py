@@ -27,6 +27,7 @@
     ├── OutcomeUnknown          unknown       try again, or query the command's outcome
     ├── Refused                 refused       the caller; has the reason
     │   ├── VersionChanged      changed       read the key again
+    │   ├── PeerTooOld                        the operator: upgrade the node that the message names
     │   └── ChunksCondemned     condemned     repeat the upload
     ├── FenceBehind             behind        try again later, or use another holder
     ├── StaleLayout             stale_layout  read the layout again
@@ -60,6 +61,7 @@ from dfs_core.advice import (
     FREE_SPACE,
     SEE_HEALTH,
     START,
+    UPGRADE,
     advice_in,
     it,
     strip_advice,
@@ -314,6 +316,18 @@ class VersionChanged(Refused):
 
     def __init__(self, text: str) -> None:
         super().__init__("changed", text)
+
+
+class PeerTooOld(Refused):
+    """A message was not sent, because its receiver runs a release that does not know it. The connection stays open.
+
+    Other processes receive this error as `Refused` with the reason 'version'.
+    """
+
+    def __init__(self, receiver: str, release: str = "") -> None:
+        older = f"an older dfs ({release})" if release else "an older dfs"
+        fact = f"{receiver} runs {older}, which does not support this request"
+        super().__init__("version", with_advice(fact, UPGRADE(it="it")))
 
 
 class ChunksCondemned(Refused):

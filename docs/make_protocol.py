@@ -19,7 +19,7 @@ from dfs_core.encoding import (
     peer_messages,
     space_messages,
 )
-from dfs_core.encoding.message_base import Done, Failed
+from dfs_core.encoding.message_base import Done, Failed, protocol_of
 from dfs_core.encoding.messages import ALL_MESSAGES, RAFT_MESSAGES, declared_in, senders_of, tag_of
 
 PLACE = Path(__file__).with_name("protocol.md")
@@ -54,7 +54,11 @@ def structures() -> list[type[msgspec.Struct]]:
 
 
 def fields_of(kind: type[msgspec.Struct]) -> str:
-    return ", ".join(field.name for field in msgspec.structs.fields(kind)) or "–"
+    """Return the field names, each with its protocol version if an older receiver must not ignore the field."""
+    later = getattr(kind, "field_protocols", {})
+    return (
+        ", ".join(f"{name} (since {later[name]})" if name in later else name for name in kind.__struct_fields__) or "–"
+    )
 
 
 def row_of(kind: type[msgspec.Struct]) -> str:
@@ -62,14 +66,14 @@ def row_of(kind: type[msgspec.Struct]) -> str:
     reply: type[msgspec.Struct] | None = getattr(kind, "reply", None)
     response = f"`{tag_of(reply)}`" if reply else "–"
     senders = ", ".join(role for role in ROLES if role in senders_of(kind)) or "–"
-    return f"| `{tag_of(kind)}` | {fields_of(kind)} | {response} | {senders} |\n"
+    return f"| `{tag_of(kind)}` | {fields_of(kind)} | {response} | {senders} | {protocol_of(kind)} |\n"
 
 
 def tables() -> str:
     """Return the generated part of the document."""
     text = ""
     for heading, kinds in SECTIONS.items():
-        text += f"\n### {heading}\n\n| Tag | Fields, in order | Response | Sent by |\n|---|---|---|---|\n"
+        text += f"\n### {heading}\n\n| Tag | Fields, in order | Response | Sent by | Since version |\n|---|---|---|---|---|\n"
         text += "".join(map(row_of, kinds))
     text += "\n### Structures in messages\n\n| Structure | Fields, in order |\n|---|---|\n"
     text += "".join(f"| {kind.__name__} | {fields_of(kind)} |\n" for kind in structures())

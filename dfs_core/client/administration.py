@@ -8,11 +8,6 @@ from typing import TYPE_CHECKING
 
 from dfs_core.client import upload
 from dfs_core.client.connection import (
-    PROTOCOL_ALERTS,
-    PROTOCOL_FOLDER_COPIES,
-    PROTOCOL_FREE_SPACE,
-    PROTOCOL_LOCKS,
-    PROTOCOL_PERMISSIONS,
     Calls,
     label_link_errors,
 )
@@ -21,7 +16,6 @@ from dfs_core.encoding import alert_messages
 from dfs_core.encoding.control_messages import ConfirmRecovery, KeyDetail, KeyEntry, KeyPage, ListKeys, StatKey
 from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.space_messages import ChooseCopies, CopiesListed, FreeableFound, FreeSpace, ListCopies
-from dfs_core.errors import Refused
 from dfs_core.limits import BAN_S_DEFAULT, CLIENT_REPLY_TIMEOUT_S, REQUEST_TIMEOUT_S
 from dfs_core.model.ids import as_list
 
@@ -94,7 +88,7 @@ class AdministrationCalls(Calls):
         the deletion or a member runs an older release.
         """
         request = FreeSpace(as_list(kinds, str))
-        return await self._call(request, FreeableFound, timeout_s=FREE_TIMEOUT_S, protocol=PROTOCOL_FREE_SPACE)
+        return await self._call(request, FreeableFound, timeout_s=FREE_TIMEOUT_S)
 
     async def copies(self, path: str = "", *, sizes: bool = True) -> CopiesListed:
         """Return the number of copies of a folder or a single file, and the space that its files use.
@@ -102,7 +96,7 @@ class AdministrationCalls(Calls):
         Without `path`, return one entry for the cluster's default, followed by every folder that has its own number of
         copies. Computing sizes takes a while for millions of files; with `sizes=False` they are reported as 0.
         """
-        return await self._call(ListCopies(path, sizes), CopiesListed, protocol=PROTOCOL_FOLDER_COPIES)
+        return await self._call(ListCopies(path, sizes), CopiesListed)
 
     async def set_copies(self, path: str, copies: int) -> None:
         """Set the number of copies for a folder or a single file. With 0, it inherits the parent folder's number.
@@ -111,7 +105,7 @@ class AdministrationCalls(Calls):
         deleted in the background. Raises InvalidInput if the number is not allowed, and Refused if a node runs an older
         release.
         """
-        await self._call(ChooseCopies(path, copies), Done, protocol=PROTOCOL_FOLDER_COPIES)
+        await self._call(ChooseCopies(path, copies), Done)
 
     # -- layout
 
@@ -159,12 +153,7 @@ class AdministrationCalls(Calls):
         """
         can = "" if deletes else "add"
         request = messages.CreateAccess(name, read_only, bucket, can, prefix, public, key_id, secret)
-        limited = not deletes or prefix
-        made = await self._call(request, messages.AccessKey, protocol=PROTOCOL_PERMISSIONS if limited else 1)
-        if key_id and made.access_key_id != key_id:  # an older node ignores these fields
-            await self.revoke_access(made.access_key_id)
-            raise Refused("version", "this node runs an older dfs, which cannot import access keys: upgrade it")
-        return made
+        return await self._call(request, messages.AccessKey)
 
     async def list_access(self) -> list[AccessEntry]:
         """Return all access keys, sorted by name, without their secrets."""
@@ -190,7 +179,7 @@ class AdministrationCalls(Calls):
 
     async def alerts(self) -> AlertsListed:
         """Return the alert receivers and the most recent alert messages, oldest first."""
-        return await self._call(alert_messages.ListAlerts(), alert_messages.AlertsListed, protocol=PROTOCOL_ALERTS)
+        return await self._call(alert_messages.ListAlerts(), alert_messages.AlertsListed)
 
     async def add_alert(self, kind: str, address: str) -> Receiver:
         """Add an alert receiver. `kind` is `webhook` or `ntfy` with a URL as `address`, or `mail` with a mail address.
@@ -199,25 +188,21 @@ class AdministrationCalls(Calls):
 
         Works only on the machine of a full node. Raises InvalidInput if the address is not usable.
         """
-        return await self._call(
-            alert_messages.AddAlert(kind, address), alert_messages.Receiver, protocol=PROTOCOL_ALERTS
-        )
+        return await self._call(alert_messages.AddAlert(kind, address), alert_messages.Receiver)
 
     async def remove_alert(self, receiver: str) -> None:
         """Remove the alert receiver with this id. Works only on the machine of a full node.
 
         Raises NotFound if there is no such receiver.
         """
-        await self._call(alert_messages.RemoveAlert(receiver), Done, protocol=PROTOCOL_ALERTS)
+        await self._call(alert_messages.RemoveAlert(receiver), Done)
 
     async def try_alerts(self, receiver: str = "") -> list[AlertTried]:
         """Send a test alert to the receiver with this id, or to all receivers if `receiver` is empty.
 
         Works only on the machine of a full node. Raises NotFound if there is no such receiver.
         """
-        tried = await self._call(
-            alert_messages.TryAlerts(receiver), alert_messages.AlertsTried, protocol=PROTOCOL_ALERTS
-        )
+        tried = await self._call(alert_messages.TryAlerts(receiver), alert_messages.AlertsTried)
         return tried.tried
 
     # -- locking and permanently deleting versions
@@ -227,11 +212,11 @@ class AdministrationCalls(Calls):
 
         Raises VersionChanged if the current version is not `expects`, and Refused if a node runs an older release.
         """
-        await self._call(messages.MarkKeyRemoved(key, expects), Done, protocol=PROTOCOL_LOCKS)
+        await self._call(messages.MarkKeyRemoved(key, expects), Done)
 
     async def find_lock(self, version: int) -> LockFound:
         """Return the object lock of a version: its mode, its expiry and its legal hold."""
-        return await self._call(messages.FindLock(version), messages.LockFound, protocol=PROTOCOL_LOCKS)
+        return await self._call(messages.FindLock(version), messages.LockFound)
 
     async def lock(
         self,
@@ -253,7 +238,7 @@ class AdministrationCalls(Calls):
         """
         until_ms = round(until.timestamp() * 1000) if until else 0
         request = messages.LockKeyVersion(key, version, mode, until_ms, hold, bypass)
-        await self._call(request, Done, protocol=PROTOCOL_LOCKS)
+        await self._call(request, Done)
 
     async def forget(self, key: str, version: int, *, bypass: bool = False) -> None:
         """Permanently delete one version or tombstone of a key. If it was current, the next newest becomes current.
@@ -261,7 +246,7 @@ class AdministrationCalls(Calls):
         With `bypass`, a lock in governance mode is ignored. Raises VersionNotFound if there is no such version. Raises
         Refused if the version is locked, a node runs an older release, or deletions are paused after a forced recovery.
         """
-        await self._call(messages.ForgetVersion(key, version, bypass), Done, protocol=PROTOCOL_LOCKS if bypass else 1)
+        await self._call(messages.ForgetVersion(key, version, bypass), Done)
 
     # -- connections between nodes; `node` must be the full id of another member, or NotFound is raised
 

@@ -54,7 +54,6 @@ from dfs_core.util.batcher import Batcher
 if TYPE_CHECKING:
     from dfs_core.transport.link import Link
 
-_PROTOCOL = 5  # first protocol version that streams the contents; before it, a file has at most INLINE_BYTES_MAX
 IN_REQUEST_BYTES_MAX = 64 * 1024  # contents up to this total size are sent inside the request
 FIND_CONTENT_BYTES_MAX = 128 * 1024  # `find(small=True)` requests contents up to this size along with their entries
 _RETRY_DELAY_S = 0.2  # between retries
@@ -115,7 +114,7 @@ def verify_found_file(file: FoundFile) -> EntryAndContent | DfsError:
 
 def streams_contents(link: Link) -> bool:
     """Return whether the node can send and receive the contents of a batch on the request's stream."""
-    return link.hello.protocol_max >= _PROTOCOL
+    return link.supports(StoreFiles, "sizes")
 
 
 async def store_batch(files: Sequence[SmallFile], dial: Dial) -> FilesStored:
@@ -150,6 +149,8 @@ async def store_batch(files: Sequence[SmallFile], dial: Dial) -> FilesStored:
 
 
 async def _send(link: Link, files: Sequence[SmallFile]) -> FilesStored:
+    for file in files:
+        link.connection.check_understood(file)  # the link itself checks only the fields of the request
     streamed = streams_contents(link) and sum(len(file.content) for file in files) > IN_REQUEST_BYTES_MAX
     request = StoreFiles(list(files))
     if streamed:

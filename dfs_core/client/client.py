@@ -36,10 +36,6 @@ import msgspec
 from dfs_core.client import batch, download, upload
 from dfs_core.client.administration import AdministrationCalls
 from dfs_core.client.connection import (
-    PROTOCOL_FIND_FILES,
-    PROTOCOL_LOCKS,
-    PROTOCOL_PERMISSIONS,
-    PROTOCOL_WATCH_SINCE,
     Connecting,
     Reply,
     check_str_fields,
@@ -50,7 +46,7 @@ from dfs_core.client.connection import (
 )
 from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
-from dfs_core.client.version_history import PROTOCOL_POINT_IN_TIME, HistoryCalls, wall_ms
+from dfs_core.client.version_history import HistoryCalls, wall_ms
 from dfs_core.encoding import admin_messages as messages
 from dfs_core.encoding.batch_lookup_messages import FilesFound, FindFiles
 from dfs_core.encoding.control_messages import (
@@ -98,7 +94,6 @@ from dfs_core.encoding.message_base import Done, Message
 from dfs_core.errors import (
     Cancelled,
     DfsError,
-    Refused,
     from_wire,
 )
 from dfs_core.limits import (
@@ -252,17 +247,13 @@ class Client(HistoryCalls, AdministrationCalls):
 
         return await with_reconnect(once, until=lambda: self._closed)
 
-    async def _call(
-        self, request: Message, kind: type[Reply], *, timeout_s: float = CLIENT_REPLY_TIMEOUT_S, protocol: int = 1
-    ) -> Reply:
+    async def _call(self, request: Message, kind: type[Reply], *, timeout_s: float = CLIENT_REPLY_TIMEOUT_S) -> Reply:
         """Send `request` and return its reply, which must be of type `kind`.
 
-        `protocol` is the protocol version that introduced the request. Raises Refused if the node does not support that
-        version.
+        Raises PeerTooOld if the node's release does not know the request.
         """
         check_str_fields(request)
         link = await self._open_link()
-        _require_protocol(link, protocol)
         with label_link_errors(link):
             reply = await link.call(request, timeout_s=timeout_s)
         assert isinstance(reply, kind)
@@ -295,12 +286,7 @@ class Client(HistoryCalls, AdministrationCalls):
         `can` sets the permissions: "read", "store" (add versions, but not delete old ones) or "manage" (the default).
         Raises Refused if a node runs a release that is too old for `can`.
         """
-        return await self._call(
-            Invite(role, expires_s, addresses, can),
-            Invited,
-            timeout_s=REQUEST_TIMEOUT_S,
-            protocol=PROTOCOL_PERMISSIONS if can else 1,
-        )
+        return await self._call(Invite(role, expires_s, addresses, can), Invited, timeout_s=REQUEST_TIMEOUT_S)
 
     async def remove_member(self, node: str, force: bool = False) -> None:
         """Remove a node from the cluster permanently. `node` is its id or a prefix of the id.
@@ -345,7 +331,6 @@ class Client(HistoryCalls, AdministrationCalls):
         recent events that the node has kept; older nodes send none.
         """
         link = await self._open_link()
-        _require_protocol(link, PROTOCOL_WATCH_SINCE if since else 1)
         with label_link_errors(link):
             exchange = await link.open(
                 Watch(interval_s, quiet_s, since=since, recorded=recorded), timeout_s=REQUEST_TIMEOUT_S
@@ -397,7 +382,7 @@ class Client(HistoryCalls, AdministrationCalls):
         """Store `data` under `key`. See `store_path` for the other arguments and the errors."""
         if len(data) <= batch.IN_REQUEST_BYTES_MAX and not min_copies:
             link = await self._open_link()
-            if link.hello.protocol_max >= PROTOCOL_LOCKS:
+            if link.supports(SmallFile, "attributes"):
                 now = time.time_ns() if mtime_ns is None else mtime_ns
                 id_, attrs = upload.new_upload_id(), dict(attributes or {})
                 file = SmallFile(check_key(key), id_, now, mode, data, expects, attrs)
@@ -584,7 +569,7 @@ class Client(HistoryCalls, AdministrationCalls):
         version = await self._version(name, version, at)
         request = download.request_for(name, version=version, start=start, end=end)
         link = await self._open_link()
-        request = msgspec.structs.replace(request, at_once=link.hello.protocol_max >= PROTOCOL_LOCKS)
+        request = msgspec.structs.replace(request, at_once=link.supports(type(request), "at_once"))
         with label_link_errors(link):
             async with download.Retrieval(link, request) as retrieval:
                 yield retrieval
@@ -661,7 +646,7 @@ class Client(HistoryCalls, AdministrationCalls):
         The size limit for the content is 4 KiB, or usually 128 KiB with `small`. Raises KeyNotFound if the key does not
         exist, and IntegrityError if the content does not match the stored hash.
         """
-        if (await self._open_link()).hello.protocol_max < PROTOCOL_FIND_FILES:
+        if not (await self._open_link()).supports(FindFiles):
             return (await self.stat(key, holders=False)).entry, b""
         if self._batchers is not None:
             return await (self._batchers.reads if small else self._batchers.finds).submit(check_key(key))
@@ -677,11 +662,7 @@ class Client(HistoryCalls, AdministrationCalls):
 
         Raises Refused if the node is too old.
         """
-        reply = await self._call(
-            FindFiles(as_list(keys, str), small * batch.FIND_CONTENT_BYTES_MAX),
-            FilesFound,
-            protocol=PROTOCOL_FIND_FILES,
-        )
+        reply = await self._call(FindFiles(as_list(keys, str), small * batch.FIND_CONTENT_BYTES_MAX), FilesFound)
         return [*map(batch.verify_found_file, reply.files)]
 
     async def retrieve_files(
@@ -725,7 +706,7 @@ class Client(HistoryCalls, AdministrationCalls):
         retained (see `kept_since`). Raises Refused if the node is too old for `at`.
         """
         request = ListKeys(prefix, after, limit, copies, removed, hashes, at_ms=wall_ms(at), patient=patient)
-        page = await self._call(request, KeyPage, protocol=PROTOCOL_POINT_IN_TIME if at else 1)
+        page = await self._call(request, KeyPage)
         return page if folders else _files_only(page)
 
     async def keys(
@@ -745,7 +726,7 @@ class Client(HistoryCalls, AdministrationCalls):
     ) -> NamePage:
         """Return a page of key names without their metadata. This is several times faster than `page_keys`."""
         request = ListKeys(prefix, after, limit, names=True, at_ms=wall_ms(at))
-        page = await self._call(request, KeyPage, protocol=PROTOCOL_POINT_IN_TIME if at else 1)
+        page = await self._call(request, KeyPage)
         names = [entry.key for entry in page.entries] or (page.names.split("\0") if page.names else [])
         if FOLDER_PART in page.names or page.entries:
             names = [name for name in names if not is_folder_key(name)]
@@ -773,7 +754,7 @@ class Client(HistoryCalls, AdministrationCalls):
         the folders that contain its last item. See `page_keys` for the other arguments.
         """
         request = ListLevel(prefix, delimiter, after, limit, removed, hashes, wall_ms(at), above)
-        page = await self._call(request, LevelPage, protocol=PROTOCOL_POINT_IN_TIME if at else 2)
+        page = await self._call(request, LevelPage)
         return page if folders else _files_only(page)
 
     async def folder_totals(self, folder: str = "", *, at: datetime | None = None) -> FoldersSummed:
@@ -787,7 +768,7 @@ class Client(HistoryCalls, AdministrationCalls):
         after, stale = "", False
         while True:
             request = messages.SumFolders(name, after, wall_ms(at))
-            part = await self._call(request, messages.FoldersSummed, protocol=PROTOCOL_POINT_IN_TIME)
+            part = await self._call(request, messages.FoldersSummed)
             for one in part.totals:
                 before = found.get(one.folder)
                 files, size = (before.files, before.bytes) if before else (0, 0)
@@ -813,7 +794,7 @@ class Client(HistoryCalls, AdministrationCalls):
         See `page_keys` for `folders` and `at`.
         """
         request = FindKeys(text, after, limit, wall_ms(at))
-        page = await self._call(request, KeyPage, protocol=PROTOCOL_POINT_IN_TIME if at else 1)
+        page = await self._call(request, KeyPage)
         return page if folders else _files_only(page)
 
     async def remove(self, keys: str | Iterable[str], prefix: bool = False, purge: bool = False) -> KeysRemoved:
@@ -850,13 +831,6 @@ class Client(HistoryCalls, AdministrationCalls):
     async def _copy(self, request: CopyKey) -> FileStored:
         check_str_fields(request)
         return await upload.derive(await self._open_link(), request, self)
-
-
-def _require_protocol(link: Link, protocol: int) -> None:
-    if link.hello.protocol_max < protocol:
-        raise Refused(
-            "version", "this node runs an older dfs, which does not support this request: upgrade and restart it"
-        )
 
 
 def _to_file_stored(file: SmallFile, outcome: SmallFileOutcome, copies: int) -> FileStored:

@@ -28,16 +28,6 @@ if TYPE_CHECKING:
     from dfs_core.transport.link import Link
 
 
-# The protocol version that introduced each feature.
-PROTOCOL_LOCKS = 6  # object locks on versions
-PROTOCOL_PERMISSIONS = 5  # restricted permissions for operators and access keys
-PROTOCOL_ALERTS = 6  # alerts
-PROTOCOL_WATCH_SINCE = 6  # listing the changes since a given version
-PROTOCOL_FIND_FILES = 8  # looking up several keys with one request
-PROTOCOL_FREE_SPACE = 9  # reclaiming space on request
-PROTOCOL_FOLDER_COPIES = 10  # a number of copies per folder
-
-
 class Closable(Protocol):
     """An object with an async `close` method."""
 
@@ -53,7 +43,7 @@ class Calls(ABC):
 
     @abstractmethod
     async def _call(
-        self, request: Message, kind: type[Reply], *, timeout_s: float = CLIENT_REPLY_TIMEOUT_S, protocol: int = 1
+        self, request: Message, kind: type[Reply], *, timeout_s: float = CLIENT_REPLY_TIMEOUT_S
     ) -> Reply: ...
 
     @abstractmethod

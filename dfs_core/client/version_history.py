@@ -31,8 +31,6 @@ if TYPE_CHECKING:
 
     from dfs_core.encoding.admin_messages import ChangesListed, KeyChange
 
-PROTOCOL_POINT_IN_TIME = 3  # the protocol version that introduced point-in-time listings
-
 
 class HistoryCalls(Calls):
     """The mixin that provides the version history methods of `Client`."""
@@ -91,7 +89,7 @@ class HistoryCalls(Calls):
         Refused if the node is too old.
         """
         request = messages.ListChanges(prefix, wall_ms(since), wall_ms(until), after, limit)
-        page = await self._call(request, messages.ChangesListed, protocol=PROTOCOL_POINT_IN_TIME)
+        page = await self._call(request, messages.ChangesListed)
         return page if folders else msgspec.structs.replace(page, changes=[*filter(_is_file, page.changes)])
 
     async def changes(

@@ -33,6 +33,7 @@ class FoldersSummed(Message, frozen=True, tag="folders_summed"):
     totals: list[FolderTotal]
     after: str
     stale: bool
+    protocol = 3
 
 
 class SumFolders(ClientRequest, frozen=True, tag="sum_folders"):
@@ -47,6 +48,7 @@ class SumFolders(ClientRequest, frozen=True, tag="sum_folders"):
     at_ms: int = 0
     reply = FoldersSummed
     right = "read"
+    protocol = 3
 
 
 class KeyChange(msgspec.Struct, frozen=True):
@@ -62,6 +64,7 @@ class ChangesListed(Message, frozen=True, tag="changes_listed"):
     changes: list[KeyChange]
     after: str
     stale: bool
+    protocol = 3
 
 
 class ListChanges(ClientRequest, frozen=True, tag="list_changes"):
@@ -78,6 +81,7 @@ class ListChanges(ClientRequest, frozen=True, tag="list_changes"):
     limit: int = 1000
     reply = ChangesListed
     right = "read"
+    protocol = 3
 
 
 # -- health
@@ -211,6 +215,7 @@ class FileMended(Message, frozen=True, tag="file_mended"):
     chunks: int
     mended: int
     missing: int
+    protocol = 2
 
 
 class MendFile(ClientRequest, frozen=True, tag="mend_file"):
@@ -220,6 +225,7 @@ class MendFile(ClientRequest, frozen=True, tag="mend_file"):
     version: int = 0  # 0 for the current version
     reply = FileMended
     right = "store"
+    protocol = 2
 
 
 class VersionsGivenUp(Message, frozen=True, tag="versions_given_up"):
@@ -227,6 +233,7 @@ class VersionsGivenUp(Message, frozen=True, tag="versions_given_up"):
 
     key: str
     versions: list[int]
+    protocol = 2
 
 
 class GiveUpVersions(ClientRequest, frozen=True, tag="give_up_versions"):
@@ -235,6 +242,7 @@ class GiveUpVersions(ClientRequest, frozen=True, tag="give_up_versions"):
     key: str
     versions: list[int]
     reply = VersionsGivenUp
+    protocol = 2
 
 
 # -- workers
@@ -522,6 +530,7 @@ class ClusterExamined(Message, frozen=True, tag="cluster_examined"):
     """The response to ExamineCluster: a connectivity check for each other node."""
 
     members: list[MemberExamined]
+    protocol = 3
 
 
 class ExamineCluster(ClientRequest, frozen=True, tag="examine_cluster"):
@@ -529,6 +538,7 @@ class ExamineCluster(ClientRequest, frozen=True, tag="examine_cluster"):
 
     reply = ClusterExamined
     right = "read"
+    protocol = 3
 
 
 class RenameNode(ClientRequest, frozen=True, tag="rename_node"):
@@ -540,6 +550,7 @@ class RenameNode(ClientRequest, frozen=True, tag="rename_node"):
     node: str
     name: str
     reply = Done
+    protocol = 3
 
 
 class DisconnectPeer(ClientRequest, frozen=True, tag="disconnect_peer"):
@@ -690,6 +701,7 @@ class HeldFound(Message, frozen=True, tag="held_found"):
     chunks: int
     bytes: int
     days: list[HeldDay]
+    protocol = 5
 
 
 class FindHeld(Message, frozen=True, tag="find_held"):
@@ -704,6 +716,7 @@ class FindHeld(Message, frozen=True, tag="find_held"):
     release: bool = False
     reply = HeldFound
     senders = LOCAL
+    protocol = 5
 
 
 # -- S3 access keys and object lock
@@ -738,6 +751,7 @@ class AccessListed(Message, frozen=True, tag="access_listed"):
 
     keys: list[AccessEntry]
     stale: bool
+    protocol = 2
 
 
 class ListAccess(ClientRequest, frozen=True, tag="list_access"):
@@ -745,6 +759,7 @@ class ListAccess(ClientRequest, frozen=True, tag="list_access"):
 
     reply = AccessListed
     right = "read"
+    protocol = 2
 
 
 class AccessKey(Message, frozen=True, tag="access_key"):
@@ -757,6 +772,7 @@ class AccessKey(Message, frozen=True, tag="access_key"):
     bucket: str
     can: str = ""
     prefix: str = ""
+    protocol = 2
 
     def __repr__(self) -> str:  # keeps the secret out of logs
         return f"AccessKey({self.name!r}, {self.access_key_id})"
@@ -781,6 +797,8 @@ class CreateAccess(ClientRequest, frozen=True, tag="create_access"):
     access_key_id: str = ""
     secret_access_key: str = ""
     reply = AccessKey
+    protocol = 2
+    field_protocols = {"can": 5, "prefix": 5, "public": 6, "access_key_id": 9, "secret_access_key": 9}
 
     def __repr__(self) -> str:  # keeps the secret out of logs
         return f"CreateAccess({self.name!r})"
@@ -791,6 +809,7 @@ class DeleteAccess(ClientRequest, frozen=True, tag="delete_access"):
 
     key: str
     reply = Done
+    protocol = 2
 
 
 class FindAccess(Message, frozen=True, tag="find_access"):
@@ -803,6 +822,7 @@ class FindAccess(Message, frozen=True, tag="find_access"):
     limits: bool = False
     reply = AccessKey
     senders = LOCAL
+    protocol = 2
 
 
 class MarkKeyRemoved(ClientRequest, frozen=True, tag="mark_key_removed"):
@@ -815,6 +835,7 @@ class MarkKeyRemoved(ClientRequest, frozen=True, tag="mark_key_removed"):
     expects: int = -1
     reply = Done
     right = "store"
+    protocol = 6
 
 
 class LockFound(Message, frozen=True, tag="lock_found"):
@@ -827,6 +848,7 @@ class LockFound(Message, frozen=True, tag="lock_found"):
     mode: str
     until_ms: int
     hold: bool
+    protocol = 6
 
 
 class FindLock(ClientRequest, frozen=True, tag="find_lock"):
@@ -835,6 +857,7 @@ class FindLock(ClientRequest, frozen=True, tag="find_lock"):
     version: int
     reply = LockFound
     right = "read"
+    protocol = 6
 
 
 class LockKeyVersion(ClientRequest, frozen=True, tag="lock_key_version"):
@@ -851,6 +874,7 @@ class LockKeyVersion(ClientRequest, frozen=True, tag="lock_key_version"):
     hold: int = -1
     bypass: bool = False
     reply = Done
+    protocol = 6
 
 
 class ForgetVersion(ClientRequest, frozen=True, tag="forget_version"):
@@ -863,3 +887,5 @@ class ForgetVersion(ClientRequest, frozen=True, tag="forget_version"):
     version: int
     bypass: bool = False
     reply = Done
+    protocol = 2
+    field_protocols = {"bypass": 6}

@@ -21,6 +21,7 @@ class Receiver(Message, frozen=True, tag="alert_receiver"):
     node: bytes = b""
     changed: int = 0
     removed: bool = False
+    protocol = 6
 
 
 class Known(msgspec.Struct, frozen=True):
@@ -57,6 +58,7 @@ class AlertBook(Message, frozen=True, tag="alert_book"):
 
     receivers: list[Receiver] = msgspec.field(default_factory=list)
     sent: list[AlertSent] = msgspec.field(default_factory=list)
+    protocol = 6
 
 
 class MergeAlerts(Message, frozen=True, tag="merge_alerts"):
@@ -68,6 +70,7 @@ class MergeAlerts(Message, frozen=True, tag="merge_alerts"):
     book: AlertBook
     reply = AlertBook
     senders = FULL
+    protocol = 6
 
 
 class AlertsListed(Message, frozen=True, tag="alerts_listed"):
@@ -75,6 +78,7 @@ class AlertsListed(Message, frozen=True, tag="alerts_listed"):
 
     receivers: list[Receiver]
     sent: list[AlertSent]
+    protocol = 6
 
 
 class ListAlerts(Message, frozen=True, tag="list_alerts"):
@@ -83,6 +87,7 @@ class ListAlerts(Message, frozen=True, tag="list_alerts"):
     reply = AlertsListed
     senders = CLIENTS
     right = "read"
+    protocol = 6
 
 
 class AddAlert(Message, frozen=True, tag="add_alert"):
@@ -92,6 +97,7 @@ class AddAlert(Message, frozen=True, tag="add_alert"):
     address: str
     reply = Receiver
     senders = LOCAL
+    protocol = 6
 
 
 class RemoveAlert(Message, frozen=True, tag="remove_alert"):
@@ -100,6 +106,7 @@ class RemoveAlert(Message, frozen=True, tag="remove_alert"):
     id: str
     reply = Done
     senders = LOCAL
+    protocol = 6
 
 
 class AlertTried(msgspec.Struct, frozen=True):
@@ -115,6 +122,7 @@ class AlertsTried(Message, frozen=True, tag="alerts_tried"):
     """The response to TryAlerts: the result for each receiver."""
 
     tried: list[AlertTried]
+    protocol = 6
 
 
 class TryAlerts(Message, frozen=True, tag="try_alerts"):
@@ -123,3 +131,4 @@ class TryAlerts(Message, frozen=True, tag="try_alerts"):
     id: str = ""
     reply = AlertsTried
     senders = LOCAL
+    protocol = 6

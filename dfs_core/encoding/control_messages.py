@@ -74,6 +74,7 @@ class StoreFile(ClientRequest, frozen=True, tag="store_file"):
     lent: bytes = b""
     reply = FileStored
     right = "store"
+    field_protocols = {"lent": 2}
 
 
 class StoreFileWith(StoreFile, frozen=True, tag="store_file_with"):
@@ -85,6 +86,7 @@ class StoreFileWith(StoreFile, frozen=True, tag="store_file_with"):
 
     expects: int = -1
     attributes: dict[str, str] = msgspec.field(default_factory=dict)
+    protocol = 2
 
 
 class DescribeStore(ClientRequest, frozen=True, tag="describe_store"):
@@ -98,6 +100,7 @@ class DescribeStore(ClientRequest, frozen=True, tag="describe_store"):
     attributes: dict[str, str]
     reply = Done
     right = "store"
+    protocol = 2
 
 
 class FileMoved(Message, frozen=True, tag="file_moved"):
@@ -108,13 +111,14 @@ class FileMoved(Message, frozen=True, tag="file_moved"):
 
     done: int
     hash: str = ""
+    protocol = 2
 
 
 class SmallFile(msgspec.Struct, frozen=True):
     """One file of a batch upload, with its content. `id` is as in `StoreFile`, and `expects` as in `StoreFileWith`.
 
     Early nodes of release 0.2.0 ignore `expects` and store the file anyway; the version that it replaces stays in the
-    history. `attributes` needs protocol version 6.
+    history.
     """
 
     key: str
@@ -124,6 +128,7 @@ class SmallFile(msgspec.Struct, frozen=True):
     content: bytes
     expects: int = -1
     attributes: dict[str, str] = {}
+    field_protocols = {"attributes": 6}
 
 
 class SmallFileOutcome(msgspec.Struct, frozen=True):
@@ -151,6 +156,7 @@ class FilesStored(Message, frozen=True, tag="files_stored"):
 
     outcomes: list[SmallFileOutcome]
     copies: int
+    protocol = 2
 
 
 class StoreFiles(ClientRequest, frozen=True, tag="store_files"):
@@ -165,6 +171,8 @@ class StoreFiles(ClientRequest, frozen=True, tag="store_files"):
     sizes: list[int] = msgspec.field(default_factory=list)
     reply = FilesStored
     right = "store"
+    protocol = 2
+    field_protocols = {"sizes": 5}
 
 
 class StoreSettled(Message, frozen=True, tag="store_settled"):
@@ -221,6 +229,7 @@ class RetrieveFile(ClientRequest, frozen=True, tag="retrieve_file"):
     at_once: bool = False
     reply = FileFollows
     right = "read"
+    field_protocols = {"lends": 2, "at_once": 6}
 
 
 class FileVersion(msgspec.Struct, frozen=True):
@@ -259,6 +268,7 @@ class ComposeFile(ClientRequest, frozen=True, tag="compose_file"):
     hash: bytes = b""
     reply = FileStored
     right = "store"
+    protocol = 2
 
 
 class FilesRetrieved(Message, frozen=True, tag="files_retrieved"):
@@ -266,6 +276,7 @@ class FilesRetrieved(Message, frozen=True, tag="files_retrieved"):
 
     contents: list[SmallContent]
     sizes: list[int] = msgspec.field(default_factory=list)
+    protocol = 2
 
 
 class RetrieveFiles(ClientRequest, frozen=True, tag="retrieve_files"):
@@ -279,6 +290,8 @@ class RetrieveFiles(ClientRequest, frozen=True, tag="retrieve_files"):
     size_max: int = 0
     reply = FilesRetrieved
     right = "read"
+    protocol = 2
+    field_protocols = {"size_max": 5}
 
 
 class KeyPage(Message, frozen=True, tag="key_page"):
@@ -315,6 +328,7 @@ class ListKeys(ClientRequest, frozen=True, tag="list_keys"):
     patient: bool = False
     reply = KeyPage
     right = "read"
+    field_protocols = {"at_ms": 3}
 
 
 class LevelPage(Message, frozen=True, tag="level_page"):
@@ -329,6 +343,7 @@ class LevelPage(Message, frozen=True, tag="level_page"):
     after: str
     stale: bool
     above: list[KeyEntry] | None = None
+    protocol = 2
 
 
 class ListLevel(ClientRequest, frozen=True, tag="list_level"):
@@ -349,6 +364,8 @@ class ListLevel(ClientRequest, frozen=True, tag="list_level"):
     above: bool = False
     reply = LevelPage
     right = "read"
+    protocol = 2
+    field_protocols = {"at_ms": 3}
 
 
 class FindKeys(ClientRequest, frozen=True, tag="find_keys"):
@@ -364,6 +381,7 @@ class FindKeys(ClientRequest, frozen=True, tag="find_keys"):
     at_ms: int = 0
     reply = KeyPage
     right = "read"
+    field_protocols = {"at_ms": 3}
 
 
 class ChunkHolders(msgspec.Struct, frozen=True):
@@ -716,6 +734,7 @@ class Invite(Message, frozen=True, tag="invite"):
     can: str = ""  # an operator's permission: read, store or manage; empty means manage
     reply = Invited
     senders = CLIENTS | RECOVERY
+    field_protocols = {"can": 5}
 
 
 class RemoveMember(ClientRequest, frozen=True, tag="remove_member"):
@@ -812,6 +831,7 @@ class Watch(ClientRequest, frozen=True, tag="watch"):
     recorded: bool = False
     reply = WatchStarted
     right = "read"
+    field_protocols = {"since": 6}
 
 
 class StatusReported(Message, frozen=True, tag="status_reported"):

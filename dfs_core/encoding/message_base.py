@@ -6,13 +6,19 @@ handlers validate them by converting them to the types in `model/ids.py`.
 
 A request names its response class in `reply`. `senders` lists the roles that may send a message unsolicited (for
 `ClientRequest`, operators and local programs); `transport/sender_authorization.py` refuses all other roles. `right` is
-the permission that an operator needs to send it (`server/members/operator_authorization.py`). Responses and events have no senders.
-The bytes of chunks and files are not part of messages: they follow as DATA frames with the id of their request
-(docs/protocol.md, "Exchanges").
+the permission that an operator needs to send it (`server/members/operator_authorization.py`). Responses and events have
+no senders. The bytes of chunks and files are not part of messages: they follow as DATA frames with the id of their
+request (docs/protocol.md, "Exchanges").
+
+A receiver closes the connection when it gets an unknown tag, so a link refuses to send a message whose `protocol` is
+newer than the version in the peer's HELLO. An older receiver ignores unknown fields. If that would give a wrong result,
+list the field in `field_protocols`: the link then refuses the message unless the field has its default value.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from functools import lru_cache
 from typing import Any, ClassVar
 
 import msgspec
@@ -33,6 +39,8 @@ class Message(msgspec.Struct, frozen=True):
     reply: ClassVar[type[msgspec.Struct] | None] = None
     right: ClassVar[str] = "manage"  # permission that an operator needs to send it (`model.member.PERMISSIONS`)
     senders: ClassVar[frozenset[str]] = frozenset()
+    protocol: ClassVar[int] = 1  # the protocol version that introduced the message
+    field_protocols: ClassVar[Mapping[str, int]] = {}  # the same for later fields that a receiver must not ignore
 
 
 class ClientRequest(Message, frozen=True):
@@ -51,3 +59,31 @@ class Failed(Message, frozen=True, tag="failed"):
 
 class Done(Message, frozen=True, tag="done"):
     """The response to a request that succeeded and has no other result."""
+
+
+def protocol_of(kind: type[msgspec.Struct], field: str = "") -> int:
+    """Return the protocol version that introduced a message class, or one of its `field_protocols`.
+
+    Raises KeyError if `field` is not listed there. Raft messages have no base class, but may declare both attributes.
+    """
+    protocol: int = getattr(kind, "field_protocols", {})[field] if field else getattr(kind, "protocol", 1)
+    return protocol
+
+
+def is_understood(message: msgspec.Struct, protocol: int) -> bool:
+    """Return whether a receiver with this protocol version knows the message and the `field_protocols` that it uses."""
+    kind = type(message)
+    return protocol >= protocol_of(kind) and all(
+        getattr(message, name) == default for name, default in _unknown_fields(kind, protocol)
+    )
+
+
+@lru_cache(maxsize=1024)  # bounded, because the peer chooses the version
+def _unknown_fields(kind: type[msgspec.Struct], protocol: int) -> tuple[tuple[str, object], ...]:
+    """Return the name and default value of each of the `field_protocols` that is newer than `protocol`."""
+    names = {name for name, first in getattr(kind, "field_protocols", {}).items() if first > protocol}
+    return tuple(
+        (field.name, field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory())
+        for field in (msgspec.structs.fields(kind) if names else ())
+        if field.name in names
+    )

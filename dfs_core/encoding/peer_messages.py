@@ -18,7 +18,6 @@ RawId = bytes  # for classes with a field called `bytes`
 PARTITION_SUM = struct.Struct(">H16sI")  # partition, digest of its addresses, number of chunks
 CHUNK_HELD = struct.Struct(">32sI")  # address, bytes
 MISSING, GOOD, BAD = 0, 1, 2  # values in ChunksConfirmed
-PROTOCOL_ASK_TERM = 10  # the first protocol version with AskTerm and the term in ReadIndex
 
 
 # -- chunks
@@ -52,6 +51,7 @@ class StoreChunk(Message, frozen=True, tag="store_chunk"):
     copies: int = 0
     reply = Stored
     senders = NODES
+    field_protocols = {"pass_on": 6}
 
 
 class StoreChunks(Message, frozen=True, tag="store_chunks"):
@@ -70,6 +70,8 @@ class StoreChunks(Message, frozen=True, tag="store_chunks"):
     copies: int = 0
     reply = Done
     senders = NODES
+    protocol = 5
+    field_protocols = {"pass_on": 6}
 
 
 class ChunkFollows(Message, frozen=True, tag="chunk_follows"):
@@ -95,6 +97,7 @@ class ChunksFollow(Message, frozen=True, tag="chunks_follow"):
 
     sizes: list[int]
     size: int
+    protocol = 5
 
 
 class FetchChunks(Message, frozen=True, tag="fetch_chunks"):
@@ -104,6 +107,7 @@ class FetchChunks(Message, frozen=True, tag="fetch_chunks"):
     size_max: int
     reply = ChunksFollow
     senders = NODES
+    protocol = 5
 
 
 class ChunksHeld(Message, frozen=True, tag="chunks_held"):
@@ -189,6 +193,7 @@ class LaneOffered(Message, frozen=True, tag="lane_offered"):
 
     token: bytes
     secret: bytes
+    protocol = 2
 
     def __repr__(self) -> str:
         return "LaneOffered()"
@@ -202,6 +207,7 @@ class AskLane(Message, frozen=True, tag="ask_lane"):
 
     reply = LaneOffered
     senders = NODES
+    protocol = 2
 
 
 class Relay(Message, frozen=True, tag="relay"):
@@ -214,6 +220,7 @@ class Relay(Message, frozen=True, tag="relay"):
     node: bytes
     reply = Done
     senders = NODES
+    protocol = 6
 
 
 # -- the log
@@ -256,6 +263,7 @@ class LogPlace(Message, frozen=True, tag="log_place"):
     learners: list[RawId] = msgspec.field(default_factory=list)
     configuration_index: int = 0
     leader_index: int = 0
+    protocol = 6
 
 
 class AskLogPlace(Message, frozen=True, tag="ask_log_place"):
@@ -263,12 +271,14 @@ class AskLogPlace(Message, frozen=True, tag="ask_log_place"):
 
     reply = LogPlace
     senders = NODES
+    protocol = 6
 
 
 class TermTold(Message, frozen=True, tag="term_told"):
     """The response to AskTerm: the node's current Raft term, or 0 if it does not vote or has lost log state."""
 
     term: int
+    protocol = 10
 
 
 class AskTerm(Message, frozen=True, tag="ask_term"):
@@ -279,6 +289,7 @@ class AskTerm(Message, frozen=True, tag="ask_term"):
 
     reply = TermTold
     senders = FULL
+    protocol = 10
 
 
 class ReadIndex(Message, frozen=True, tag="read_index"):
@@ -290,6 +301,7 @@ class ReadIndex(Message, frozen=True, tag="read_index"):
     term: int = 0
     reply = CommitIndex
     senders = FULL
+    field_protocols = {"term": 10}
 
 
 class SnapshotPage(Message, frozen=True, tag="snapshot_page"):
@@ -388,6 +400,7 @@ class TakeName(Message, frozen=True, tag="take_name"):
     name: str
     reply = Done
     senders = FULL
+    protocol = 3
 
 
 class Redeem(Message, frozen=True, tag="redeem"):
@@ -421,6 +434,7 @@ class Visited(Message, frozen=True, tag="visited"):
     wall_ms: int
     error: str = ""
     address: str = ""  # always empty before 0.7.0
+    protocol = 3
 
 
 class AskVisit(Message, frozen=True, tag="ask_visit"):
@@ -431,6 +445,7 @@ class AskVisit(Message, frozen=True, tag="ask_visit"):
 
     reply = Visited
     senders = NODES
+    protocol = 3
 
 
 class ShareAddresses(Message, frozen=True, tag="share_addresses"):
@@ -544,6 +559,7 @@ class PassEntries(Message, frozen=True, tag="pass_entries"):
     then: list[bytes]
     packed: bytes
     senders = FULL
+    protocol = 7
 
 
 # -- inventories
@@ -737,6 +753,7 @@ class ArrivalsTold(Message, frozen=True, tag="arrivals_told"):
     """The response to AskArrivals: at most ARRIVALS_MAX snapshot roots with their arrival times, newest first."""
 
     arrivals: list[Arrival]
+    protocol = 5
 
 
 class AskArrivals(Message, frozen=True, tag="ask_arrivals"):
@@ -749,6 +766,7 @@ class AskArrivals(Message, frozen=True, tag="ask_arrivals"):
     skip: int = 0
     reply = ArrivalsTold
     senders = RECOVERY
+    protocol = 5
 
 
 class Introduce(Message, frozen=True, tag="introduce"):

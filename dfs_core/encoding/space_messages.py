@@ -6,8 +6,6 @@ import msgspec
 
 from dfs_core.encoding.message_base import CLIENTS, FULL, NODES, ClientRequest, Done, Message
 
-PROTOCOL_SPACE_MESSAGES = 9  # the first protocol version in which nodes exchange these messages
-
 
 class HeldHere(msgspec.Struct, frozen=True):
     """The deleted chunks that a vault still keeps under its deletion hold.
@@ -36,6 +34,7 @@ class RoomPromised(Message, frozen=True, tag="room_promised"):
     """The response to PromiseRoom: space is reserved for `size` bytes of a file."""
 
     size: int
+    protocol = 9
 
 
 class PromiseRoom(Message, frozen=True, tag="promise_room"):
@@ -50,12 +49,14 @@ class PromiseRoom(Message, frozen=True, tag="promise_room"):
     wanted: int = 0
     reply = RoomPromised
     senders = FULL
+    protocol = 9
 
 
 class ReliedTold(Message, frozen=True, tag="relied_told"):
     """The response to AskRelied: one byte per chunk, in order, which is 1 if the node allows the deletion."""
 
     free: bytes
+    protocol = 9
 
 
 class AskRelied(Message, frozen=True, tag="ask_relied"):
@@ -69,6 +70,7 @@ class AskRelied(Message, frozen=True, tag="ask_relied"):
     copies: bytes = b""
     reply = ReliedTold
     senders = NODES
+    protocol = 9
 
 
 class MakeRoom(Message, frozen=True, tag="make_room"):
@@ -76,6 +78,7 @@ class MakeRoom(Message, frozen=True, tag="make_room"):
 
     reply = Done
     senders = FULL
+    protocol = 9
 
 
 class Freeable(msgspec.Struct, frozen=True):
@@ -105,6 +108,7 @@ class FreeableFound(Message, frozen=True, tag="freeable_found"):
 
     kinds: list[Freeable]
     held: list[HeldOn]
+    protocol = 9
 
 
 class FreeSpace(Message, frozen=True, tag="free_space"):
@@ -116,6 +120,7 @@ class FreeSpace(Message, frozen=True, tag="free_space"):
     kinds: list[str] = msgspec.field(default_factory=list)
     reply = FreeableFound
     senders = CLIENTS | FULL
+    protocol = 9
 
 
 class FolderCopies(msgspec.Struct, frozen=True):
@@ -141,6 +146,7 @@ class CopiesListed(Message, frozen=True, tag="copies_listed"):
     folders: list[FolderCopies]
     counting: bool = False
     stale: bool = False
+    protocol = 10
 
 
 class ListCopies(ClientRequest, frozen=True, tag="list_copies"):
@@ -154,6 +160,7 @@ class ListCopies(ClientRequest, frozen=True, tag="list_copies"):
     sizes: bool = True
     reply = CopiesListed
     right = "read"
+    protocol = 10
 
 
 class ChooseCopies(ClientRequest, frozen=True, tag="choose_copies"):
@@ -162,3 +169,4 @@ class ChooseCopies(ClientRequest, frozen=True, tag="choose_copies"):
     path: str
     copies: int
     reply = Done
+    protocol = 10

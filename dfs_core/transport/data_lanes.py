@@ -299,7 +299,6 @@ async def _wait_for_thread(running: asyncio.Future[Any]) -> None:
 
 
 _log = logging.getLogger(__name__)
-_PROTOCOL = 2  # the first protocol version with lanes
 
 
 class _Lanes:
@@ -348,7 +347,7 @@ class LanePool:
 
         Returns None if no lane is available, in which case the caller uses the link.
         """
-        if link.hello.protocol_max < _PROTOCOL or link.ended:
+        if not link.supports(AskLane) or link.ended:
             return None
         lanes = self._lanes_of(link)
         while lanes.free:
@@ -378,7 +377,7 @@ class LanePool:
         """Start opening a lane (data connection) ahead of time if the link has none, since that takes three round
         trips.
         """
-        if link.hello.protocol_max >= _PROTOCOL and not link.ended:
+        if link.supports(AskLane) and not link.ended:
             lanes = self._lanes_of(link)
             if not lanes.open and self._may_dial(lanes):
                 self._begin_dialling(link, lanes)

@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dfs_core.clock import awake_timeout
+from dfs_core.encoding.control_messages import StoreFile
 from dfs_core.errors import FileUnusable, InvalidInput
 from dfs_core.limits import HELLO_TIMEOUT_S, PASSED_FILES_MAX
 from dfs_core.model.chunking import split_zero_blocks
@@ -38,7 +39,6 @@ _AREA_MARK = b"dfs-area"  # older clients also offer shared memory; if it is dec
 TOKEN_BYTES = 16
 OFFSET_BYTES = 8  # size of the file offset that follows the token
 THE_FILE = "the file"  # placeholder in error messages, since only the client knows the path
-_PROTOCOL = 2  # the first protocol version in which nodes accept descriptors
 _DESCRIPTORS_MAX = 253  # the kernel's limit per message; unexpected ones must be received to be closed
 RELEASE_TIMEOUT_S = 2.0  # time for the node to finish a read or write
 
@@ -48,7 +48,7 @@ RELEASE_TIMEOUT_S = 2.0  # time for the node to finish a read or write
 
 def can_pass_file(link: Link) -> bool:
     """Return whether the link leads to a node on this machine that accepts file descriptors."""
-    return link.role == "local" and link.hello.protocol_max >= _PROTOCOL and hasattr(os, "preadv")
+    return link.role == "local" and link.supports(StoreFile, "lent") and hasattr(os, "preadv")
 
 
 @contextlib.asynccontextmanager

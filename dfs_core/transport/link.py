@@ -18,19 +18,20 @@ import msgspec
 
 from dfs_core.clock import awake_timeout
 from dfs_core.encoding.codec import CODECS
-from dfs_core.encoding.message_base import Failed, Message
+from dfs_core.encoding.message_base import Failed, Message, is_understood, protocol_of
 from dfs_core.errors import (
     Cancelled,
     DfsError,
     LocalProtocolError,
     NotAdmitted,
     PeerTimeout,
+    PeerTooOld,
     PeerUnreachable,
     from_wire,
 )
 from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S, PING_INTERVAL_S, SEND_QUEUE_BYTES_MAX
 from dfs_core.model.ids import NodeId
-from dfs_core.transport.exchange import Exchange, Handler, Responder, Signal
+from dfs_core.transport.exchange import Exchange, Handler, Responder, Signal, failure
 from dfs_core.transport.hello import CODECS as CODEC_NAMES
 from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link_state_machine import (
@@ -156,13 +157,18 @@ class Link:
         """Whether no request is in progress, either on the link itself or on one of its data connections (lanes)."""
         return not self._exchanges and not any(lane.busy for lane in self.lanes)
 
+    def supports(self, kind: type[msgspec.Struct], field: str = "") -> bool:
+        """Return whether the peer's release knows this message class, or this one of its `field_protocols`."""
+        return self.hello.protocol_max >= protocol_of(kind, field)
+
     # -- requests
 
     async def call(self, request: Message, *, timeout_s: float) -> Message:
         """Send a request and return its reply, of the type `request.reply`.
 
         Raises PeerUnreachable if the link is lost, PeerTimeout if no reply arrives in time, or the error that the
-        peer's handler raised. After a timeout or a cancellation, the peer's handler is cancelled.
+        peer's handler raised. After a timeout or a cancellation, the peer's handler is cancelled. Raises PeerTooOld,
+        without sending, if the peer's release does not know the request.
         """
         try:
             async with awake_timeout(timeout_s):
@@ -193,8 +199,14 @@ class Link:
             ) from None
 
     def notify(self, message: msgspec.Struct) -> bool:
-        """Send a one-way message. Returns False, without sending, if the link is closed or its send queue is full."""
+        """Send a one-way message.
+
+        Returns False, without sending, if the link is closed, its send queue is full, or the peer's release does not
+        know the message.
+        """
         if self.ended or self.connection.queued_bytes > SEND_QUEUE_BYTES_MAX // 2:
+            return False
+        if not is_understood(message, self.hello.protocol_max):
             return False
         self.connection.send_one_way(message)
         self.wire.pump()
@@ -264,9 +276,11 @@ class Link:
     # -- for exchanges
 
     def send_reply(self, exchange: OpenExchange, message: Message, *, last: bool) -> None:
-        """Send a reply. If it cannot be encoded, send an error instead."""
+        """Send a reply. If it cannot be encoded or the peer's release does not know it, send an error instead."""
         try:
             self.connection.send_reply(exchange, message, last=last)
+        except PeerTooOld as error:
+            self.connection.send_reply(exchange, failure(error), last=True)
         except LocalProtocolError as error:
             _log.error("%s: a reply could not be sent: %s", self.address, error)
             text = message.text if isinstance(message, Failed) else str(error)

@@ -42,7 +42,8 @@ from dfs_core.encoding.frame import (
     encode_frame,
     encode_header,
 )
-from dfs_core.errors import HelloRefused, LocalProtocolError, ProtocolError, RemoteProtocolError
+from dfs_core.encoding.message_base import is_understood
+from dfs_core.errors import HelloRefused, LocalProtocolError, PeerTooOld, ProtocolError, RemoteProtocolError
 from dfs_core.limits import FRAME_TIMEOUT_S, HELLO_TIMEOUT_S, LINK_SILENT_S, PING_INTERVAL_S, STREAM_STALL_S
 from dfs_core.model.round_trips import RoundTrips, timeout_factor
 from dfs_core.transport.hello import Hello, LinkTerms, decode_hello, encode_hello, negotiate
@@ -580,6 +581,17 @@ class Connection:
         """Whether another request can be sent without exceeding the peer's limit on concurrent requests."""
         return self._terms is not None and self.exchanges.ours_count < self._terms.send_requests_max
 
+    def check_understood(self, message: msgspec.Struct) -> None:
+        """Raise PeerTooOld if the peer's HELLO shows that it does not know the message, or a field that is in use.
+
+        Every method that sends a message checks this first, and leaves the connection unchanged if it raises.
+        """
+        theirs = self.hello
+        if theirs is not None and not is_understood(message, theirs.protocol_max):
+            node = f"node {theirs.node.hex()[:12]}" if theirs.node else "this node"
+            is_client = not self._dialled and theirs.purpose != "peer"
+            raise PeerTooOld("the client" if is_client else node, theirs.version)
+
     def send_request(self, message: msgspec.Struct, *, last: bool) -> OpenExchange:
         """Queue a request and return its exchange. Set `last` if no data will follow from this side.
 
@@ -815,6 +827,7 @@ class Connection:
     def _encode(self, message: msgspec.Struct) -> bytes:
         if self.state is not State.OPEN or self._codec is None or self._terms is None:
             raise LocalProtocolError(f"internal error: no message can be sent while the link is {self.state.name}")
+        self.check_understood(message)
         payload = self._codec.encode(message)
         if len(payload) > self._terms.send_message_bytes_max:
             raise LocalProtocolError(

@@ -450,13 +450,10 @@ class Mesh:
 
     # -- requests
 
-    def protocol(self, node: NodeId) -> int:
-        """Return the newest protocol version that `node` supports, or 0 if there is no link to it.
-
-        The version determines which messages the node understands.
-        """
+    def supports(self, node: NodeId, kind: type[msgspec.Struct], field: str = "") -> bool:
+        """Return whether there is a link to `node` and its release knows this message class (see `Link.supports`)."""
         link = self.link(node)
-        return 0 if link is None else link.hello.protocol_max
+        return link is not None and link.supports(kind, field)
 
     def slow_s(self, node: NodeId) -> float:
         """Return a pessimistic estimate of the round trip time to `node` in seconds, or 0.0 if there is no link."""
@@ -472,7 +469,7 @@ class Mesh:
         """Send a request to `node` and return its reply, of the type `request.reply`.
 
         Raises PeerUnreachable if there is no link or it breaks, PeerTimeout if no reply arrives in time, or the error
-        that the peer's handler raised.
+        that the peer's handler raised. Raises PeerTooOld if the node's release does not know the request.
         """
         return await self._live(node).call(request, timeout_s=timeout_s)
 
@@ -515,7 +512,7 @@ class Mesh:
         return await fetch_bytes(self._live(node), request, size_max=size_max, timeout_s=timeout_s)
 
     def notify(self, node: NodeId, message: msgspec.Struct) -> bool:
-        """Send a one-way message. Returns False, without sending, if there is no link or its send queue is full.
+        """Send a one-way message. Returns False, without sending, if there is no link or it refuses the message.
 
         One-way messages may be lost, which Raft tolerates.
         """
@@ -529,6 +526,7 @@ class Mesh:
         LaneLost is suppressed, so that the caller continues after the block and retries over the link.
         """
         link = self._live(node)
+        link.connection.check_understood(request)  # a lane encodes its messages itself
         lane = await self.lanes.acquire(link) if self.lanes is not None and isinstance(request, LANE_REQUESTS) else None
         try:
             yield lane

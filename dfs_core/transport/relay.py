@@ -25,7 +25,6 @@ from dfs_core.model.ids import NodeId
 from dfs_core.transport.exchange import Exchange, Handler
 from dfs_core.transport.link import Link
 
-_PROTOCOL = 6  # the first protocol version with relays
 _BLOCK_BYTES = 64 * KIB
 _BUFFER_BYTES = 32 * KIB  # kernel buffer at each end of a tunnel; small, since a heartbeat queues behind it
 _log = logging.getLogger(__name__)
@@ -33,7 +32,7 @@ _log = logging.getLogger(__name__)
 
 def supports_relay(link: Link) -> bool:
     """Return whether `link` is direct and open, and its peer's protocol version supports relaying."""
-    return link.via is None and not link.ended and link.hello.protocol_max >= _PROTOCOL
+    return link.via is None and not link.ended and link.supports(Relay)
 
 
 async def open_tunnel(link: Link, node: NodeId) -> Exchange:

@@ -17,6 +17,16 @@ SECOND_COMMIT = "5a0fa7bd1faa2222746211b0ead223d229ca1386"  # version 0.2.0
 FOURTH_COMMIT = "16a8d6f9bd6d25b3a87b4c0e6340fd757d1e67cb"  # version 0.4.0
 EIGHTH_COMMIT = "382be9bc8f77b14ead715632edf971796ec4eed8"  # version 0.8.0
 LAST_COMMIT = EIGHTH_COMMIT
+RELEASES = {
+    "0.1.0": COMMIT,
+    "0.2.0": SECOND_COMMIT,
+    "0.3.0": "f51fe674e5e7d1ff17ffb678778927778c4bc2b7",
+    "0.4.0": FOURTH_COMMIT,
+    "0.5.0": "467d17e9bc9704aecbda4bc969774049f7219a75",
+    "0.6.0": "27df36390fa4693801be77ebda96e54cb3f7b066",
+    "0.7.0": "a4c9192a2a170577d792c8a46658d50b6a540556",
+    "0.8.0": EIGHTH_COMMIT,
+}
 ROOT = Path(__file__).parents[2]
 
 

@@ -61,10 +61,6 @@ from dfs_core.transport.mesh import Mesh
 
 Item = TypeVar("Item")
 
-PROTOCOL_CHUNK_BATCHES = 5  # the first protocol version with StoreChunks and FetchChunks
-
-PROTOCOL_CHUNK_FORWARDING = 6  # the first protocol version in which holders forward chunks to each other
-
 # Up to this size, chunks that are new to this node are sent without first querying a high-latency holder, because the
 # round trip costs more than sending the data twice.
 SKIP_QUERY_BYTES = 64 * KIB
@@ -436,7 +432,7 @@ class ChunkManager:
         for address in addresses:
             order = self._read_order(address, target_copies.get(address, 0))
             holder = next((node for node in order if node in alive), None)
-            if holder is not None and self.peers.protocol(holder) >= PROTOCOL_CHUNK_BATCHES:
+            if holder is not None and self.peers.supports(holder, FetchChunks):
                 by_holder.setdefault(holder, []).append(address)
         return by_holder
 
@@ -700,7 +696,7 @@ class _Replication:
     def _can_forward(self, node: NodeId, transfer: _ChunkTransfer) -> bool:
         peers = self._chunks.peers
         has_chunk = node == self._chunks.node or transfer.address in self._known.get(node, ())
-        return not has_chunk and peers.protocol(node) >= PROTOCOL_CHUNK_FORWARDING
+        return not has_chunk and peers.supports(node, StoreChunk, "pass_on")
 
     def _batches_for(
         self, node: NodeId, transfers: Sequence[_ChunkTransfer], *, later: bool
@@ -710,7 +706,7 @@ class _Replication:
         """
         if node == self._chunks.node:
             return [transfers]
-        if later or self._chunks.peers.protocol(node) < PROTOCOL_CHUNK_BATCHES:
+        if later or not self._chunks.peers.supports(node, StoreChunks):
             return [[transfer] for transfer in transfers]
         return _message_batches(transfers, lambda transfer: len(transfer.data))
 

@@ -13,8 +13,8 @@ from collections.abc import Collection, Iterable, Sequence
 from itertools import compress
 from typing import TYPE_CHECKING
 
-from dfs_core.encoding.space_messages import PROTOCOL_SPACE_MESSAGES, AskRelied, ReliedTold
-from dfs_core.errors import DfsError
+from dfs_core.encoding.space_messages import AskRelied, ReliedTold
+from dfs_core.errors import DfsError, PeerTooOld
 from dfs_core.model.ids import Address, NodeId, split_addresses
 
 if TYPE_CHECKING:
@@ -92,29 +92,27 @@ async def approve_on_all_nodes(
 ) -> list[bool]:
     """Return for each chunk in `request` whether all full nodes approve its deletion.
 
-    With `only_reachable`, unreachable nodes are skipped unless they are expected to reconnect soon. Raises DfsError if
-    a node cannot be queried, unless `ignore_errors` is set, in which case that node counts as approving.
+    With `only_reachable`, unreachable nodes are skipped unless they are expected to reconnect soon, and so are nodes
+    whose release does not know the query. Raises DfsError if any other node cannot be queried, unless `ignore_errors`
+    is set, in which case that node counts as approving.
     """
     reachable = chunks.reachable() | chunks.peers.returning()
     members = chunks.layout().members
     full = [each.node for each in members if each.holds_secrets and each.listed and each.state != "out"]
     full = [node for node in full if node in reachable or not only_reachable]
-    answers = await asyncio.gather(*(_query_node(chunks, node, request, ignore_errors) for node in full))
+    ignored = (DfsError,) if ignore_errors else (PeerTooOld,) if only_reachable else ()
+    answers = await asyncio.gather(*(_query_node(chunks, node, request, ignored) for node in full))
     return [all(flags) for flags in zip(*answers, strict=True)]
 
 
-async def _query_node(chunks: ChunkManager, node: NodeId, request: AskRelied, ignore_errors: bool) -> Sequence[int]:
+async def _query_node(
+    chunks: ChunkManager, node: NodeId, request: AskRelied, ignored: tuple[type[DfsError], ...]
+) -> Sequence[int]:
     if node == chunks.node:
         return await approve_locally(chunks, request)
     try:
-        if chunks.peers.protocol(node) < PROTOCOL_SPACE_MESSAGES:
-            raise DfsError(
-                f"cannot ask node {node.short} which chunks its uploads use: it is unreachable or runs an older dfs"
-            )
         reply = await chunks.peers.call(node, request, timeout_s=PIN_QUERY_TIMEOUT_S)
-    except DfsError:
-        if ignore_errors:
-            return [1] * (len(request.addresses) // Address.size)
-        raise
+    except ignored:
+        return [1] * (len(request.addresses) // Address.size)
     assert isinstance(reply, ReliedTold)
     return reply.free

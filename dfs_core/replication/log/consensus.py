@@ -38,7 +38,6 @@ from dfs_core.encoding.commands import (
     encode_command,
 )
 from dfs_core.encoding.peer_messages import (
-    PROTOCOL_ASK_TERM,
     CommitIndex,
     LogPlace,
     PassEntries,
@@ -519,7 +518,7 @@ class Consensus:
         elif (leader := self.leader) is None:
             raise NotLeader
         else:
-            term = self.reported_term if self._peers.protocol(leader) >= PROTOCOL_ASK_TERM else 0
+            term = self.reported_term if self._peers.supports(leader, ReadIndex, "term") else 0
             answer = await self._peers.call(leader, ReadIndex(term), timeout_s=COMMIT_TIMEOUT_S)
             assert isinstance(answer, CommitIndex)
             index = answer.index

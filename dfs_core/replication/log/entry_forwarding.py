@@ -24,7 +24,6 @@ from dfs_core.model.raft_types import AppendEntries, RaftMessage
 from dfs_core.model.round_trips import FAR_S
 from dfs_core.transport.mesh import Mesh
 
-PROTOCOL_PASS_ENTRIES = 7  # the first protocol version with PassEntries
 # Send more only while a link's queue is below this: enough to keep a slow uplink busy without delaying heartbeats.
 QUEUED_BYTES = 64 * KIB
 QUEUE_POLL_S = 0.005
@@ -78,7 +77,7 @@ class EntryForwarder:
         peers, seals = self._peers, self._seals
         if seals is None:  # this node is a witness, which is leader only briefly
             return ()
-        supported = [node for node in nodes if peers.protocol(NodeId(node)) >= PROTOCOL_PASS_ENTRIES]
+        supported = [node for node in nodes if peers.supports(NodeId(node), PassEntries)]
         distant = [node for node in supported if peers.distance_s(NodeId(node)) >= FAR_S]
         proposer = self.proposer.digest if self.proposer is not None else b""
         return sorted(

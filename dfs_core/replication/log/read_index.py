@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Collection
 
 from dfs_core.clock import Clock
-from dfs_core.encoding.peer_messages import PROTOCOL_ASK_TERM, AskTerm, TermTold
+from dfs_core.encoding.peer_messages import AskTerm, TermTold
 from dfs_core.errors import DfsError
 from dfs_core.model.ids import NodeId
 from dfs_core.model.raft import Raft
@@ -53,7 +53,7 @@ class ReadConfirmer:
         available = [
             voter
             for voter in others
-            if self._backoff_until.get(voter, 0.0) <= now and self._peers.protocol(NodeId(voter)) >= PROTOCOL_ASK_TERM
+            if self._backoff_until.get(voter, 0.0) <= now and self._peers.supports(NodeId(voter), AskTerm)
         ]
         if not 0 < needed <= len(available):
             return []

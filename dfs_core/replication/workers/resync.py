@@ -46,7 +46,6 @@ from dfs_core.model.layout import Layout
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.chunk_transfer import (
     ASK_TIMEOUT_S,
-    PROTOCOL_CHUNK_BATCHES,
     SEND_TIMEOUT_S,
     ChunkManager,
 )
@@ -348,7 +347,7 @@ class ChunkMover:
 
         Chunks of which this node has no intact copy are skipped.
         """
-        if self._peers.protocol(holder) < PROTOCOL_CHUNK_BATCHES or not self._can_batch(holder):
+        if not self._peers.supports(holder, StoreChunks) or not self._can_batch(holder):
             return {}
         batch_bytes = min(self._batch_bytes(), DISTANT_BATCH_BYTES if self._chunks.distance(holder) else BATCH_BYTES)
         await self._window.acquire(batch_bytes)

@@ -7,7 +7,8 @@ reservation therefore needs no release: it ends when its upload ends, or when it
 Reservations are advisory: without one, an upload that does not fit just fails later.
 
 Small uploads skip the request while there is plenty of free space. A node that cannot reach a leader, or whose leader
-does not support reservations, uploads without one.
+does not support reservations, uploads without one. In the second case, it first has the chunks of failed uploads
+deleted if it needs their space.
 """
 
 from __future__ import annotations
@@ -20,8 +21,8 @@ from typing import NamedTuple
 
 from dfs_core.advice import FREE_SPACE, START, with_advice
 from dfs_core.encoding.peer_messages import NodeReport
-from dfs_core.encoding.space_messages import PROTOCOL_SPACE_MESSAGES, MakeRoom, PromiseRoom, RoomPromised
-from dfs_core.errors import NO_ROOM, NotAllowed, NotEnoughCopies, PeerError, StaleLayout
+from dfs_core.encoding.space_messages import MakeRoom, PromiseRoom, RoomPromised
+from dfs_core.errors import NO_ROOM, NotAllowed, NotEnoughCopies, PeerError, PeerTooOld, StaleLayout
 from dfs_core.limits import CHUNK_BYTES_MAX, FILE_BYTES_MAX, INLINE_BYTES_MAX, MIB
 from dfs_core.model.capacity import CapacityEstimate, estimate_capacity
 from dfs_core.model.ids import NodeId
@@ -148,14 +149,27 @@ class SpaceReservations:
         leader, request = self._context.consensus.leader, PromiseRoom(size, least, copies, wanted)
         if leader == self._context.node:
             return await self._grant(leader, request)
-        if leader is None or self._context.peers.protocol(leader) < PROTOCOL_SPACE_MESSAGES:
+        if leader is None:
             return size
         try:
             answer = await self._context.peers.call(leader, request, timeout_s=REQUEST_TIMEOUT_S)
+        except PeerTooOld:
+            await self._reclaim_if_needed(request)
+            return size
         except (PeerError, NotAllowed, StaleLayout):  # the upload itself will report any real problem
             return size
         assert isinstance(answer, RoomPromised)
         return answer.size
+
+    async def _reclaim_if_needed(self, request: PromiseRoom) -> None:
+        """Have the chunks of failed uploads deleted if the upload needs their space, in place of an older leader."""
+        deadline = self._clock.now() + CLEANUP_WAIT_S
+        while any(report.left_over for report in self._reports().values()) and self._clock.now() < deadline:
+            estimate = await self._estimate_capacity(request.copies, request.wanted)
+            if estimate.stored_bytes - self._needed() >= request.size:
+                return
+            await self._reclaim_on_all_nodes()
+            await self._clock.sleep(POLL_INTERVAL_S)
 
     async def _is_plenty(self, size: int, copies: int) -> bool:
         now = self._clock.now()
@@ -201,7 +215,7 @@ class SpaceReservations:
         """
         peers, here = self._context.peers, self._context.node
         asked = [node for node in peers.alive() if self._context.members.layout.has_role(node, "full")]
-        able = [node for node in asked if peers.protocol(node) >= PROTOCOL_SPACE_MESSAGES]
+        able = [node for node in asked if peers.supports(node, MakeRoom)]
         calls = (peers.call(node, MakeRoom(), timeout_s=REQUEST_TIMEOUT_S / 4) for node in able)
         answers = await asyncio.gather(self._reclaim_space(here), *calls, return_exceptions=True)
         responded = {

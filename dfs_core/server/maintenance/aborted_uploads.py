@@ -8,7 +8,8 @@ needs the space.
 Another upload of the same content may rely on these chunks, because it found them already stored and did not send them.
 Before deleting, every full node is therefore asked whether one of its uploads has pinned them. A node that agrees to
 the deletion holds back new uploads of these chunks until the deletion is in the log; those uploads then send the chunks
-again. While a full node is unreachable the chunks stay, at most for the grace period.
+again. A node that is unreachable, or whose release does not know the query, is skipped; an upload of the same content
+on that node may then fail, and can be retried.
 
 A bug here cannot remove a chunk from a file. The log command that deletes chunks (`Condemn`) skips all referenced ones,
 and the log rejects an upload whose chunks were deleted after it had pinned them (`catalog/apply_gc.py`).

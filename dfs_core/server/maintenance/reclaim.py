@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from dfs_core.encoding.commands import AnyCommand, EndVersion, Remove
 from dfs_core.encoding.space_messages import Freeable, FreeableFound, FreeSpace, HeldOn
-from dfs_core.errors import InvalidInput, NoMajority, Refused
+from dfs_core.errors import InvalidInput, NoMajority, PeerTooOld, Refused
 from dfs_core.limits import ENTRY_COMMANDS_MAX
 from dfs_core.model.ids import is_hidden
 from dfs_core.model.layout import LEVEL_S3
@@ -76,7 +76,10 @@ class ReclaimApi:
         if not consensus.leads:
             if consensus.leader is None:
                 raise NoMajority([])
-            answer = await self._context.peers.call(consensus.leader, request, timeout_s=LEADER_TIMEOUT_S)
+            try:
+                answer = await self._context.peers.call(consensus.leader, request, timeout_s=LEADER_TIMEOUT_S)
+            except PeerTooOld as error:
+                raise Refused(error.reason, f"only the leader can free space, but {error}") from error
             await exchange.respond(answer)
             return
         if request.kinds and (why := self._forbidden()):

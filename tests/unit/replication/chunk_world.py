@@ -8,7 +8,7 @@ from typing import Any
 
 from dfs_core.catalog.query import DeletionRecord
 from dfs_core.clock import SystemClock
-from dfs_core.encoding.message_base import Done, Message
+from dfs_core.encoding.message_base import Done, Message, protocol_of
 from dfs_core.encoding.peer_messages import (
     AskChunks,
     CheckChunk,
@@ -132,8 +132,8 @@ class Peers:
     def why_down(self, node: NodeId) -> str:
         return "switched off"
 
-    def protocol(self, node: NodeId) -> int:
-        return self.protocols.get(node, PROTOCOL_MAX)
+    def supports(self, node: NodeId, kind: type[Message], field: str = "") -> bool:
+        return self.protocols.get(node, PROTOCOL_MAX) >= protocol_of(kind, field)
 
     def prepare(self, nodes: Iterable[NodeId]) -> None:
         pass

@@ -18,7 +18,6 @@ from dfs_core.clock import Clock, SystemClock
 from dfs_core.encoding.commands import Found, encode_batch, encode_command
 from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import (
-    PROTOCOL_ASK_TERM,
     AskTerm,
     FetchSnapshot,
     MemberRecord,
@@ -63,8 +62,8 @@ class DirectPeers:
     def why_down(self, node: NodeId) -> str:
         return "" if self._reaches(node) else "cut off by the test"
 
-    def protocol(self, node: NodeId) -> int:
-        return PROTOCOL_ASK_TERM if self._reaches(node) else 0
+    def supports(self, node: NodeId, kind: type, field: str = "") -> bool:
+        return self._reaches(node)
 
     def slow_s(self, node: NodeId) -> float:
         return 0.0

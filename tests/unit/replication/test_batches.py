@@ -14,7 +14,6 @@ from dfs_core.encoding.peer_messages import FetchChunk, FetchChunks, StoreChunk,
 from dfs_core.errors import DfsError, NoMajority, NotEnoughCopies, StoreFull, VersionChanged
 from dfs_core.limits import BATCH_BYTES_MAX, CHUNK_BYTES_MIN, INLINE_BYTES_MAX, TAIL_BYTES_MIN
 from dfs_core.model.ids import NodeId, VersionId
-from dfs_core.replication.chunks.chunk_transfer import PROTOCOL_CHUNK_BATCHES
 from dfs_core.replication.files.batch_reader import read_batch
 from dfs_core.replication.files.batch_writer import NewFile, UploadBatcher, write_batch
 from dfs_core.replication.files.writer import BytesSource, UploadRequest
@@ -129,7 +128,7 @@ def leave_room_for_small_chunks(files):
     """Limit the capacity of the two other nodes so that only small chunks fit."""
     for node in OTHERS:
         files.world.stores[node].set_capacity(60_000)
-    files.world.protocols = dict.fromkeys(OTHERS, PROTOCOL_CHUNK_BATCHES - 1)
+    files.world.protocols = dict.fromkeys(OTHERS, StoreChunks.protocol - 1)
 
 
 async def test_a_file_that_does_not_fit_anywhere_does_not_keep_the_others_from_being_stored(files):
@@ -182,8 +181,8 @@ async def stored_elsewhere(files):
 @pytest.mark.parametrize(
     ("release", "kinds", "count"),
     [
-        (PROTOCOL_CHUNK_BATCHES, {StoreChunks, FetchChunks}, 4),
-        (PROTOCOL_CHUNK_BATCHES - 1, {StoreChunk, FetchChunk}, 27),
+        (StoreChunks.protocol, {StoreChunks, FetchChunks}, 4),
+        (StoreChunks.protocol - 1, {StoreChunk, FetchChunk}, 27),
     ],
 )
 async def test_chunks_are_transferred_in_batches_except_with_older_nodes(files, release, kinds, count):

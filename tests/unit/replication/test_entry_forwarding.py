@@ -12,7 +12,7 @@ from dfs_core.errors import RemoteProtocolError
 from dfs_core.limits import MESSAGE_BYTES_MAX
 from dfs_core.model.raft_types import AppendEntries, Envelope, LogEntry
 from dfs_core.replication.log import outbox
-from dfs_core.replication.log.entry_forwarding import PROTOCOL_PASS_ENTRIES, EntryForwarder
+from dfs_core.replication.log.entry_forwarding import EntryForwarder
 from dfs_core.replication.log.outbox import RaftOutbox
 
 from .chunk_world import node_id
@@ -22,7 +22,7 @@ DISTANCES = {NEAR: 0.001, FAR: 0.02, FARTHER: 0.04, OLD: 0.02, VAULT: 0.01}
 
 
 def passing() -> EntryForwarder:
-    peers = SimpleNamespace(protocol=lambda node: PROTOCOL_PASS_ENTRIES - (node == OLD), distance_s=DISTANCES.get)
+    peers = SimpleNamespace(supports=lambda node, kind: node != OLD, distance_s=DISTANCES.get)
     seals = SimpleNamespace(is_vault=lambda node: node == VAULT.digest)
     return EntryForwarder(node_id(9), peers, seals, lambda: 0)
 

@@ -8,8 +8,8 @@ import pytest
 from blake3 import blake3
 
 from dfs_core.client import VersionChanged
-from dfs_core.client import client as client_module
 from dfs_core.client.batch import FIND_CONTENT_BYTES_MAX
+from dfs_core.encoding.batch_lookup_messages import FindFiles
 from dfs_core.encoding.codec import CODECS
 from dfs_core.encoding.control_messages import ChunkHolders, FileVersion, KeyDetail, KeyEntry
 from dfs_core.errors import InvalidInput, KeyNotFound, NoMajority, Refused
@@ -337,7 +337,7 @@ async def test_concurrent_small_calls_are_batched(own_world, monkeypatch):
         await client.find("a//b")
     with pytest.raises(KeyNotFound):
         await client.find("k7")
-    monkeypatch.setattr(client_module, "PROTOCOL_FIND_FILES", PROTOCOL_MAX + 1)  # an older node
+    monkeypatch.setattr(FindFiles, "protocol", PROTOCOL_MAX + 1)  # an older node
     assert (await client.find("k8"))[1] == b""
 
 

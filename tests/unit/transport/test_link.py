@@ -16,6 +16,7 @@ from dfs_core.encoding.peer_messages import (
     FetchChunk,
     MembersKnown,
     ReadIndex,
+    ShareAddresses,
     StoreChunk,
     Stored,
 )
@@ -26,13 +27,16 @@ from dfs_core.errors import (
     NotAllowed,
     NotEnoughCopies,
     PeerTimeout,
+    PeerTooOld,
     PeerUnreachable,
+    Refused,
 )
 from dfs_core.limits import MIB, STREAM_CREDIT_BYTES
 from dfs_core.transport.exchange import Exchange
+from dfs_core.transport.hello import PROTOCOL_MAX
 from dfs_core.transport.mesh import fetch_bytes, send_bytes
 
-from .nodes import client, content, controlled, dial, linked, listening, until
+from .nodes import ANN, BEN, client, content, controlled, dial, linked, listening, until
 
 
 @pytest.mark.parametrize("codecs", [("msgpack",), ("compact",), ("compact", "msgpack")])
@@ -298,3 +302,21 @@ async def test_a_forbidden_request_is_refused_and_logged_once(caplog):
         await here.call(AskMembers(1), timeout_s=5)
         assert answers.notes == []
         assert caplog.text.count("ListKeys is not allowed for") == 1
+
+
+async def test_a_message_that_the_peer_does_not_know_fails_locally_and_the_link_stays_open(monkeypatch):
+    for kind in (FetchChunk, ChunksHeld, EventsDropped, ShareAddresses):
+        monkeypatch.setattr(kind, "protocol", PROTOCOL_MAX + 1)
+    async with linked() as (here, there, _, answers):
+        with pytest.raises(PeerTooOld, match=f"node {ANN.node_id.short}.* runs an older dfs.*upgrade it"):
+            await here.call(FetchChunk(b"whole 1"), timeout_s=5)
+        assert not here.notify(ShareAddresses([]))
+        assert not answers.started
+        answers.go_on.set()
+        with pytest.raises(Refused, match=f"node {BEN.node_id.short}.* runs an older dfs"):  # the reply
+            await here.call(AskChunks(b"", 0), timeout_s=5)
+        there.role = "operator"
+        with pytest.raises(Refused, match="older dfs"):  # an event
+            await (await here.open(Watch(1), timeout_s=5)).interim()
+        there.role = "full"
+        assert await here.call(AskMembers(1), timeout_s=5) == MembersKnown(1, 3, [])
