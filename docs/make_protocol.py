@@ -56,9 +56,8 @@ def structures() -> list[type[msgspec.Struct]]:
 def fields_of(kind: type[msgspec.Struct]) -> str:
     """Return the field names, each with its protocol version if an older receiver must not ignore the field."""
     later = getattr(kind, "field_protocols", {})
-    return (
-        ", ".join(f"{name} (since {later[name]})" if name in later else name for name in kind.__struct_fields__) or "–"
-    )
+    names = (f"{name} (since {later[name]})" if name in later else name for name in kind.__struct_fields__)
+    return ", ".join(names) or "–"
 
 
 def row_of(kind: type[msgspec.Struct]) -> str:
@@ -73,7 +72,8 @@ def tables() -> str:
     """Return the generated part of the document."""
     text = ""
     for heading, kinds in SECTIONS.items():
-        text += f"\n### {heading}\n\n| Tag | Fields, in order | Response | Sent by | Since version |\n|---|---|---|---|---|\n"
+        text += f"\n### {heading}\n\n"
+        text += "| Tag | Fields, in order | Response | Sent by | Since version |\n|---|---|---|---|---|\n"
         text += "".join(map(row_of, kinds))
     text += "\n### Structures in messages\n\n| Structure | Fields, in order |\n|---|---|\n"
     text += "".join(f"| {kind.__name__} | {fields_of(kind)} |\n" for kind in structures())

@@ -124,11 +124,13 @@ class FullParts:
         return own_digests(self.applier)
 
     def aborted_upload_bytes(self) -> int:
-        """Return the size of the chunks that failed uploads have left behind.
+        """Return the size of the chunks that failed uploads have left behind."""
+        return _aborted_upload_bytes(self.aborted_uploads, self.writer)
 
-        Returns 1 instead of 0 while an upload is still being discarded, because its size is not known yet.
-        """
-        return self.aborted_uploads.left_over_bytes() or int(self.writer.is_discarding)
+
+def _aborted_upload_bytes(aborted_uploads: AbortedUploads, writer: FileWriter) -> int:
+    # 1 instead of 0 while an upload is still being discarded, because its size is not known yet
+    return aborted_uploads.left_over_bytes() or int(writer.is_discarding)
 
 
 class _Settings:
@@ -182,7 +184,13 @@ def build_full_parts(
         fetch_many=chunks.fetch_many,
     )
     lookup = Lookup(context.consensus, reader)
-    reservations = SpaceReservations(context, info.all_reports, writer.is_stored, aborted_uploads.free_up_space)
+    reservations = SpaceReservations(
+        context,
+        info.all_reports,
+        writer.is_stored,
+        aborted_uploads.free_up_space,
+        partial(_aborted_upload_bytes, aborted_uploads, writer),
+    )
     describer = KeyDescriber(
         catalog=context.catalog, chunks=chunks, members=context.members, full_nodes_up=partial(_full_nodes_up, context)
     )

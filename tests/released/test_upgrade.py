@@ -150,7 +150,7 @@ async def test_parts_that_the_released_program_stored_are_composed_once_all_node
         await old.up(3, base_port=draw_base_port())
         async with await Client.connect(new.node("n1").control) as client:
             parts = [await client.store(f"part/{number}", content) for number, content in enumerate(contents)]
-            with pytest.raises(Refused, match="older dfs.*upgrade it"):  # it must not ignore a condition
+            with pytest.raises(Refused, match=r"older dfs.*upgrade it"):  # it must not ignore a condition
                 await client.store("part/0", b"x", expects=0)
             assert await client.retrieve("part/0") == contents[0]
         await upgrade("n1")

@@ -69,13 +69,14 @@ class SpaceReservations:
         reports: Callable[[], Mapping[NodeId, NodeReport]],
         is_stored: Callable[[Sequence[memoryview]], Awaitable[bool]],
         reclaim_space: Callable[[NodeId], Awaitable[None]],
+        left_over: Callable[[], int],
     ) -> None:
         """`reports()` returns the newest report of each node, including this one.
 
         `is_stored(contents)` is `FileWriter.is_stored`. `reclaim_space(node)` deletes the chunks of this node's failed
-        uploads, and then sends `node` a fresh report.
+        uploads, and then sends `node` a fresh report. `left_over()` returns the current size of those chunks.
         """
-        self._reclaim_space = reclaim_space
+        self._reclaim_space, self._left_over = reclaim_space, left_over
         self._context, self._reports, self._clock = context, reports, context.clock
         self.is_stored = is_stored
         self._grants: list[_Grant] = []
@@ -164,9 +165,14 @@ class SpaceReservations:
     async def _reclaim_if_needed(self, request: PromiseRoom) -> None:
         """Have the chunks of failed uploads deleted if the upload needs their space, in place of an older leader."""
         deadline = self._clock.now() + CLEANUP_WAIT_S
-        while any(report.left_over for report in self._reports().values()) and self._clock.now() < deadline:
+        while self._clock.now() < deadline:
+            others = (report for node, report in self._reports().items() if node != self._context.node)
+            left_over = self._left_over() + sum(report.left_over for report in others)
+            if not left_over:
+                return
             estimate = await self._estimate_capacity(request.copies, request.wanted)
-            if estimate.stored_bytes - self._needed() >= request.size:
+            # The newest reports of the holders may not count those chunks as used space yet.
+            if estimate.stored_bytes - self._needed() - left_over >= request.size:
                 return
             await self._reclaim_on_all_nodes()
             await self._clock.sleep(POLL_INTERVAL_S)

@@ -6,11 +6,13 @@ import time
 from unittest.mock import patch
 
 import pytest
+from msgspec.structs import replace
 
 from dfs_core.client import MemberChange
 from dfs_core.encoding.commands import SetMember
 from dfs_core.encoding.control_messages import SmallFile
-from dfs_core.errors import DfsError, NotEnoughCopies
+from dfs_core.encoding.space_messages import FreeSpace
+from dfs_core.errors import DfsError, NotEnoughCopies, Refused
 from dfs_core.limits import MIB
 from dfs_core.replication.files.writer import FileWriter
 from dfs_core.server.maintenance import aborted_uploads
@@ -125,6 +127,25 @@ async def test_a_cancelled_upload_frees_its_space_for_others(own_world):
     assert held.chunks
     await status_when(own_world.client, lambda status: 0.9 * CAPACITY < status.room.free_bytes <= CAPACITY)
     await own_world.client.store("photo", os.urandom(CAPACITY * 9 // 10))
+
+
+async def test_next_to_an_older_leader_free_names_it_and_a_cancelled_upload_frees_its_space(own_world, monkeypatch):
+    """Takes a few seconds, because the nodes report their free space once a second."""
+    follower = await own_world.join("full")
+    client = await own_world.client_of(follower)
+    await client.change_layout(MemberChange(str(follower.node_id), capacity=CAPACITY))
+    await fill(own_world)
+    await status_when(client, lambda status: 0 < status.room.free_bytes <= CAPACITY)
+    leader = follower.full.context.peers.link(own_world.node.node_id)
+    monkeypatch.setattr(leader.connection, "hello", replace(leader.hello, protocol_max=FreeSpace.protocol - 1))
+    with pytest.raises(Refused, match=r"only the leader can free space, but node .* runs an older dfs.*upgrade it"):
+        await client.free()
+    storing = asyncio.create_task(client.store_stream(parts(CAPACITY * 3 // 4), "film"))
+    await until(lambda: chunks(own_world) >= CAPACITY // MIB // 2)
+    storing.cancel()
+    await until(lambda: follower.full.aborted_uploads.left_over_bytes() > 0)
+    await client.store("photo", os.urandom(CAPACITY * 3 // 4))
+    assert not leader.ended
 
 
 async def test_chunks_that_were_part_of_a_file_stay_for_the_grace_time(own_world):
