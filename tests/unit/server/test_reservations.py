@@ -130,7 +130,7 @@ async def test_a_cancelled_upload_frees_its_space_for_others(own_world):
 
 
 async def test_next_to_an_older_leader_free_names_it_and_a_cancelled_upload_frees_its_space(own_world, monkeypatch):
-    """Takes a few seconds, because the nodes report their free space once a second."""
+    """Takes about a second, because it waits for the reports of both nodes."""
     follower = await own_world.join("full")
     client = await own_world.client_of(follower)
     await client.change_layout(MemberChange(str(follower.node_id), capacity=CAPACITY))
