@@ -21,6 +21,7 @@ WITH_FIELDS = [
     errors.NotLeader(NODE),
     errors.OutcomeUnknown("ee" * 16),
     errors.Refused("missing", "there is no such key"),
+    errors.PeerTooOld("node ab", "0.7.0"),
     errors.VersionChanged("the current version is 5, not 3"),
     errors.ChunksCondemned("condemned", "send it again", ["cd" * 32]),
     errors.FenceBehind(9, 7),
@@ -33,7 +34,8 @@ WITH_FIELDS = [
     errors.NodeFailed("node2", "ended with code 3"),
 ]
 EXAMPLES = {type(error): error for error in WITH_FIELDS}
-OF_A_SIDE = (errors.LocalProtocolError, errors.RemoteProtocolError)  # whose fault it was depends on the side one is on
+# Their meaning depends on the side of the link, so the other side gets their base class.
+OF_A_SIDE = (errors.LocalProtocolError, errors.RemoteProtocolError, errors.PeerTooOld)
 
 
 def kinds() -> list[type[DfsError]]:

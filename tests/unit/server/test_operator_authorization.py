@@ -18,7 +18,6 @@ from dfs_core.client import (
     Refused,
     VersionNotFound,
 )
-from dfs_core.encoding.admin_messages import CreateAccess
 from dfs_core.encoding.control_messages import Invite
 from dfs_core.encoding.messages import ALL_MESSAGES, permission_for, senders_of, tag_of
 from dfs_core.model.layout import LEVEL_PERMISSIONS
@@ -208,10 +207,10 @@ async def test_an_access_key_of_another_service_keeps_its_id_and_its_secret(own_
     assert await client.find_access("minioadmin") == again
 
 
-async def test_a_node_that_cannot_import_a_key_leaves_no_other_one(own_world):
+async def test_a_node_that_cannot_import_a_key_leaves_no_other_one(own_world, monkeypatch):
     """An older one ignores the id and the secret."""
-    client = own_world.client
-    own_world.answers[CreateAccess] = await client.create_access("web")
+    monkeypatch.setattr("dfs_core.transport.hello.PROTOCOL_MAX", 8)
+    client = await own_world.client_of(own_world.node)
     with pytest.raises(Refused, match="upgrade"):
         await client.create_access("web", key_id="minioadmin", secret="secret")
     assert await client.list_access() == []

@@ -4,6 +4,7 @@ import asyncio
 from contextlib import asynccontextmanager
 
 import pytest
+from msgspec.structs import replace
 
 from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.peer_messages import AskMembers, FetchChunk, MembersKnown, Relay, StoreChunk, Stored
@@ -133,6 +134,8 @@ async def test_a_relay_uses_only_direct_links_to_nodes_that_support_relaying(mon
     monkeypatch.setattr("dfs_core.transport.hello.PROTOCOL_MAX", 5)
     async with apart() as (ann, ben, cat):
         link = await way_to(ann, ben, cat)
+        assert not relay.supports_relay(link)
+        link.connection.hello = replace(link.hello, protocol_max=Relay.protocol)  # only the target is too old
         with pytest.raises(PeerUnreachable, match="too old for relaying"):
             await relay.open_tunnel(link, ben.id)
         await asyncio.sleep(0.1)
