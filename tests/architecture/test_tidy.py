@@ -118,6 +118,7 @@ def test_no_lock_file_is_tracked():
 
 
 MAY_USE_PRIVATE_NAMES = {
+    "tests/cluster/test_lost_entries.py": "it disables rules that keep numbers unique",
     "tests/cluster/test_raft_ablation.py": "it disables rules of Raft",
     "tests/cluster/test_raft_scenarios.py": "it disables rules of Raft",
     "tests/unit/catalog/test_damage.py": "it disables safeguards of the databases",
