@@ -196,24 +196,26 @@ def test_a_moved_data_directory_does_not_wait_for_removed_or_intermittent_nodes(
 
 
 @pytest.mark.parametrize(
-    ("rule", "names"),
-    [("StartCounter.why_rolled_back", DATABASES), ("stamp_of", ("",))],
+    ("rule", "names", "running"),
+    [("StartCounter.why_rolled_back", DATABASES, False), ("stamp_of", ("",), True)],
     ids=["records in other files", "copied data directories"],
 )
-def test_without_each_rollback_check_a_majority_loses_an_acknowledged_write(tmp_path, monkeypatch, rule, names):
+def test_without_each_rollback_check_a_majority_loses_an_acknowledged_write(
+    tmp_path, monkeypatch, rule, names, running
+):
     """This also happens with a disk image, which no rule detects. The up-to-date node then keeps its own data."""
     monkeypatch.setattr(f"{rollback_detection.__name__}.{rule}", lambda *_: None)
 
     async def scenario(cluster: SimCluster) -> None:
-        assert await commits_after_rollback(cluster, tmp_path / "copy", names)
+        assert await commits_after_rollback(cluster, tmp_path / "copy", names, running=running)
         _, current, lagging = roles(cluster)
         with pytest.raises(KeyNotFound):
             await cluster.ask(lagging, lagging.ready.retrieve("precious"))
         await cluster.start(current)
         await asyncio.sleep(15.0)
         assert "on only some of the nodes" in await alarms(current)
-        for n in cluster.nodes:
-            c=n.ready.full.consensus; print("DBG",n.number,c.term,c.leader,c.last_index,c.commit_index,c.has_other_history,n.ready.health.reasons,await alarms(n),[n.ready.context.peers.why_down(o.node_id) for o in cluster.nodes])
+        if running:  # the logs have different terms at one index, so this node cannot follow the leader
+            assert "Two histories" in current.ready.health.reasons[0]
         assert await cluster.ask(current, current.ready.retrieve("precious")) == b"precious"
         for node in cluster.nodes:
             await cluster.stop(node)
