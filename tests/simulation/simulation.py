@@ -18,6 +18,7 @@ from random import Random
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.catalog.schema import open_catalog, recompute
 from dfs_core.crypto.recovery import RecoverySheet
+from dfs_core.encoding.commands import LiftHold
 from dfs_core.errors import ChunkNotFound, Refused
 from dfs_core.limits import ASSUMED_CHUNK_BYTES, CHUNK_BYTES_MIN, KIB, LOG_KEPT_BYTES, SEAL_OVERHEAD_BYTES
 from dfs_core.model.ids import Address, NodeId
@@ -350,6 +351,8 @@ class Simulation:
             await self._check_readable(nodes[number % len(nodes)], attempt)
         for node in nodes:
             await self.clients[0].list_keys(node)
+        if (log := nodes[0].ready.full.catalog.generation()).is_rolled_back:  # the only voter had lost its log
+            await self.cluster.ask(nodes[0], nodes[0].ready.full.consensus.propose(LiftHold(b"l" * 16, log.number)))
         try:
             await self.cluster.until(self._is_healed, "every chunk is where it belongs", HEALED_WITHIN_S)
         except AssertionError as error:
