@@ -116,6 +116,27 @@ def difference(before: Path, after: Path) -> Difference:
     return Difference(files - common, common - int(same), earlier_files - common)
 
 
+def count_lost_files(abandoned: Path, current: Path, first_lost: int) -> int:
+    """Count the files in the catalog of an abandoned log that the catalog `current` never had. Does blocking I/O.
+
+    Versions numbered below `first_lost` are common to both, so one that `current` lacks was deleted on purpose. After a
+    rollback, the common part ends earlier, at the first number that the catalogs use for different versions.
+    """
+    with _opened(abandoned) as connection:
+        connection.execute("ATTACH ? AS later", (f"{current.absolute().as_uri()}?mode=ro",))
+        (diverged,) = connection.execute(
+            "SELECT coalesce(min(number), ?) FROM main.version AS old JOIN later.version AS new USING (number)"
+            " WHERE old.version_id <> new.version_id",
+            (first_lost,),
+        ).fetchone()
+        (files,) = connection.execute(
+            f"SELECT count(*) FROM main.current JOIN main.version USING (key, number) WHERE {_IS_FILE} AND number >= ?"
+            " AND version_id NOT IN (SELECT version_id FROM later.version)",
+            (min(first_lost, diverged),),
+        ).fetchone()
+    return int(files)
+
+
 def has_given_up(path: Path, other: Path) -> bool:
     """Return whether the catalog `other` has changes that were deliberately discarded from the catalog at `path`.
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from dfs_core.util.format import counted, format_size
+from dfs_core.util.format import counted, escaped, format_size
 
 if TYPE_CHECKING:
     from dfs_core.client.client import Client
@@ -28,8 +28,11 @@ class Effect(NamedTuple):
     severity: Severity = ""
 
 
-def effects_of(found: LayoutPreviewed) -> list[Effect]:
-    """Describe the cluster-wide effects of a previewed layout change, starting with how much data would move."""
+def effects_of(found: LayoutPreviewed, files_max: int = 3) -> list[Effect]:
+    """Describe the cluster-wide effects of a previewed layout change, starting with how much data would move.
+
+    At most `files_max` of the files that would be lost are named.
+    """
     about = "" if found.exact else "about "
     moves = f"{about}{counted(found.moved_chunks, 'copy')} of chunks, {format_size(found.moved_bytes)}"
     effects = [Effect("moves", moves)]
@@ -46,7 +49,7 @@ def effects_of(found: LayoutPreviewed) -> list[Effect]:
     risk = f"{about}{counted(found.at_risk_chunks, 'chunk')} with too few copies until new ones are made"
     if found.at_risk_chunks:
         effects.append(Effect("at risk", risk, "warn"))
-    elif found.lost_chunks:
+    elif found.lost_chunks or found.lost_files or found.more_lost or found.lost_unknown:
         pass  # reported below
     elif too_few:
         effects.append(Effect("at risk", "nothing: no file becomes unreadable"))
@@ -55,7 +58,19 @@ def effects_of(found: LayoutPreviewed) -> list[Effect]:
     if found.lost_chunks:
         lost = f"{about}{counted(found.lost_chunks, 'chunk')} would lose the last copy"
         effects.append(Effect("lost", lost, "bad"))
-    return effects
+    return effects + _lost_files(found, files_max)
+
+
+def _lost_files(found: LayoutPreviewed, files_max: int) -> list[Effect]:
+    """Name the files that would have no reachable copy after a removal, one in each line."""
+    if found.lost_unknown:
+        return [Effect("warning", f"cannot tell which files would lose their last copy: {found.lost_unknown}", "warn")]
+    lines = [f"{escaped(item.key)} (version {item.version})" for item in found.lost_files[:files_max]]
+    if found.more_lost:
+        lines.append("and possibly more files" if lines else "some files")
+    elif more := len(found.lost_files) - len(lines):
+        lines.append(f"and {counted(more, 'more file')}")
+    return [Effect("no copy", line, "bad") for line in lines]
 
 
 def changed_shares(found: LayoutPreviewed, named: Callable[[str], str]) -> list[Effect]:

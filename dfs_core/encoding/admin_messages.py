@@ -458,6 +458,9 @@ class LayoutPreviewed(Message, frozen=True, tag="layout_previewed"):
 
     `refused` explains why the change is impossible or needs force, and is empty if it is allowed. `storing_after` is
     the number of nodes that would store chunks, or -1 from an older node.
+
+    If the change removes a node, `lost_files` lists versions that would have no reachable copy, and `more_lost` says
+    that there may be others. `lost_unknown` is the reason if they could not be determined.
     """
 
     revision: int
@@ -473,6 +476,9 @@ class LayoutPreviewed(Message, frozen=True, tag="layout_previewed"):
     exact: bool
     refused: str = ""
     storing_after: int = -1
+    lost_files: list[HealthItem] = msgspec.field(default_factory=list)
+    more_lost: bool = False
+    lost_unknown: str = ""
 
 
 class PreviewLayout(ClientRequest, frozen=True, tag="preview_layout"):
@@ -654,13 +660,15 @@ class TakeSnapshot(ClientRequest, frozen=True, tag="take_snapshot"):
     reply = SnapshotsListed
 
 
-class LiftForcedHold(ClientRequest, frozen=True, tag="lift_forced_hold"):
+class LiftForcedHold(Message, frozen=True, tag="lift_forced_hold"):
     """A request to resume garbage collection and the expiry of versions, which a forced recovery has paused.
 
-    It is refused if they are not paused.
+    It is refused if they are not paused. The node passes it on to the full nodes that report `abandoned_files`, which
+    then end their alarm.
     """
 
     reply = Done
+    senders = CLIENTS | FULL
 
 
 # -- a vault's deletion hold

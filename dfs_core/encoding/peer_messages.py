@@ -523,6 +523,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     left_over: int = 0
     held: int = 0  # bytes in this vault's deletion hold
     waiting: list[str] = []  # client machines on which a synced folder waits for the user's confirmation
+    abandoned_files: int = 0  # files that were lost in a forced recovery, but that one of its old catalogs lists
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):

@@ -29,7 +29,7 @@ from dfs_core.advice import FORCE_AGAIN, REJOIN_AS_NEW_NODE, with_advice
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.log_salvage import readable_entries
-from dfs_core.catalog.snapshot import SnapshotInfo
+from dfs_core.catalog.snapshot import GAP, SnapshotInfo
 from dfs_core.clock import Clock
 from dfs_core.db.connection import damaged_files
 from dfs_core.errors import DfsError, FileDamaged, StoreError
@@ -75,6 +75,9 @@ class CatalogMissing(Exception):
 class RestartRequired(Exception):
     """Raised when the missing catalog has been fetched, so that the node restarts normally."""
 
+    def prepare(self, data_dir: Path) -> None:
+        """Change the data directory of the stopped node before it restarts. Does nothing, except in a subclass."""
+
 
 def restart_cause(error: BaseException) -> FileDamaged | RestartRequired | None:
     """Return the error that requires a restart of the node: `error` itself, or one inside it if it is a group.
@@ -100,10 +103,11 @@ class DatabaseRepairs:
     def prepare(self, cause: FileDamaged | RestartRequired) -> None:
         """Quarantine the damaged database, so that the next start rebuilds it. Does blocking I/O.
 
-        The node must be stopped. Does nothing if `cause` is RestartRequired. Raises `cause` if the damaged file cannot
-        be rebuilt by a restart, and StoreError if there were too many repairs within an hour.
+        The node must be stopped. A RestartRequired makes its own preparations instead. Raises `cause` if the damaged
+        file cannot be rebuilt by a restart, and StoreError if there were too many repairs within an hour.
         """
         if isinstance(cause, RestartRequired):
+            cause.prepare(self._data_dir)
             return
         path = Path(cause.path)
         now = self._now()
@@ -254,8 +258,12 @@ class CatalogRenewal:
 
     async def run(self) -> None:
         """Try to fetch the catalog until that succeeds, then raise RestartRequired."""
-        index, term = self._wanted.index, self._wanted.entry_term
+        while not self._context.members.revision:  # a provisional member list (`recovery/abandoned_log.py`)
+            await self._context.clock.sleep(POLL_INTERVAL_S)
         while True:
+            # A catalog from before the newest forced recovery belongs to a log that was abandoned.
+            index = self.awaited = max(self._wanted.index, self._context.members.revision // GAP * GAP)
+            term = self._wanted.entry_term if index == self._wanted.index else 0
             members = self._context.members.layout.members
             others = [each.node for each in members if each.holds_secrets and each.node != self._context.node]
             alive = self._context.peers.alive()
@@ -277,10 +285,10 @@ class CatalogRenewal:
     async def _from_chunks(self) -> None:
         path = self._data_dir / "tmp/rescued.sqlite"
         snapshot = await self._rescue(path)
-        if snapshot.index < self._wanted.index:
+        if snapshot.index < self.awaited:
             raise StoreError(
                 f"the newest snapshot is too old to rebuild the catalog: it ends at log entry {snapshot.index}, but"
-                f" the log begins after entry {self._wanted.index}. 'dfs-core recovery restore' restores the state of"
+                f" the log begins after entry {self.awaited}. 'dfs-core recovery restore' restores the state of"
                 " that snapshot"
             )
         await asyncio.to_thread(path.replace, self._data_dir / INCOMING_NAME)

@@ -51,6 +51,7 @@ from dfs_core.server.members.membership import RemovalCheck, current_addresses
 from dfs_core.server.members.surplus_copy_grace import ReturnGrace
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.open_data_dir import LocalState
+from dfs_core.server.recovery.abandoned_files import AbandonedFiles
 from dfs_core.server.recovery.restore_drill import DrillWorker
 from dfs_core.server.recovery.secret_and_snapshot_upkeep import RecoveryService
 
@@ -117,7 +118,7 @@ class FullParts:
         return [
             *self.catalog_check.alarms(),
             *self.replica.fetcher.alarm(),
-            *filter(None, [self.recovery.gc_pause_reason]),
+            *self.recovery.alarms(),
         ]
 
     def catalog_digests(self) -> list[CatalogDigest]:
@@ -195,6 +196,7 @@ def build_full_parts(
         pointers=pointers,
         writer=writer,
         info=info,
+        abandoned_files=AbandonedFiles(context, local.state, local.data_dir.path),
         introduces=is_real,
     )
     replica.observe(apply_listener)

@@ -165,6 +165,7 @@ async def build_node_parts(
         digests=full.catalog_digests if full else list,
         coming=full.reservations.reserved_bytes if full else int,
         left_over=full.aborted_upload_bytes if full else int,
+        abandoned_files=full.recovery.abandoned_files.count if full else int,
         awaited=renewal.awaited if renewal else 0,
         witnessed=witness_role.voters if witness_role else tuple,
     )

@@ -69,7 +69,7 @@ async def open_local_state(config: NodeConfig, environment: Environment, stack: 
     """
     data_dir = await asyncio.to_thread(DataDir.open, config.data_dir)
     stack.callback(data_dir.close)
-    identity, role = await asyncio.to_thread(_read_identity, data_dir), data_dir.marker.role
+    identity, role = await asyncio.to_thread(read_identity, data_dir), data_dir.marker.role
     await asyncio.to_thread(_back_up_config, data_dir)
     await asyncio.to_thread(upgrade_databases, data_dir.path)
     keyring = await asyncio.to_thread(Keyring, data_dir) if role == "full" else None
@@ -81,7 +81,7 @@ async def open_local_state(config: NodeConfig, environment: Environment, stack: 
     invitations = TimedInvitations(state, environment.clock)
 
     inventory = Inventory(environment.token(16))
-    backend = await _open_backend(data_dir, config, environment)
+    backend = await open_backend(data_dir, config, environment)
     chunk_store = InventoriedStore(backend, inventory)
     stack.push_async_callback(chunk_store.close)
 
@@ -115,7 +115,7 @@ async def open_local_state(config: NodeConfig, environment: Environment, stack: 
     )
 
 
-def _read_identity(data_dir: DataDir) -> Identity:
+def read_identity(data_dir: DataDir) -> Identity:
     """Read the node's private key, and check that it belongs to this directory. Does blocking I/O."""
     if data_dir.marker.role == "operator":
         raise ConfigError(
@@ -135,7 +135,7 @@ def _read_identity(data_dir: DataDir) -> Identity:
     return identity
 
 
-async def _open_backend(data_dir: DataDir, config: NodeConfig, environment: Environment) -> ChunkStore:
+async def open_backend(data_dir: DataDir, config: NodeConfig, environment: Environment) -> ChunkStore:
     """Open the chunk store, and wrap it in the deletion hold if this node has one."""
     chunks = await _open_chunks(data_dir, config, environment)
     try:

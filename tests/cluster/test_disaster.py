@@ -11,7 +11,7 @@ from dfs_core.catalog.log import LogStore
 from dfs_core.encoding.commands import Condemn, SetMember, SetPresence, SetSetting
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES
-from dfs_core.server.recovery.force_quorum import NEXT_LOG_NAME, Plan, force_quorum
+from dfs_core.server.recovery.force_quorum import NEXT_LOG_NAME, force_quorum
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.simulation.scenarios import run_scenario
 from tests.simulation.simulation import restore_from, snapshot_catalog, storing_vaults
@@ -90,14 +90,6 @@ def test_vaults_with_too_little_space_for_two_copies_keep_one_of_everything(tmp_
     simulated(tmp_path, work, vaults=2)
 
 
-def forced(cluster: SimCluster, survivor: SimNode, lost: list[SimNode]) -> Plan:
-    """Force a quorum on `survivor`, as `recovery force-quorum` does, but with seeded randomness. Return the plan."""
-    names = [str(node.node_id)[:12] for node in lost]
-    plan = force_quorum(survivor.data_dir, names, agree=lambda plan: True, token=cluster.random.randbytes).plan
-    assert plan is not None
-    return plan
-
-
 async def set_witness(cluster: SimCluster, vault: SimNode, votes: bool) -> None:
     """Make `vault` a witness or not, as `dfs-core layout set` does, and wait until the voters have changed."""
     first = cluster.nodes[0]
@@ -128,11 +120,11 @@ def test_a_forced_survivor_keeps_acknowledged_data_and_refuses_the_old_side(tmp_
         index = survivor.ready.full.consensus.last_index
         for node in (second, third, survivor):
             await cluster.kill(node, silently=False)
-        plan = forced(cluster, survivor, [second, third])
-        assert (plan.generation, plan.followers) == (1, ())
+        plan = await cluster.force_quorum(survivor, [second, third])
+        assert (plan.generation, plan.survivors) == (1, ())
         assert plan.index >= index, "entries that only its log has are committed"
         with pytest.raises(InvalidInput, match="only voter: there is nothing to force"):
-            forced(cluster, survivor, [])
+            await cluster.force_quorum(survivor, [])
         await cluster.start(survivor)
         await cluster.until(lambda: survivor.ready.full.consensus.leader == survivor.node_id, "it leads", 10.0)
         for key, data in contents.items():
@@ -173,8 +165,8 @@ def test_a_witness_stays_a_member_of_the_forced_generation_with_its_chunks_and_v
         for node in (second, vault, survivor):
             await cluster.kill(node, silently=False)
         with pytest.raises(InvalidInput, match="start it and this node, and nothing is lost"):
-            forced(cluster, survivor, [second])
-        plan = forced(cluster, survivor, [second, vault])
+            await cluster.force_quorum(survivor, [second])
+        plan = await cluster.force_quorum(survivor, [second, vault])
         assert (plan.lost, plan.witnesses) == ((second.node_id,), (vault.node_id,))
         cluster.nodes.remove(second)
         survivor.lose_disk()
@@ -206,8 +198,8 @@ def test_a_single_voter_that_lost_its_log_can_be_forced_to_continue_without_a_lo
         assert one.ready.full.consensus.awaited_voters() == [laptop.node_id], "only the laptop may have what is lost"
         await cluster.kill(one, silently=True)
         with pytest.raises(InvalidInput, match="add --last-voter"):
-            forced(cluster, one, [])
-        force_quorum(one.data_dir, [], agree=lambda plan: plan.followers == (laptop.node_id,), last_voter=True)
+            await cluster.force_quorum(one, [])
+        assert (await cluster.force_quorum(one, [], last_voter=True)).silent == (laptop.node_id,)
         cluster.nodes.remove(laptop)
         await cluster.start(one)
         await cluster.until(lambda: one.ready.full.consensus.leads, "it leads", 10.0)
@@ -216,23 +208,20 @@ def test_a_single_voter_that_lost_its_log_can_be_forced_to_continue_without_a_lo
     run_scenario(1, tmp_path, work, nodes=1, intermittent=1, copies=1)
 
 
-def test_forcing_requires_the_complete_list_of_lost_nodes_and_consent(tmp_path):
+def test_forcing_requires_the_complete_list_of_lost_nodes(tmp_path):
     async def scenario(cluster: SimCluster) -> None:
         survivor, second, third, vault = cluster.nodes
         await cluster.until(lambda: len(survivor.ready.voters) == 3, "all full nodes vote", 30.0)
         with pytest.raises(StoreError, match="use"):
-            forced(cluster, survivor, [second, third])
+            await cluster.force_quorum(survivor, [second, third])
         for node in cluster.nodes:
             await cluster.kill(node, silently=False)
         with pytest.raises(InvalidInput, match=f"--destroyed {str(third.node_id)[:12]}$"):
-            forced(cluster, survivor, [second])
+            await cluster.force_quorum(survivor, [second])
         with pytest.raises(InvalidInput, match="does not name another voter"):
-            forced(cluster, survivor, [second, vault])
+            await cluster.force_quorum(survivor, [second, vault])
         with pytest.raises(InvalidInput, match="belongs to a vault node"):
-            forced(cluster, vault, [second])
-        names = [str(second.node_id), str(third.node_id)]
-        with pytest.raises(InvalidInput, match="nothing was changed"):
-            force_quorum(survivor.data_dir, names, agree=lambda plan: False)
+            await cluster.force_quorum(vault, [second])
         for node in cluster.nodes:  # the refused attempts changed nothing
             await cluster.start(node)
         await cluster.ask(survivor, survivor.ready.store("key", b"1"))
@@ -246,8 +235,8 @@ def test_a_vault_that_meets_two_forced_survivors_stops_both(tmp_path):
         first, second, third, _ = cluster.nodes
         for node in (first, second, third):
             await cluster.kill(node, silently=False)
-        forced(cluster, first, [second, third])
-        forced(cluster, second, [first, third])
+        await cluster.force_quorum(first, [second, third])
+        await cluster.force_quorum(second, [first, third])
         await cluster.start(first)
         await cluster.start(second)
         for _ in range(150):
@@ -265,7 +254,7 @@ def test_a_vault_that_meets_two_forced_survivors_stops_both(tmp_path):
 @pytest.mark.parametrize("decided", [False, True])
 def test_an_interrupted_force_did_nothing_or_is_completed_by_the_next(tmp_path, decided, monkeypatch):
     def cut(*_: object) -> None:
-        raise KeyboardInterrupt
+        raise InterruptedError
 
     async def scenario(cluster: SimCluster) -> None:
         survivor, second, third = cluster.nodes
@@ -273,14 +262,16 @@ def test_an_interrupted_force_did_nothing_or_is_completed_by_the_next(tmp_path, 
         for node in (second, third, survivor):
             await cluster.kill(node, silently=False)
         with monkeypatch.context() as patch:
-            patch.setattr(f"dfs_core.server.recovery.force_quorum.{'_swap' if decided else 'move_catalog'}", cut)
-            with pytest.raises(KeyboardInterrupt):
-                forced(cluster, survivor, [second, third])
+            patch.setattr(
+                f"dfs_core.server.recovery.force_quorum.{'_switch_to_next_log' if decided else 'move_catalog'}", cut
+            )
+            with pytest.raises(InterruptedError):
+                await cluster.force_quorum(survivor, [second, third])
         assert (survivor.data_dir / NEXT_LOG_NAME).exists()
         if decided:
             assert force_quorum(survivor.data_dir, [], agree=lambda plan: False).plan is None
         else:
-            forced(cluster, survivor, [second, third])
+            await cluster.force_quorum(survivor, [second, third])
         assert not (survivor.data_dir / NEXT_LOG_NAME).exists()
         await cluster.start(survivor)
         await cluster.until(lambda: survivor.ready.full.consensus.leader == survivor.node_id, "it leads", 10.0)

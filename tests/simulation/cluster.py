@@ -34,6 +34,8 @@ from dfs_core.server.config import CONFIG_NAME, IDENTITY_NAME, NodeConfig
 from dfs_core.server.db_repair import DatabaseRepairs, restart_cause
 from dfs_core.server.node import Node
 from dfs_core.server.node_dependencies import Environment
+from dfs_core.server.recovery import force_quorum
+from dfs_core.server.recovery.force_quorum import Plan
 from dfs_core.store import blocking_io
 from dfs_core.store.base import Buffer, ChunkStore, Durability, Usage
 from dfs_core.store.blocking_io import finish_in_thread
@@ -349,13 +351,31 @@ class SimCluster:
         self._spawn(node, self._run_process(node, started), f"node {node.number}")
         await started
 
+    async def force_quorum(self, node: SimNode, destroyed: Sequence[SimNode], *, last_voter: bool = False) -> Plan:
+        """Run the steps of `recovery force-quorum --yes` on the stopped `node`, and return the plan."""
+
+        async def command() -> Plan:
+            environment, names = self._environment(node), [str(each.node_id)[:12] for each in destroyed]
+            with DataDir.open(node.data_dir) as directory:
+                assert not force_quorum.finish_interrupted(directory)
+                plan = await force_quorum.make_plan(directory, names, environment, last_voter=last_voter)
+                force_quorum.begin_generation(node.data_dir, plan, environment.token)
+            assert not await force_quorum.await_voters(node.data_dir, plan, environment)
+            return plan
+
+        node.starts += not node.running
+        return await self._wait(self._spawn(node, command(), "force-quorum"))
+
     def _new_instance(self, node: SimNode) -> Node:
+        return Node(NodeConfig.load(node.data_dir), self._environment(node))
+
+    def _environment(self, node: SimNode) -> Environment:
         random = Random(f"{self.random.random()} node {node.number}")
 
         async def open_store(_: Path, *, capacity_bytes: int | None, durability: Durability) -> ChunkStore:
             return node.store
 
-        environment = Environment(
+        return Environment(
             clock=node.clock,
             random=random,
             token=random.randbytes,
@@ -368,7 +388,6 @@ class SimCluster:
             reserve=lambda directory: None,
             host_name=str,
         )
-        return Node(NodeConfig.load(node.data_dir), environment)
 
     async def _run_process(self, node: SimNode, started: asyncio.Future[None]) -> None:
         """Simulate one node process, which repairs a damaged database and then restarts its `Node`."""

@@ -521,7 +521,9 @@ async def confirm_change(client: Client, changes: Sequence[MemberChange], *, yes
 
 def show_preview(found: LayoutPreviewed, named: Callable[[str], str]) -> None:
     """Print the effects of a layout change. `named` maps a node id to the node's name."""
-    fields = [(name, text) for name, text, _ in (*effects_of(found), *changed_shares(found, named))]
+    fields = [
+        (name, text) for name, text, _ in (*effects_of(found, len(found.lost_files)), *changed_shares(found, named))
+    ]
     out_fields(fields)
 
 
@@ -654,8 +656,8 @@ async def _report_who_can_join(client: Client) -> None:
 def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:
     """Remove NODE (a name or an id prefix) from the cluster permanently.
 
-    Shows which data will move and which is at risk, and then asks for confirmation. NODE may also be an operator. If
-    the name is unknown, the error lists the operators.
+    Shows which data will move and which files would lose their last reachable copy, and then asks for confirmation.
+    NODE may also be an operator. If the name is unknown, the error lists the operators.
     """
 
     from dfs_core.model.node_names import clean_name
@@ -675,7 +677,7 @@ def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:
             preview = await with_wait_notice(client, client.preview_layout([_member_change(member, state="removed")]))
             show_preview(preview, await names_of(client))
             aftermath = "its process exits automatically, and its data directory can be deleted"
-            if preview.lost_chunks or preview.at_risk_chunks:
+            if preview.lost_chunks or preview.at_risk_chunks or preview.lost_files or preview.lost_unknown:
                 aftermath = (
                     "its process exits automatically. Keep its disk until 'dfs-core health' says HEALTHY: some of its"
                     " chunks have too few copies on other nodes"

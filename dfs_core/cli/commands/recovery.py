@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from dfs_core.cli.commands.force_quorum import force_majority, lift
 from dfs_core.cli.commands.node import capacity_option, data_dir_option, how_to_start, listen_option, zone_option
 from dfs_core.cli.commands.recovery_files import files
 from dfs_core.cli.options import (
@@ -42,72 +43,7 @@ from dfs_core.util.format import counted, format_duration, format_size, short_id
 if TYPE_CHECKING:
     from dfs_core.client import Client
     from dfs_core.crypto.recovery import RecoverySheet
-    from dfs_core.server.recovery.force_quorum import Plan
     from dfs_core.server.recovery.restore import ClusterAlive, RestoreResult, SnapshotSummary
-
-
-@click.command("force-quorum")
-@data_dir_option
-@click.option("--destroyed", metavar="NODE", multiple=True, help="A permanently lost voter; repeat for each one.")
-@click.option("--last-voter", is_flag=True, help="Confirm that no other voter is left (if this node's log is damaged).")
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-@json_option
-def force_majority(
-    data_dir: Path | None, destroyed: tuple[str, ...], last_voter: bool, yes: bool, as_json: bool
-) -> int:
-    """Continue after a majority of the voters is permanently lost.
-
-    Run this on a stopped full node, which then continues as the only voter. Everything in its log is kept; changes that
-    only the lost nodes had are gone. All other full nodes are removed, and are rejected if they start again. Garbage
-    collection and expiry are paused until 'dfs-core recovery lift'. If a majority is still running or may return, start
-    those nodes instead.
-    """
-    from dfs_core.server.recovery.force_quorum import force_quorum as force
-
-    def agree(plan: Plan) -> bool:
-        return confirm_with_yes(_describe_plan(plan), yes=yes)
-
-    forced = force((data_dir or node_data_dir()).absolute(), destroyed, agree=agree, last_voter=last_voter)
-    if as_json:
-        plan = forced.plan
-        out(json.dumps({"generation": plan.generation if plan else None, "ended_earlier": plan is None}))
-    elif forced.plan is None:
-        out("completed an earlier 'force-quorum' that was interrupted")
-    else:
-        out(f"this node is now the only voter, and has begun generation {forced.plan.generation} of the log")
-    say(how_to_start(data_dir))
-    say("then invite new full nodes, check for missing files, and finally run 'dfs-core recovery lift'")
-    return 0
-
-
-@click.command()
-@with_node
-async def lift(client: Client) -> None:
-    """Resume garbage collection and expiry. Both are paused by 'recovery force-quorum' and 'recovery restore'.
-
-    First check that all files are present ('dfs-core ls', 'status'). Unreferenced chunks may belong to files that only
-    the lost nodes knew about, and they are deleted after this command.
-    """
-    await with_wait_notice(client, client.lift_hold())
-    out("garbage collection and expiry are enabled again")
-
-
-def _describe_plan(plan: Plan) -> list[str]:
-    """Return lines that describe the effects of forcing a quorum, for the confirmation prompt."""
-    lines = [
-        f"node {short_id(plan.node)} continues alone with everything up to log index {plan.index:,}, as generation "
-        f"{plan.generation}; later changes by other nodes are lost",
-    ]
-    if plan.lost:
-        names = ", ".join(short_id(node) for node in plan.lost)
-        lines.append(f"these voters are removed permanently: {names}")
-    if plan.witnesses:
-        names = ", ".join(short_id(node) for node in plan.witnesses)
-        lines.append(f"files that only the witness {names} knows are lost; it stays a member until you remove it")
-    if plan.followers:
-        names = ", ".join(short_id(node) for node in plan.followers)
-        lines.append(f"these full nodes are removed too, and can rejoin with empty data directories: {names}")
-    return [plan.named(line) for line in lines]
 
 
 DRILL_FILES = 20

@@ -152,6 +152,7 @@ class StatusSource:
         digests: Callable[[], list[CatalogDigest]],
         coming: Callable[[], int],
         left_over: Callable[[], int],
+        abandoned_files: Callable[[], int],
         awaited: int,
         witnessed: Callable[[], Sequence[NodeId]],
     ) -> None:
@@ -162,7 +163,7 @@ class StatusSource:
         - `awaited` is 0, unless this node has lost its catalog. Then it is the log index that a new catalog must reach.
         - `witnessed()` returns the Raft voters, if this node is a vault that votes.
         - Each function in `alarms` returns the problems of one part of the node.
-        - `met_voters`, `digests`, `coming` and `left_over` supply the corresponding fields of NodeReport.
+        - `met_voters`, `digests`, `coming`, `left_over` and `abandoned_files` supply these fields of NodeReport.
         """
         self._mesh, self._members, self._clock = context.peers, context.members, context.clock
         full = context if isinstance(context, FullContext) else None
@@ -170,7 +171,7 @@ class StatusSource:
         self._info, self._store, self._transfers, self._agreed = info, store, transfers, agreed
         self._health, self._pending, self._awaited, self._witnessed = health, pending, awaited, witnessed
         self._met_voters, self._alarms, self._digests = met_voters, alarms, digests
-        self._coming, self._left_over = coming, left_over
+        self._coming, self._left_over, self._abandoned_files = coming, left_over, abandoned_files
 
     @property
     def applied_index(self) -> int:
@@ -233,6 +234,7 @@ class StatusSource:
             coming=coming,
             left_over=self._left_over(),
             held=usage.held_bytes,
+            abandoned_files=self._abandoned_files(),
             waiting=sorted({folder.waits_on[:ADDRESS_LENGTH_MAX] for folder in info.folders if folder.waits_on})[
                 :FOLDERS_MAX
             ],

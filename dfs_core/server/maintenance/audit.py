@@ -6,7 +6,7 @@ The audit runs on the leader and counts the copies of every chunk in the cluster
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Mapping
 
 from dfs_core.catalog.apply import Applier
 from dfs_core.encoding.admin_messages import AskItems, ItemsListed, ListItems
@@ -28,6 +28,8 @@ from dfs_core.transport.exchange import Exchange
 ITEMS_TIMEOUT_S = 10.0
 
 ONLY_ON_TIMEOUT_S = 50.0  # the query reads all references, some seconds per million; the client's timeout is longer
+
+ONLY_ON_SEARCH_S = 30.0  # after this time, the search for the affected files returns those that it has found
 
 ONLY_ON_CHUNKS_MAX = 65_536  # enough to name some of the affected files
 
@@ -52,7 +54,7 @@ class AuditService:
         - `spares()` returns the nodes that keep their surplus copies for now.
         """
         self._consensus, self._catalog = context.consensus, context.catalog
-        self._members, self._peers = context.members, context.peers
+        self._members, self._peers, self._clock = context.members, context.peers, context.clock
         reports = InventoryReports(
             node=context.node, inventory=chunk_service.inventory, store=chunk_service.store, peers=context.peers
         )
@@ -118,16 +120,26 @@ class AuditService:
             raise InvalidInput(
                 f"the limit of a listing must be 1 to {LIST_PAGE_MAX} items per page, not {request.limit}"
             )
-        lost: frozenset[bytes] = frozenset()
         if request.only_on:
-            node = NodeId.parse(request.only_on)
-            under_replicated = {address.digest: 1 for address in await self.audit.only_on({node}, ONLY_ON_CHUNKS_MAX)}
-        else:
-            under_replicated, lost = self.audit.under_replicated(), self.audit.lost()
+            return await self._items_only_on(request)
+        return await self._page(request, self.audit.under_replicated(), self.audit.lost())
+
+    async def _items_only_on(self, request: AskItems) -> ItemsListed:
+        """Search page after page, because one page of a large catalog seldom contains any of the affected files."""
+        deadline = self._clock.now() + ONLY_ON_SEARCH_S
+        chunks = await self.audit.only_on({NodeId.parse(request.only_on)}, ONLY_ON_CHUNKS_MAX)
+        copies = {address.digest: 1 for address in chunks}
+        found = await self._page(request, copies)
+        while found.key and len(found.items) < request.limit and self._clock.now() < deadline:
+            page = await self._page(AskItems(found.key, found.version, request.limit - len(found.items)), copies)
+            found = ItemsListed([*found.items, *page.items], page.key, page.version, page.wanted)
+        return found
+
+    async def _page(self, request: AskItems, copies: Mapping[bytes, int], lost: Collection[bytes] = ()) -> ItemsListed:
         return await asyncio.to_thread(
             under_replicated_versions,
             self._catalog,
-            under_replicated,
+            copies,
             lost=lost,
             target_copies=self._members.layout.copies,
             key=request.key,

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 
+from dfs_core.advice import strip_advice
 from dfs_core.encoding.admin_messages import (
     ChangeLayout,
     GetLayout,
+    ItemsListed,
     LayoutFound,
     LayoutNode,
     LayoutPreviewed,
@@ -17,7 +19,7 @@ from dfs_core.encoding.admin_messages import (
 )
 from dfs_core.encoding.commands import AnyCommand, SetMember, SetPresence
 from dfs_core.encoding.message_base import CLIENTS
-from dfs_core.errors import DfsError, InvalidInput, Refused, StaleLayout
+from dfs_core.errors import DfsError, InvalidInput, NotLeader, Refused, StaleLayout
 from dfs_core.limits import AWAY_S_MAX
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES, Layout
@@ -32,18 +34,24 @@ from dfs_core.transport.exchange import Exchange
 
 HeldBy = Callable[[NodeId], int]
 
+OnlyOn = Callable[[NodeId, int], Awaitable[ItemsListed]]
+
 LEADER_TIMEOUT_S = 5.0
+
+LOST_FILES_MAX = 100  # in the preview of a removal
 
 
 class LayoutApi:
     """Handle layout requests on a full node. A change is a log entry, so all nodes apply it at the same log index."""
 
-    def __init__(self, context: FullContext, info: NodeInfo, held_by: HeldBy, levels: FeatureLevels) -> None:
+    def __init__(
+        self, context: FullContext, info: NodeInfo, held_by: HeldBy, only_on: OnlyOn, levels: FeatureLevels
+    ) -> None:
         """`held_by(node)` returns how many referenced chunks that node holds, or -1 if that is unknown.
 
-        Only the leader has these counts.
+        Only the leader has these counts. `only_on` is `AuditService.only_on`.
         """
-        self._levels = levels
+        self._levels, self._only_on = levels, only_on
         self._consensus, self._catalog, self._peers = context.consensus, context.catalog, context.peers
         self._events, self._token, self._info, self._held_by = context.events, context.token, info, held_by
 
@@ -104,8 +112,14 @@ class LayoutApi:
     async def _preview(self, exchange: Exchange, request: PreviewLayout) -> None:
         await self._consensus.catch_up()
         before = await asyncio.to_thread(self._catalog.layout)
-        after = edited_layout(before, _edits(request.changes), request.copies or None)
+        edits = _edits(request.changes)
+        after = edited_layout(before, edits, request.copies or None)
         found, _, exact = await self._estimate(before, after)
+        try:
+            lost = [await self._only_on(node, LOST_FILES_MAX) for node in edits if edits[node].state == "removed"]
+            unknown = ""
+        except DfsError as error:
+            lost, unknown = [], "the copies are still being counted" if isinstance(error, NotLeader) else str(error)
         await exchange.respond(
             LayoutPreviewed(
                 revision=before.revision,
@@ -121,6 +135,9 @@ class LayoutApi:
                 exact=exact,
                 refused=rejection_reason(after),
                 storing_after=len(after.storing()),
+                lost_files=[item for each in lost for item in each.items][:LOST_FILES_MAX],
+                more_lost=any(each.key for each in lost) or sum(len(each.items) for each in lost) > LOST_FILES_MAX,
+                lost_unknown=self._info.names.in_text(strip_advice(unknown)),
             )
         )
 

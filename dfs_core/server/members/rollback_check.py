@@ -7,20 +7,21 @@ reason is sent when the connection is closed, and both sides show it in `status`
 
 New incarnations are saved within a second. The peers' log progress is saved every ten seconds and at shutdown.
 
-Nodes of other releases search the reason for REFUSED, GIVEN_UP and TWICE, so those texts must not change.
+Nodes of other releases search the reason for REFUSED, GIVEN_UP, STILL_MEMBER and TWICE, so those texts must not change.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Protocol
 
 import msgspec
 
-from dfs_core.advice import MOVE_AWAY, with_advice
+from dfs_core.advice import AWAIT_REJOIN, MOVE_AWAY, with_advice
 from dfs_core.clock import Clock
 from dfs_core.crypto.identity import AddressRecord
 from dfs_core.encoding.peer_messages import MembersKnown, Met
@@ -30,6 +31,7 @@ from dfs_core.model.incarnation import GIVEN_UP, KNOWN_LOSS, REFUSED, Incarnatio
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.members.addresses import SEQUENCES_PER_INCARNATION
+from dfs_core.server.recovery.abandoned_log import LogAbandoned
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.hello import Hello
 from dfs_core.transport.mesh import Mesh
@@ -43,6 +45,10 @@ CHECK_INTERVAL_S = 1.0
 
 # Must not change: nodes of all releases detect a split log by finding this exact text in a peer's refusal.
 TWICE = "was begun twice, by two forced recoveries. Decide which one goes on, and join the other's machines anew"
+
+# Must not change either. A full node that finds it in a refusal rejoins, with this generation number and id.
+STILL_MEMBER = "It is still a member of generation"
+_STILL_MEMBER = re.compile(rf"{STILL_MEMBER} (\d{{1,9}}) \(([0-9a-f]{{32}})\)")
 
 EXPELLED_CHECKS = 5  # consecutive checks before a refusal by most full nodes counts as final
 
@@ -95,7 +101,8 @@ class RollbackCheck:
         )
         self._saved: list[tuple[NodeId, Incarnation]] = self._incarnations.items()
         self._saved_at = -SAVE_PERIOD_S
-        self._left_behind = self._split = ""  # why this node's log was abandoned, or why two logs exist
+        self._split = ""  # why two logs exist
+        self._abandoned: LogAbandoned | None = None  # set once this node must rejoin a later generation
         members.listen(self._members_changed)
         self._clone = ""  # why another process seems to run with this node's identity
         self._refusals: list[str] = []
@@ -120,7 +127,7 @@ class RollbackCheck:
         """Return why `node` is refused because of its log generation, or "" if it is not.
 
         Each forced recovery starts a new generation of the log. Full nodes of different generations have different logs
-        and must not connect. A vault follows the later generation.
+        and must not connect. A vault follows the later generation, and so does a full node that is still a member.
         """
         member = self._members.member(node)
         theirs, (number, id_) = hello.generation, self._generation
@@ -129,16 +136,30 @@ class RollbackCheck:
         if member is None or member.role != "full" or (theirs, hello.generation_id) == (number, id_):
             return ""
         if theirs == number:
-            self._split = f"generation {number} of the log {TWICE}"
-            return f"{REFUSED}{self._split}"
+            split = f"generation {number} of the log {TWICE}"
+            if member.listed or self._info.role != "full":  # a removed node must not be able to stop a full node
+                self._split = split
+            return f"{REFUSED}{split}"
         if theirs < number:
             fact = f"{REFUSED}it is of generation {theirs} of the log, and {GIVEN_UP} as generation {number}"
+            if member.listed:
+                return with_advice(f"{fact}. {STILL_MEMBER} {number} ({id_.hex()})", AWAIT_REJOIN())
             return with_advice(fact, MOVE_AWAY())
-        if self._info.role != "full":
+        if self._info.role != "full" or not member.listed:  # the mesh refuses a removed node
             return ""
-        fact = f"this node is of generation {number} of the log, and {GIVEN_UP} as generation {theirs} ({node.short})"
-        self._left_behind = with_advice(fact, MOVE_AWAY())
+        self._abandon_log(node, theirs, hello.generation_id)  # that node dials only its members
         return f"this node has generation {number} of the log, which was abandoned in a forced recovery"
+
+    def _abandon_log(self, peer: NodeId, generation: int, generation_id: bytes) -> None:
+        """Make `run` restart this node, so that it rejoins the later generation to which the full node `peer` belongs.
+
+        The node restarts with a provisional member list of itself and `peer`, from which it gets the real list. With
+        its old list, it would invite the nodes that the recovery has removed to rejoin too.
+        """
+        known, both = self._members.known, (self._info.node.digest, peer.digest)
+        if generation > known.generation:
+            records = [record for record in known.members if record.node in both]
+            self._abandoned = LogAbandoned(MembersKnown(0, known.copies, records, [], generation, generation_id))
 
     def check_hello(self, node: NodeId, hello: Hello) -> str:
         """Check the handshake `hello` of `node`. Return why the node must be refused, or "" if it may connect."""
@@ -157,10 +178,9 @@ class RollbackCheck:
     def alarms(self) -> list[str]:
         """Return this node's warnings about rollbacks, clones and forced recoveries.
 
-        They say that peers refuse this node, that a clone of it is running, or that a forced recovery has abandoned or
-        split its log.
+        They say that peers refuse this node, that a clone of it is running, or that its log was split.
         """
-        return [*self._refusals, *filter(None, (self._clone, self._left_behind, self._split))]
+        return [*self._refusals, *filter(None, (self._clone, self._split))]
 
     def voter_incarnations(self, voters: Sequence[bytes]) -> list[Met]:
         """Return the latest start counter (incarnation) that this node has seen of each voter, to report to peers."""
@@ -169,10 +189,15 @@ class RollbackCheck:
     async def run(self, mesh: Mesh, clock: Clock) -> None:
         """Check the peers' reports and save changes every second until cancelled.
 
-        Raises StoreError, to stop this node, if the cluster has two different logs of the same generation.
+        Raises StoreError, to stop this node, if the cluster has two different logs of the same generation. Raises
+        LogAbandoned, to restart it, if it is still a member after a forced recovery on another node.
         """
         while True:
             self.read_reports(mesh)
+            if self._abandoned is not None:
+                # The new log may come from a node that was rolled back, which must not be refused for that now.
+                self._incarnations = Incarnations({})
+                raise self._abandoned
             if self._split:
                 self._handle_split(mesh)
             if self._is_due(clock.now()):
@@ -222,12 +247,19 @@ class RollbackCheck:
         return self._expelled_why
 
     def _later_generation(self, mesh: Mesh) -> str:
-        """Return the reason if a forced recovery has started a new log without this node, and otherwise ""."""
-        if self._left_behind:
-            return self._left_behind
+        """Return the reason if a forced recovery has removed this node, and otherwise "".
+
+        If a refusal says that this node is still a member, it rejoins instead.
+        """
+        if self._info.role != "full":
+            return ""
         others = [each.node for each in self._members.layout.members if each.holds_secrets]
-        reasons = (_refusal(mesh, node) for node in others if node != self._info.node)
-        return next((reason for reason in reasons if GIVEN_UP in reason), "") if self._info.role == "full" else ""
+        reasons = {node: _refusal(mesh, node) for node in others if node != self._info.node}
+        for node, reason in reasons.items():
+            if found := _STILL_MEMBER.search(reason):
+                self._abandon_log(node, int(found[1]), bytes.fromhex(found[2]))
+        removals = (reason for reason in reasons.values() if GIVEN_UP in reason and STILL_MEMBER not in reason)
+        return "" if self._abandoned else next(removals, "")
 
     def _permanent_refusal(self, mesh: Mesh) -> str:
         full = [each.node for each in self._members.layout.members if each.holds_secrets]

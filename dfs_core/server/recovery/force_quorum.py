@@ -1,22 +1,25 @@
-"""`recovery force-quorum`: let one full node continue alone after a majority of the voters was permanently lost.
+"""`recovery force-quorum`: let one full node start a new log after a majority of the voters was permanently lost.
 
-Every entry in this node's log is treated as committed and applied to the catalog, because it may contain acknowledged
-files. A new log then starts, with this node as its only voter and at an index far above any that a lost node can have
-used. The new log has a higher generation number, and nodes of the old generation are refused. All other full nodes are
-removed and must join again with empty data directories. Whatever they committed without this node is lost.
+The new log has this node as its only voter, a higher generation number, and an index far above any that a lost node can
+have used. Only the full nodes that the user names as destroyed are removed. The others stay members, and rejoin with
+their chunks (`abandoned_log.py`). The new catalog contains every entry of this node's log, committed or not, because
+it may be an acknowledged file. If a survivor has applied entries that this log lacks, its catalog is used instead.
 
-    apply the whole log → write `log.next` → advance the catalog to its start → rename `log.next` to be the log
+    prepare the catalog in tmp/ → ask the user → write `log.next` → install the catalog → make `log.next` the log
 
-The third step is the commit point. If the command is interrupted before it, nothing has changed; if after it, running
-the command again finishes the work. The old log stays in the data directory under another name.
+Installing the catalog is the commit point. If the command is interrupted before it, nothing has changed; if after it,
+running the command again finishes the work. The old log stays in the data directory under another name.
+
+A surviving voter could form a majority of the old log with a lost voter that returns. It may therefore stay only if it
+is running, and the command makes it abandon the old log before it ends (`await_voters`).
 """
 
 from __future__ import annotations
 
-import secrets as random_bytes
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing
-from dataclasses import dataclass
+import asyncio
+from collections.abc import Callable, Collection, Sequence
+from contextlib import closing, suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import msgspec
@@ -24,25 +27,43 @@ import msgspec
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.query import CatalogReader
-from dfs_core.catalog.snapshot import begin_log, first_free_index, move_catalog
+from dfs_core.catalog.snapshot import begin_log, first_free_index, move_catalog, snapshot_place, write_snapshot
+from dfs_core.catalog.untrusted_snapshot import delete_catalog
 from dfs_core.db.connection import fsync_directory
-from dfs_core.encoding.commands import AnyCommand, BeginGeneration, SetMember, encode_batch, encode_command
-from dfs_core.encoding.peer_messages import MembersKnown
-from dfs_core.errors import InvalidInput, StoreError
+from dfs_core.encoding.commands import (
+    AnyCommand,
+    BeginGeneration,
+    SetMember,
+    decode_batch,
+    decode_command,
+    encode_batch,
+    encode_command,
+)
+from dfs_core.errors import DfsError, InvalidInput, StoreError
 from dfs_core.limits import MIB
 from dfs_core.model.ids import NodeId
+from dfs_core.model.layout import Layout
 from dfs_core.model.node_names import resolve_node
 from dfs_core.model.raft_types import COMMAND, CONFIGURATION, Configuration, LogEntry
-from dfs_core.replication.log.member_list import known_members
+from dfs_core.replication.log.member_list import members_in
 from dfs_core.replication.log.rollback_detection import StartCounter
-from dfs_core.server.api.node_names import saved_names
+from dfs_core.server.api.node_names import NameRegistry, saved_names
+from dfs_core.server.config import NodeConfig
 from dfs_core.server.db_repair import CATALOG_NAME, LOG_NAME, NEXT_LOG_NAME, STATE_NAME
 from dfs_core.server.db_upgrade import upgrade_databases
 from dfs_core.server.members.heartbeat import save_members
+from dfs_core.server.node import Node
+from dfs_core.server.node_dependencies import Environment
+from dfs_core.server.recovery.abandoned_log import apply_whole_log, free_number, given_up_path, move_aside
+from dfs_core.server.recovery.quorum_survey import QuorumSurvey, UnreadableFile, open_survey
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.node_state import NodeState
 
-_READ_BYTES = 4 * MIB
+REJOIN_WAIT_S = 30.0
+_NEXT_CATALOG = "tmp/catalog.next.sqlite"
+_REJOINS_SINCE = (0, 9)  # older releases exit instead
+
+Progress = Callable[[int, int], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,11 +73,17 @@ class Plan:
     node: NodeId
     generation: int  # of the new log
     index: int  # last log index that is kept
-    lost: tuple[NodeId, ...]  # the other voters that are full nodes, which are removed
-    followers: tuple[NodeId, ...]  # the other full nodes, which are removed and have to join again
-    missing: tuple[NodeId, ...]  # other voters that the user did not name as destroyed
-    named: Callable[[str], str] = str  # replaces node ids in a text with names
+    term: int  # the highest term of the old log
+    lost: tuple[NodeId, ...] = ()  # the full nodes named as destroyed, which are removed
     witnesses: tuple[NodeId, ...] = ()  # voting vaults; they stay members, as their chunks are still valid
+    survivors: tuple[NodeId, ...] = ()  # the other full nodes, which stay members and rejoin
+    voters: tuple[NodeId, ...] = ()  # the survivors that vote in the old log
+    outdated: tuple[NodeId, ...] = ()  # the survivors that rejoin only after an upgrade
+    silent: tuple[NodeId, ...] = ()  # nodes that stay members but did not respond
+    running: tuple[NodeId, ...] = ()  # nodes that were named as destroyed but responded
+    source: NodeId | None = None  # the survivor whose catalog is used, if it is ahead of this node
+    unreadable: tuple[UnreadableFile, ...] = ()
+    named: Callable[[str], str] = str  # replaces node ids in a text with names
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +91,18 @@ class ForceResult:
     """The result of `force_quorum`. `plan` is None if the call only finished an earlier, interrupted one."""
 
     plan: Plan | None
+    awaited: tuple[NodeId, ...] = ()  # surviving voters that may not have abandoned the old log yet
+
+
+@dataclass(frozen=True, slots=True)
+class _OldLog:
+    """The facts about this node's log that decide whether and how the quorum can be forced."""
+
+    applied: int
+    last_index: int
+    term: int
+    voters: frozenset[NodeId]
+    is_whole: bool
 
 
 def force_quorum(
@@ -72,170 +111,280 @@ def force_quorum(
     *,
     agree: Callable[[Plan], bool],
     last_voter: bool = False,
-    token: Callable[[int], bytes] = random_bytes.token_bytes,
+    progress: Progress = lambda done, chunks: None,
 ) -> ForceResult:
     """Make the stopped node in `data_dir` the only voter of a new log. The change is durable on return.
 
-    `destroyed` must identify every other voter, by name, id or id prefix. `agree` receives the plan and returns whether
-    to continue. `last_voter` means that no other voter is left, so this one may continue even if its log has lost
-    entries.
-
-    Raises InvalidInput if the user declines, if `destroyed` does not list exactly the other voters, if there is no
-    other voter, or if the log has lost entries. Raises StoreError if the data directory is in use.
+    `agree` receives the plan and returns whether to continue. The other arguments are those of `make_plan`. Raises
+    InvalidInput if the user declines or `make_plan` refuses, and StoreError if the data directory is in use.
     """
+    environment = Environment()
     with DataDir.open(data_dir) as directory:
-        if directory.marker.role != "full":
-            raise InvalidInput(
-                f"{data_dir} belongs to a {directory.marker.role} node, which has no log; run this on a full node that "
-                "voted"
-            )
-        upgrade_databases(directory.path)
-        if _finish_interrupted(directory.path):
+        if finish_interrupted(directory):
             return ForceResult(None)
-        plan, term, known = _read_log(directory.path, directory.marker.node, destroyed, last_voter)
-        waits_for_followers = last_voter and plan.followers  # even a sole voter waits for them after losing entries
-        if plan.missing or not (plan.lost or plan.witnesses or waits_for_followers):
-            raise InvalidInput(_refusal(plan))
+        plan = asyncio.run(make_plan(directory, destroyed, environment, last_voter=last_voter, progress=progress))
         if not agree(plan):
+            delete_catalog(directory.path / _NEXT_CATALOG)
             raise InvalidInput("not confirmed: nothing was changed")
-        _begin_generation(directory.path, plan, term, known, token)
-    return ForceResult(plan)
+        begin_generation(directory.path, plan, environment.token)
+    return ForceResult(plan, asyncio.run(await_voters(data_dir, plan, environment)))
 
 
-def _read_log(
-    data_dir: Path, node: NodeId, destroyed: Sequence[str], last_voter: bool
-) -> tuple[Plan, int, MembersKnown]:
-    """Apply the whole log to the catalog, and return the plan, the latest term and the member list."""
-    with closing(Applier(data_dir / CATALOG_NAME)) as applier, closing(LogStore(data_dir / LOG_NAME)) as log:
-        if not last_voter and (_is_rolled_back(data_dir, node, log) or not log.is_whole()):
+# -- Planning
+
+
+async def make_plan(
+    directory: DataDir,
+    destroyed: Sequence[str],
+    environment: Environment,
+    *,
+    last_voter: bool = False,
+    progress: Progress = lambda done, chunks: None,
+) -> Plan:
+    """Survey the other nodes, prepare the new catalog in tmp/, and return the plan. Changes neither log nor catalog.
+
+    `destroyed` must identify every other voter that does not respond, by name, id or id prefix. `last_voter` lets this
+    node continue even if its log has lost entries. `progress(done, chunks)` is called while chunks are located.
+
+    Raises InvalidInput if a voter is not accounted for, if no force is needed, or if the log has lost entries.
+    """
+    path, me = directory.path, directory.marker.node
+    log = _read_log(path, me, last_voter)
+    with closing(CatalogReader(path / _NEXT_CATALOG)) as catalog:
+        layout, known = catalog.layout(), members_in(catalog)
+    names = saved_names(path, known)
+    named = {_destroyed_node(name, layout, log.voters, me, names) for name in destroyed}
+    _check_other_voters(layout, log.voters - {me}, me, last_voter)
+    async with open_survey(directory, known, environment) as survey:
+        await survey.wait_for_nodes(named or log.voters)
+        if refusal := _refusal(survey, layout, log, named, me):
+            raise InvalidInput(names.in_text(refusal))
+        source = await _adopt_newer_catalog(survey, path, log, named)
+        with closing(CatalogReader(path / _NEXT_CATALOG)) as catalog:
+            layout, (index, term) = catalog.layout(), catalog.applied()
+            if source is not None:  # it may list nodes that have joined since
+                survey.set_members(members_in(catalog))
+                await survey.wait_for_nodes(named)
+            lost = tuple(sorted(node for node in named if not layout.has_role(node, "vault")))
+            unreadable = await survey.unreadable_files(catalog, lost, progress)
+            generation = catalog.generation().number + 1
+        reports = dict(survey.reports)
+    survivors = tuple(each.node for each in layout.members if each.holds_secrets and each.node not in {me, *named})
+    voters = {*log.voters, *map(NodeId, snapshot_place(path / _NEXT_CATALOG).configuration.voters)}
+    return Plan(
+        node=me,
+        generation=generation,
+        index=index,
+        term=max(log.term, term),
+        lost=lost,
+        witnesses=tuple(sorted(named.difference(lost))),
+        survivors=survivors,
+        voters=tuple(node for node in survivors if node in voters),
+        outdated=tuple(node for node in survivors if node in reports and not _can_rejoin(reports[node].version)),
+        silent=tuple(node for node in survey.others if node not in reports and node not in named),
+        running=tuple(sorted(named.intersection(reports))),
+        source=source,
+        unreadable=unreadable,
+        named=names.in_text,
+    )
+
+
+def _read_log(data_dir: Path, node: NodeId, last_voter: bool) -> _OldLog:
+    """Apply the whole log to a copy of the catalog in tmp/. Raises InvalidInput if this node must not continue."""
+    if not (data_dir / LOG_NAME).exists() or not (data_dir / CATALOG_NAME).exists():
+        raise InvalidInput("this node has no log or no catalog: start it, so that it can rebuild them")
+    with closing(LogStore(data_dir / LOG_NAME)) as log:
+        with closing(NodeState(data_dir / STATE_NAME)) as state:
+            is_whole = log.is_whole() and not StartCounter(node, state, data_dir).why_rolled_back(log)
+        if not is_whole and not last_voter:
             raise InvalidInput(
                 "this node's log lacks entries because it was damaged or restored from a backup, so acknowledged files"
                 " may be missing: run this on another surviving voter. If there is none, add --last-voter"
             )
-        loaded = log.load(applied=applier.applied_index)
-        while applier.applied_index < loaded.last_index:
-            applier.apply(log.read(applier.applied_index + 1, loaded.last_index, _READ_BYTES))
-        applier.make_durable()
-        index, term = loaded.last_index, max(loaded.hard_state.term, applier.applied_term)
-        voters = loaded.configurations[-1][1].voters
-    with closing(CatalogReader(data_dir / CATALOG_NAME)) as reader:
-        layout, generation = reader.layout(), reader.generation()
-    if node.digest not in voters:
-        raise InvalidInput(
-            "this node is not a voter and may lack the newest log entries: run this on a surviving voter"
+        with closing(Applier(data_dir / CATALOG_NAME)) as applier:
+            applied = applier.applied_index
+        loaded = log.load(applied=applied)
+        voters = frozenset(map(NodeId, loaded.configurations[-1][1].voters))
+        if node not in voters:
+            raise InvalidInput(
+                "this node is not a voter and may lack the newest log entries: run this on a surviving voter"
+            )
+        write_snapshot(data_dir / CATALOG_NAME, data_dir / _NEXT_CATALOG)
+        with closing(Applier(data_dir / _NEXT_CATALOG)) as applier:
+            apply_whole_log(log, applier)
+    return _OldLog(applied, loaded.last_index, loaded.hard_state.term, voters, is_whole)
+
+
+def _destroyed_node(name: str, layout: Layout, voters: Collection[NodeId], me: NodeId, names: NameRegistry) -> NodeId:
+    """Return the node that `name` refers to. Raises InvalidInput unless it is one other voter or full node."""
+    everyone = {*voters, *(member.node for member in layout.members if member.listed)}
+    matches = [NodeId.parse(each) for each in resolve_node(name, [(str(node), names.label(node)) for node in everyone])]
+    if len(matches) != 1 or matches[0] == me or not (matches[0] in voters or layout.has_role(matches[0], "full")):
+        known = ", ".join(names.label(voter) for voter in sorted(voters) if voter != me) or "there are none"
+        raise InvalidInput(f"{name!r} does not name another voter or full node; the other voters are: {known}")
+    return matches[0]
+
+
+def _check_other_voters(layout: Layout, others: Collection[NodeId], me: NodeId, last_voter: bool) -> None:
+    """Raise InvalidInput if this node is the only voter, unless it lost entries and waits for the other full nodes."""
+    has_followers = any(member.holds_secrets and member.node != me for member in layout.members)
+    if not others and not (last_voter and has_followers):
+        hint = "; if it is waiting for nodes that are permanently lost, add --last-voter" if has_followers else ""
+        raise InvalidInput(f"this node is the only voter: there is nothing to force{hint}")
+
+
+def _refusal(survey: QuorumSurvey, layout: Layout, log: _OldLog, named: set[NodeId], me: NodeId) -> str:
+    """Return why the quorum must not be forced, given which nodes have responded, or "" if it may be."""
+    if forced := survey.forced_elsewhere():
+        return (
+            f"no force is needed, because {forced[0].short} already continues after a forced recovery: start this node."
+            " It rejoins by itself, unless it was named as destroyed"
         )
-    full = [member.node for member in layout.members if member.listed and member.role == "full" and member.node != node]
-    others = tuple(NodeId(voter) for voter in voters if voter != node.digest)
-    witnesses = tuple(voter for voter in others if layout.has_role(voter, "vault"))
-    known = known_members(layout.revision, layout.copies, layout.members, vault_copies=layout.vault_copies)
-    names = saved_names(data_dir, known)
-    everyone = {*others, *(member.node for member in layout.members if member.listed)}
-    named = [_voter(name, others, {str(member): names.label(member) for member in everyone}) for name in destroyed]
-    plan = Plan(
-        node=node,
-        generation=generation.number + 1,
-        index=index,
-        lost=tuple(voter for voter in others if voter not in witnesses),
-        followers=tuple(sorted(each for each in full if each not in others)),
-        missing=tuple(voter for voter in others if voter not in named),
-        witnesses=witnesses,
-        named=names.in_text,
-    )
-    return plan, term, known
-
-
-def _is_rolled_back(data_dir: Path, node: NodeId, log: LogStore) -> bool:
-    with closing(NodeState(data_dir / STATE_NAME)) as state:
-        return bool(StartCounter(node, state, data_dir).why_rolled_back(log))
-
-
-def _voter(name: str, voters: Sequence[NodeId], labels: Mapping[str, str]) -> NodeId:
-    """Return the voter that `name` refers to.
-
-    `labels` maps the ids of all members to their names, so that another member's name is not mistaken for a voter's id
-    prefix. Raises InvalidInput unless `name` matches exactly one member and that member is in `voters`.
-    """
-    matches = resolve_node(name, labels.items())
-    found = [voter for voter in voters if str(voter) in matches]
-    if len(found) != 1 or len(matches) != 1:
-        known = ", ".join(labels[str(voter)] for voter in voters) or "there are none"
-        raise InvalidInput(f"{name!r} does not name another voter; the other voters are: {known}")
-    return found[0]
-
-
-def _refusal(plan: Plan) -> str:
-    if not (plan.lost or plan.witnesses):
-        hint = "; if it is waiting for nodes that are permanently lost, add --last-voter" if plan.followers else ""
-        return f"this node is the only voter: there is nothing to force{hint}"
-    missing = plan.named(" ".join(f"--destroyed {node.short}" for node in plan.missing))
-    witness = plan.named(", ".join(node.short for node in plan.witnesses if node in plan.missing))
-    hint = (
-        f"{witness} is a witness (a vault that votes): if it can run, start it and this node, and nothing is lost."
-        " Otherwise: "
-    )
+    running = log.voters.intersection(survey.reports)
+    if running and 2 * (len(running - survey.lacking_entries) + log.is_whole) > len(log.voters):
+        return (
+            "no force is needed, because this node has a majority with the voters that are running"
+            f" ({', '.join(node.short for node in sorted(running))}): start this node. To continue without them"
+            " anyway, stop them first"
+        )
+    witnesses = {node for node in log.voters if layout.has_role(node, "vault")}
+    missing = sorted(log.voters - {me} - named - (running - witnesses))
+    if not missing:
+        return ""
+    witness = ", ".join(node.short for node in missing if node in witnesses and node not in running)
+    hint = f"{witness} is a witness (a vault that votes): if it can run, start it and this node, and nothing is lost. "
     return (hint if witness else "") + (
-        "a voter that is still running may go on committing, which would split the cluster in two. Make sure that the"
-        f" other voters never run again, and confirm that by adding: {missing}"
+        "a voter that is still running may go on committing, which would split the cluster in two. Start every voter"
+        " that can run, so that it stays a member, and try again. Make sure that the other voters never run again, and"
+        f" confirm that by adding: {' '.join(f'--destroyed {node.short}' for node in missing)}"
     )
 
 
-def _begin_generation(
-    data_dir: Path, plan: Plan, term: int, known: MembersKnown, token: Callable[[int], bytes]
-) -> None:
-    base_index, me = first_free_index(plan.index), plan.node.digest
-    removed = [node.digest for node in (*plan.lost, *plan.followers)]
-    generation = BeginGeneration(token(16), plan.generation, token(16))
-    commands: list[AnyCommand] = [generation, *(SetMember(token(16), node, state="removed") for node in removed)]
-    entries = [
-        LogEntry(base_index + 1, term + 1, CONFIGURATION, Configuration.of([me]).encode()),
-        LogEntry(base_index + 2, term + 1, COMMAND, encode_batch(0, [encode_command(each) for each in commands])),
-    ]
-    begin_log(data_dir / NEXT_LOG_NAME, index=base_index, term=term, founder=me, entries=entries)
-    members = msgspec.structs.replace(
-        known,
-        revision=base_index + 2,
-        members=[
-            msgspec.structs.replace(each, state="removed") if each.node in removed else each for each in known.members
-        ],
-        voters=[me],
-        generation=generation.number,
-        generation_id=generation.generation_id,
-    )
-    move_catalog(data_dir / CATALOG_NAME, base_index, me, generation)
-    save_members(data_dir, members)
-    _swap(data_dir)
+async def _adopt_newer_catalog(
+    survey: QuorumSurvey, data_dir: Path, log: _OldLog, named: Collection[NodeId]
+) -> NodeId | None:
+    """Replace the catalog in tmp/ with that of a survivor that has applied entries which this node's log lacks.
 
-
-def _finish_interrupted(data_dir: Path) -> bool:
-    """Clean up after an interrupted `force_quorum`, and return whether that completed the recovery.
-
-    If the interrupted call had passed its commit point, its remaining step is carried out. Otherwise its files are
-    deleted.
+    Returns that survivor, or None if there is none. A log that is longer than the survivor's may still lack them,
+    because its last entries may come from a deposed leader.
     """
+    source = survey.most_advanced(log.applied, named)
+    if source is None:
+        return None
+    try:
+        fetched = await survey.fetch_catalog(source)
+    except DfsError as error:
+        raise StoreError(
+            f"{source.short} may know newer files than this node, but its catalog cannot be fetched: {error}. Try"
+            " again, or stop that node to continue without these files"
+        ) from error
+    place = snapshot_place(fetched)
+    with closing(LogStore(data_dir / LOG_NAME)) as entries:
+        is_in_log = [entry.term for entry in entries.read(place.index, place.index, MIB)] == [place.term]
+    if is_in_log:
+        delete_catalog(fetched)
+        return None
+    delete_catalog(data_dir / _NEXT_CATALOG)
+    fetched.rename(data_dir / _NEXT_CATALOG)
+    return source
+
+
+def _can_rejoin(version: str) -> bool:
+    return tuple(int(part) for part in version.split(".")[:2] if part.isdecimal()) >= _REJOINS_SINCE
+
+
+# -- Carrying out the plan
+
+
+def begin_generation(data_dir: Path, plan: Plan, token: Callable[[int], bytes]) -> None:
+    """Start the new log with the catalog that `make_plan` has prepared. The data directory must still be locked."""
+    base_index, me = first_free_index(plan.index), plan.node.digest
+    generation = BeginGeneration(token(16), plan.generation, token(16))
+    commands: list[AnyCommand] = [
+        generation,
+        *(SetMember(token(16), node.digest, state="removed") for node in plan.lost),
+    ]
+    entries = [
+        LogEntry(base_index + 1, plan.term + 1, CONFIGURATION, Configuration.of([me]).encode()),
+        LogEntry(base_index + 2, plan.term + 1, COMMAND, encode_batch(0, [encode_command(each) for each in commands])),
+    ]
+    catalog, prepared = data_dir / CATALOG_NAME, data_dir / _NEXT_CATALOG
+    begin_log(data_dir / NEXT_LOG_NAME, index=base_index, term=plan.term, founder=me, entries=entries)
+    move_catalog(prepared, base_index, me, generation)
+    if plan.source is not None:  # after a rollback, each of the two catalogs may have files that the other lacks
+        copy = prepared.with_name(CATALOG_NAME)
+        write_snapshot(catalog, copy)
+        copy.rename(given_up_path(catalog, free_number(data_dir)))
+    with closing(Applier(catalog)) as applier:
+        applier.install(prepared)
+    delete_catalog(prepared)
+    _switch_to_next_log(data_dir)
+
+
+def finish_interrupted(directory: DataDir) -> bool:
+    """Make the data directory ready for `make_plan`, and return whether that completed an interrupted recovery.
+
+    If the interrupted call had passed its commit point, its remaining steps are carried out. Otherwise its files are
+    deleted. Raises InvalidInput if the directory does not belong to a full node.
+    """
+    data_dir, role = directory.path, directory.marker.role
+    if role != "full":
+        raise InvalidInput(f"{data_dir} belongs to a {role} node, which has no log; run this on a full node that voted")
+    upgrade_databases(data_dir)
     path = data_dir / NEXT_LOG_NAME
     if not path.exists():
         return False
     with closing(Applier(data_dir / CATALOG_NAME)) as applier, closing(LogStore(path)) as log:
         committed = applier.applied_index == log.first_index - 1
     if committed:
-        _swap(data_dir)
+        _switch_to_next_log(data_dir)
     else:
         path.unlink()
         path.with_suffix(".end").unlink(missing_ok=True)
     return committed
 
 
-def _swap(data_dir: Path) -> None:
-    """Make `log.next` the log, and keep the old log under another name."""
+def _switch_to_next_log(data_dir: Path) -> None:
+    """Save the member list of the new log, make `log.next` the log, and keep the old log under another name."""
+    old, new = data_dir / LOG_NAME, data_dir / NEXT_LOG_NAME
+    with closing(LogStore(new)) as log, closing(CatalogReader(data_dir / CATALOG_NAME)) as catalog:
+        (voters, batch), known = log.read(log.first_index, log.last_index, MIB), members_in(catalog)
+    generation, *removals = (decode_command(bytes(each)) for each in decode_batch(batch.data).commands)
+    assert isinstance(generation, BeginGeneration)
+    removed = {each.node for each in removals if isinstance(each, SetMember)}
+    members = msgspec.structs.replace(
+        known,
+        revision=batch.index,
+        members=[
+            msgspec.structs.replace(each, state="removed") if each.node in removed else each for each in known.members
+        ],
+        voters=list(Configuration.decode(voters.data).voters),
+        generation=generation.number,
+        generation_id=generation.generation_id,
+    )
+    save_members(data_dir, members)
     try:
-        old = data_dir / LOG_NAME
-        number = 1
-        while (backup := data_dir / f"log.given-up-{number}.sqlite").exists():
-            number += 1
-        if old.exists():
-            old.rename(backup)
-        (data_dir / NEXT_LOG_NAME).rename(old)
-        (data_dir / NEXT_LOG_NAME).with_suffix(".end").rename(old.with_suffix(".end"))
+        move_aside(old, free_number(data_dir))
+        new.with_suffix(".end").rename(old.with_suffix(".end"))
+        new.rename(old)
     except OSError as error:
         raise StoreError(f"cannot replace the log: {error.strerror}; run the command again") from error
     fsync_directory(data_dir)
+
+
+async def await_voters(data_dir: Path, plan: Plan, environment: Environment) -> tuple[NodeId, ...]:
+    """Run the node until the surviving voters have rejoined, and return those that have not within REJOIN_WAIT_S.
+
+    Does nothing if no other voter has survived.
+    """
+    awaited, clock = tuple(node for node in plan.voters if node not in plan.outdated), environment.clock
+    if not plan.voters:
+        return ()
+    start = clock.now()
+    with suppress(DfsError):  # starting the node shows the error
+        async with Node(NodeConfig.load(data_dir), replace(environment, local_clients=False)) as node:
+            while awaited and clock.now() - start < REJOIN_WAIT_S:
+                await clock.sleep(0.1)
+                rejoined = {each for each, report in node.context.reports.items() if report.log_term}
+                awaited = tuple(each for each in awaited if each not in rejoined)
+    return (*awaited, *(node for node in plan.voters if node in plan.outdated))

@@ -54,6 +54,7 @@ from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.replication.workers.catalog_snapshots import SnapshotMaker, SnapshotWorker
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.recovery.abandoned_files import AbandonedFiles
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.recovery.secret_rotation import Rotation
 from dfs_core.transport.exchange import Exchange
@@ -221,6 +222,7 @@ class RecoveryService:
         pointers: PointerRegistry,
         writer: FileWriter,
         info: NodeInfo,
+        abandoned_files: AbandonedFiles,
         introduces: bool,
     ) -> None:
         """Build the components and load the secret epochs from the catalog. Does blocking I/O.
@@ -228,7 +230,7 @@ class RecoveryService:
         If `introduces` is set, the member list is sent over TLS to vaults that know no current full node. Raises
         StoreError if this node's secrets belong to another cluster.
         """
-        self.keyring, self.pointers = keyring, pointers
+        self.keyring, self.pointers, self.abandoned_files = keyring, pointers, abandoned_files
         self._context, self._catalog, self._info, self._writer = context, context.catalog, info, writer
         self._members, self._peers = context.members, context.peers
         self._introduces = introduces
@@ -240,8 +242,17 @@ class RecoveryService:
         self.introducer = Introducer(context, keyring, info.config.bootstrap)
         self._taken_at = -OPERATORS_PAUSE_S  # when an operator last took a snapshot
         self._changed = asyncio.Event()
-        self.gc_pause_reason = ""  # why garbage collection is paused; empty if it is not
+        self._pause = ""  # the alarm for the GC pause that the log records; empty if there is none
         self._load()
+
+    def alarms(self) -> list[str]:
+        """Return the reasons why garbage collection is paused after a forced recovery."""
+        return [*self.abandoned_files.alarms(), *filter(None, [self._pause])]
+
+    @property
+    def gc_pause_reason(self) -> str:
+        """Why garbage collection is paused, or "" if it is not."""
+        return next(iter(self.alarms()), "")
 
     def applied(self, results: Sequence[ApplyResult]) -> None:
         """Schedule a refresh if the applied entries changed the recovery state. Runs in the event loop."""
@@ -254,7 +265,7 @@ class RecoveryService:
 
     def tasks(self) -> list[Coroutine[Any, Any, None]]:
         """Return the coroutines that run as long as the node does."""
-        own = [self._run(), self._share(), self.rotation.run()]
+        own = [self._run(), self._share(), self.rotation.run(), self.abandoned_files.run()]
         return [*own, self.introducer.run()] if self._introduces else own
 
     async def refresh(self) -> None:
@@ -266,7 +277,7 @@ class RecoveryService:
         self._update(self._catalog.secret_epochs(), self._catalog.generation())
 
     def _update(self, epochs: Sequence[SecretEpochRecord], log: GenerationRecord) -> None:
-        self.gc_pause_reason = with_advice(GC_PAUSED.format(log.number), LIFT()) if log.held else ""
+        self._pause = with_advice(GC_PAUSED.format(log.number), LIFT()) if log.held else ""
         before = self.keyring.current
         self.keyring.follow(epochs)
         if self.keyring.current != before:
@@ -331,12 +342,23 @@ class RecoveryService:
 
     @answers(LiftForcedHold)
     async def _lift(self, exchange: Exchange, _: LiftForcedHold) -> None:
-        """End the GC pause that follows a forced recovery."""
+        if exchange.link.role == "full":  # the node that the user asked does the rest
+            await self.abandoned_files.dismiss_here()
+        else:
+            await self.lift()
+
+    async def lift(self) -> None:
+        """End the GC pause that follows a forced recovery, and the alarms about files that it has lost.
+
+        Raises InvalidInput if there is neither.
+        """
         await self._context.consensus.catch_up()
         log = await asyncio.to_thread(self._catalog.generation)
-        if not log.held:
+        if not log.held and not self.abandoned_files.alarms():
             raise InvalidInput("there is nothing to lift: garbage collection and expiry are not paused")
-        await self._writer.propose(LiftHold(self._writer.command_id(), log.number))
+        if log.held:
+            await self._writer.propose(LiftHold(self._writer.command_id(), log.number))
+        await self.abandoned_files.dismiss()
         await self.refresh()
         self._context.events.record("warning", "garbage collection and expiry were resumed after the forced recovery")
 

@@ -17,6 +17,7 @@ from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.server.cluster_init import init
 from dfs_core.server.recovery import force_quorum
 from dfs_core.server.recovery.force_quorum import ForceResult, Plan
+from dfs_core.server.recovery.quorum_survey import UnreadableFile
 from dfs_core.server.recovery.restore import DrillResult, LostVersion, RestoreResult, SnapshotSummary
 
 
@@ -115,8 +116,9 @@ def test_a_restored_cluster_is_started_in_the_folder_that_was_given(run, tmp_pat
     assert (ended.code, f"'dfs-core node --data-dir {tmp_path}'" in ended.err) == (0, True)
 
 
-LOST, FOLLOWER = (NodeId(letter * 32) for letter in (b"l", b"f"))
-PLAN = Plan(NodeId(b"m" * 32), 1, 1234, (LOST,), (FOLLOWER,), ())
+LOST, SURVIVOR = (NodeId(letter * 32) for letter in (b"l", b"f"))
+UNREADABLE = UnreadableFile("film", 7, True, (LOST,))
+PLAN = Plan(NodeId(b"m" * 32), 1, 1234, 5, lost=(LOST,), survivors=(SURVIVOR,), unreadable=(UNREADABLE,))
 
 
 @pytest.mark.parametrize(
@@ -125,7 +127,7 @@ PLAN = Plan(NodeId(b"m" * 32), 1, 1234, (LOST,), (FOLLOWER,), ())
 def test_force_quorum_explains_its_effect_and_asks(run, tmp_path, monkeypatch, typed, options, agreed):
     asked = []
 
-    def force(folder, destroyed, *, agree, last_voter):
+    def force(folder, destroyed, *, agree, last_voter, progress):
         asked.append((folder, destroyed, agree(PLAN)))
         return ForceResult(PLAN)
 
@@ -137,8 +139,12 @@ def test_force_quorum_explains_its_effect_and_asks(run, tmp_path, monkeypatch, t
     assert "up to log index 1,234, as generation 1" in done.err
     assert str(LOST)[:12] in done.err and "dfs-core recovery lift" in done.err
     assert f"'dfs-core node --data-dir {tmp_path}'" in done.err
-    assert f"rejoin with empty data directories: {str(FOLLOWER)[:12]}" in done.err
-    assert not options or json.loads(done.out) == {"generation": 1, "ended_earlier": False}
+    assert f"rejoin by themselves: {SURVIVOR.short}" in done.err
+    assert f"no reachable copy: film (was on {LOST.short})" in done.err
+    if options:
+        told = json.loads(done.out)
+        assert (told["generation"], told["ended_earlier"], told["survivors"]) == (1, False, [str(SURVIVOR)])
+        assert told["unreadable"] == [{"key": "film", "version": 7, "current": True, "nodes": [str(LOST)]}]
 
 
 def test_force_quorum_reports_that_it_completes_an_earlier_call(run, tmp_path, monkeypatch):

@@ -1,0 +1,159 @@
+"""`dfs-core recovery force-quorum` and `recovery lift`: continue without a majority, and end the GC pause after it."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Iterable
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from dfs_core.advice import advice_in
+from dfs_core.cli.commands.node import data_dir_option, how_to_start
+from dfs_core.cli.options import json_option, label_of, with_node, yes_option
+from dfs_core.cli.progress import PeriodicProgress, with_wait_notice
+from dfs_core.cli.terminal import confirm_with_yes, confirmed, out, printable, say
+from dfs_core.paths import node_data_dir
+from dfs_core.util.format import counted, short_id
+
+if TYPE_CHECKING:
+    from dfs_core.client import Client
+    from dfs_core.model.ids import NodeId
+    from dfs_core.server.recovery.force_quorum import ForceResult, Plan
+
+
+@click.command("force-quorum")
+@data_dir_option
+@click.option("--destroyed", metavar="NODE", multiple=True, help="A permanently lost node; repeat for each one.")
+@click.option("--last-voter", is_flag=True, help="Continue even if this node's log is damaged or was rolled back.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@json_option
+def force_majority(
+    data_dir: Path | None, destroyed: tuple[str, ...], last_voter: bool, yes: bool, as_json: bool
+) -> int:
+    """Continue after a majority of the voters is permanently lost.
+
+    Run this on a stopped voter, and leave all other surviving nodes running. The command asks them what they have,
+    lists the files that no reachable node can supply, and asks for confirmation. Only the nodes named with --destroyed
+    are removed; the others rejoin by themselves and keep their chunks. Changes that only the lost nodes had are gone.
+    Garbage collection and expiry are paused until 'dfs-core recovery lift'. If a majority may return, start those nodes
+    instead.
+    """
+    from dfs_core.server.recovery.force_quorum import force_quorum
+
+    forced = force_quorum(
+        (data_dir or node_data_dir()).absolute(),
+        destroyed,
+        agree=lambda plan: confirm_with_yes(_describe_plan(plan), yes=yes),
+        last_voter=last_voter,
+        progress=PeriodicProgress("chunk", "checked"),
+    )
+    if as_json:
+        out(json.dumps(_as_json(forced)))
+    elif forced.plan is None:
+        out("completed an earlier 'force-quorum' that was interrupted")
+    else:
+        out(f"this node has begun generation {forced.plan.generation} of the log")
+    if forced.plan is not None and forced.awaited:
+        voters = forced.plan.named(_ids(forced.awaited))
+        say(f"warning: these voters may still follow the old log until they reach this node, so start it now: {voters}")
+    say(how_to_start(data_dir))
+    say("then invite new full nodes, check for missing files, and finally run 'dfs-core recovery lift'")
+    return 0
+
+
+def _ids(nodes: Iterable[NodeId]) -> str:
+    return ", ".join(short_id(node) for node in nodes)
+
+
+def _describe_plan(plan: Plan) -> list[str]:
+    """Return lines that describe the effects of forcing a quorum, for the confirmation prompt."""
+    files = [
+        f"no reachable copy: {printable(each.key)}"
+        + ("" if each.current else f", its older version {each.version}")
+        + (plan.named(f" (was on {_ids(each.nodes)})") if each.nodes else "")
+        for each in plan.unreadable
+    ]
+    groups = (
+        (
+            "this survivor has newer changes than this node, so its catalog is used",
+            [plan.source] if plan.source else [],
+        ),
+        ("these nodes are removed permanently", plan.lost),
+        ("files that only this witness knows are lost; it stays a member until you remove it", plan.witnesses),
+        ("these full nodes stay members, keep their chunks and rejoin by themselves", plan.survivors),
+        ("warning: these nodes run a release before 0.9.0, so they exit and rejoin only once upgraded", plan.outdated),
+        ("warning: these nodes did not respond, and may have more files; start them first if you can", plan.silent),
+        ("warning: these nodes are named as destroyed, but they are running", plan.running),
+    )
+    lines = [
+        f"node {short_id(plan.node)} continues with everything up to log index {plan.index:,}, as generation "
+        f"{plan.generation}; later changes by other nodes are lost",
+        *(f"{text}: {_ids(nodes)}" for text, nodes in groups if nodes),
+        f"{counted(len(files), 'file version')}, listed above, cannot be read from the nodes that stay and responded"
+        if files
+        else "every file can be read from the nodes that stay and responded",
+    ]
+    return [*files, *map(plan.named, lines)]
+
+
+def _as_json(forced: ForceResult) -> dict[str, object]:
+    plan = forced.plan
+    if plan is None:
+        return {"generation": None, "ended_earlier": True}
+    nodes = {
+        "removed": plan.lost,
+        "survivors": plan.survivors,
+        "outdated": plan.outdated,
+        "silent": plan.silent,
+        "destroyed_but_running": plan.running,
+        "awaited": forced.awaited,
+    }
+    return {
+        "generation": plan.generation,
+        "ended_earlier": False,
+        "catalog_from": str(plan.source or plan.node),
+        **{name: [str(node) for node in group] for name, group in nodes.items()},
+        "unreadable": [
+            {"key": each.key, "version": each.version, "current": each.current, "nodes": list(map(str, each.nodes))}
+            for each in plan.unreadable
+        ],
+    }
+
+
+@click.command()
+@yes_option
+@with_node
+async def lift(client: Client, yes: bool) -> None:
+    """Resume garbage collection and expiry. Both are paused by 'recovery force-quorum' and 'recovery restore'.
+
+    First check that all files are present ('dfs-core ls', 'status'). Unreferenced chunks may belong to files that only
+    the lost nodes knew about, and they are deleted after this command. If a surviving node knows such files or is
+    offline, the command says so, and on a terminal it asks for confirmation.
+    """
+    warnings = await _lift_warnings(client)
+    for warning in warnings:
+        say(f"warning: {warning}")
+    if warnings and not yes and sys.stdin.isatty() and not confirmed("Resume garbage collection?"):
+        out("not confirmed: nothing was changed")
+        return
+    await with_wait_notice(client, client.lift_hold())
+    out("garbage collection and expiry are enabled again")
+
+
+async def _lift_warnings(client: Client) -> list[str]:
+    """Return a warning for each group of chunks that may still be needed and that garbage collection would delete."""
+    paused = [alarm for alarm in (await client.status()).alarms if "'dfs-core recovery lift'" in advice_in(alarm)]
+    warnings = [
+        f"this makes the chunks of these files deletable: {alarm}"
+        for alarm in paused
+        if "'dfs-core recovery files" in advice_in(alarm)
+    ]
+    return warnings + [
+        f"{label_of(peer)} is offline. If it has not rejoined since the recovery, it may know files that the cluster"
+        " lacks, and this makes their chunks deletable: start it first"
+        for peer in await client.peers()
+        if paused and peer.role == "full" and peer.member_state != "removed" and peer.liveness not in ("self", "up")
+    ]

@@ -1,0 +1,250 @@
+"""A forced quorum keeps the surviving nodes, their chunks, and every file that one of them could read."""
+
+import asyncio
+import shutil
+from random import Random
+
+import pytest
+
+from dfs_core.catalog.log import LogStore
+from dfs_core.catalog.query import CatalogReader
+from dfs_core.encoding.commands import Remove
+from dfs_core.errors import DfsError, InvalidInput
+from dfs_core.model.raft_types import NOOP, LogEntry
+from dfs_core.server.members.rollback_check import RollbackCheck
+from dfs_core.server.recovery import abandoned_log, force_quorum
+from dfs_core.server.recovery.quorum_survey import QuorumSurvey
+from tests.simulation.cluster import SimCluster, SimNode
+from tests.simulation.scenarios import run_scenario
+
+from .test_disaster import alarms, until_alarm
+from .test_repair import all_chunks_placed
+
+FILES = {f"photo {number}": Random(number).randbytes(70_000) for number in range(8)}
+LATE = {"late": b"late" * 20_000}
+
+
+async def store(cluster: SimCluster, node: SimNode, files: dict[str, bytes]) -> None:
+    for key, content in files.items():
+        await cluster.ask(node, node.ready.store(key, content))
+
+
+async def filled(cluster: SimCluster) -> tuple[list[SimNode], list[SimNode]]:
+    """Store FILES, and return the voters and the other full nodes."""
+    first = cluster.nodes[0]
+    await store(cluster, first, FILES)
+    await cluster.until(lambda: all_chunks_placed(cluster), "all copies are there", 60.0)
+    voters = [node for node in cluster.full_nodes if node.node_id in first.ready.voters]
+    return voters, [node for node in cluster.full_nodes if node not in voters]
+
+
+async def kill(cluster: SimCluster, *nodes: SimNode) -> None:
+    for node in nodes:
+        await cluster.kill(node, silently=False)
+
+
+async def readable(cluster: SimCluster, node: SimNode) -> set[str]:
+    found = set()
+    for key, content in (FILES | LATE).items():
+        try:
+            assert await cluster.ask(node, node.ready.retrieve(key)) == content
+        except DfsError:
+            continue
+        found.add(key)
+    return found
+
+
+async def rejoined(cluster: SimCluster, *nodes: SimNode, generation: int = 1) -> None:
+    def follows(node: SimNode) -> bool:
+        full, others = node.ready.full, {each.node_id for each in nodes if each is not node}
+        is_current = full.catalog.generation().number == generation and full.log.is_whole()
+        return is_current and full.consensus.leader is not None and others <= full.context.peers.alive()
+
+    await cluster.until(lambda: all(map(follows, nodes)), "all follow the new log", 40.0)
+
+
+async def no_file_is_lost(cluster: SimCluster) -> None:
+    """Of four nodes, two voters die. The voter that is left lacks a file that the fourth node has."""
+    (left, *dead), (learner,) = await filled(cluster)
+    await kill(cluster, left)
+    await cluster.until(lambda: any(each.ready.full.consensus.leads for each in dead), "there is a leader", 20.0)
+    await store(cluster, learner, LATE)
+    await kill(cluster, *dead)
+    append_uncommitted(left, 50)  # its log is the longest, but lacks that file
+    before = {*FILES, *await readable(cluster, learner)}
+    plan = await cluster.force_quorum(left, dead)
+    await cluster.start(left)
+    await rejoined(cluster, left, learner)
+    for node in (left, learner):
+        assert await readable(cluster, node) == before - {each.key for each in plan.unreadable}, "files are lost"
+        assert await cluster.ask(node, node.ready.full.lookup.find("late")), "files are lost"
+    assert {each.key for each in plan.unreadable} <= set(LATE)
+    assert (plan.source, plan.survivors) == (learner.node_id, (learner.node_id,))
+    await cluster.until(lambda: learner.node_id in left.ready.voters, "the survivor votes", 20.0)
+    await store(cluster, learner, {"new": b"new" * 20_000})
+    assert "knows" not in await alarms(left)
+    assert {path.name for path in learner.data_dir.glob("*.given-up-*.sqlite")} == {
+        "log.given-up-1.sqlite",
+        "catalog.given-up-1.sqlite",
+    }
+
+
+def append_uncommitted(node: SimNode, entries: int) -> None:
+    """Add entries to the log of a stopped node, as a deposed leader leaves them."""
+    log = LogStore(node.data_dir / "log.sqlite")
+    (last,) = log.read(log.last_index, log.last_index, 1)
+    log.save(None, [LogEntry(last.index + 1 + number, last.term, NOOP, b"") for number in range(entries)])
+    log.close()
+
+
+def test_survivors_rejoin_with_their_chunks_and_the_newest_catalog_continues(tmp_path):
+    run_scenario(1, tmp_path, no_file_is_lost, nodes=4)
+
+
+@pytest.mark.parametrize(
+    ("owner", "rule", "failure"),
+    [(RollbackCheck, "_abandon_log", "all follow the new log"), (QuorumSurvey, "most_advanced", "late")],
+)
+def test_without_each_rule_a_forced_quorum_loses_files(tmp_path, monkeypatch, owner, rule, failure):
+    monkeypatch.setattr(owner, rule, lambda *_: None)
+    with pytest.raises((AssertionError, DfsError), match=failure):
+        run_scenario(1, tmp_path, no_file_is_lost, nodes=4)
+
+
+def test_the_plan_names_exactly_the_files_without_a_copy_and_planning_changes_nothing(tmp_path):
+    async def scenario(cluster: SimCluster) -> None:
+        (left, dead, running), (learner,) = await filled(cluster)
+        await store(cluster, left, {f"note {number}": b"%d" % number * 5000 for number in range(12)})
+        await cluster.until(lambda: all_chunks_placed(cluster), "all copies are there", 60.0)
+        catalog, expected = left.ready.full.catalog, {}
+        for version in catalog.list():
+            chunks = {address for address, _ in catalog.chunks_of(version.version_id)}
+            if nodes := {each.node_id for each in (dead, running) if chunks & {held.digest for held in each.stored}}:
+                expected[version.key] = nodes
+        await kill(cluster, left, dead)
+        append_uncommitted(left, 3)
+        applied = applied_index(left)
+        with pytest.raises(InvalidInput, match=r"no force is needed.*start this node"):
+            await cluster.force_quorum(left, [dead, running])
+        assert applied_index(left) == applied, "uncommitted entries were applied"
+        await kill(cluster, running)
+        plan = await cluster.force_quorum(left, [dead, running])
+        assert {each.key: set(each.nodes) for each in plan.unreadable} == expected
+        assert 0 < len(expected) < 20 and plan.survivors == (learner.node_id,)
+
+    run_scenario(2, tmp_path, scenario, nodes=4, copies=1)
+
+
+def applied_index(node: SimNode) -> int:
+    catalog = CatalogReader(node.data_dir / "catalog.sqlite")
+    try:
+        return catalog.applied()[0]
+    finally:
+        catalog.close()
+
+
+@pytest.mark.parametrize("awaits_voters", [True, False])
+def test_a_surviving_voter_never_forms_a_majority_with_lost_voters_that_return(tmp_path, monkeypatch, awaits_voters):
+    """The second case is the ablation."""
+
+    async def scenario(cluster: SimCluster) -> None:
+        (left, other, *dead), _ = await filled(cluster)
+        await kill(cluster, left, other, *dead)
+        with pytest.raises(InvalidInput, match=f"Start every voter.*--destroyed {other.node_id.short}$"):
+            await cluster.force_quorum(left, dead)
+        await cluster.start(other)
+        await cluster.force_quorum(left, dead)
+        for node in dead[:2]:
+            await cluster.start(node)
+        await asyncio.sleep(10.0)
+        assert any(node.ready.full.consensus.leader for node in dead[:2]) != awaits_voters
+
+    if not awaits_voters:
+        monkeypatch.setattr(force_quorum, "await_voters", lambda *_: asyncio.sleep(0))
+    run_scenario(3, tmp_path, scenario, nodes=5)
+
+
+def test_a_survivor_that_was_offline_rejoins_later_and_keeps_lost_files_safe_until_lift(tmp_path):
+    """It misses two forced recoveries and a lift. Files that were deleted on purpose since then raise no alarm."""
+
+    async def scenario(cluster: SimCluster) -> None:
+        (left, *dead), (laptop,) = await filled(cluster)
+        await kill(cluster, left)
+        await cluster.until(lambda: any(each.ready.full.consensus.leads for each in dead), "there is a leader", 20.0)
+        await store(cluster, laptop, LATE)
+        await kill(cluster, laptop, *dead)
+        assert (await cluster.force_quorum(left, dead)).silent == (laptop.node_id,)
+        await cluster.start(left)
+        await rejoined(cluster, left)
+        purge = Remove(cluster.random.randbytes(16), "photo 0", 0, purge=True)
+        assert not (await cluster.ask(left, left.ready.full.consensus.propose(purge))).reason
+        await kill(cluster, left)
+        await cluster.force_quorum(left, [], last_voter=True)
+        await cluster.start(left)
+        await rejoined(cluster, left, generation=2)
+        await cluster.ask(left, left.ready.full.recovery.lift())
+        await cluster.start(laptop)
+        for _ in range(2):  # the alarm survives a restart
+            await until_alarm(left, "knows 1 file that the cluster lost")
+            await kill(cluster, left, laptop)
+            await cluster.start(left)
+            await cluster.start(laptop)
+        await rejoined(cluster, left, laptop, generation=2)
+        await until_alarm(left, "knows 1 file")
+        assert f"'dfs-core recovery files SHEET --from {laptop.data_dir}'" in await alarms(laptop)
+        assert left.ready.full.recovery.gc_pause_reason
+        await cluster.ask(left, left.ready.full.recovery.lift())
+        await kill(cluster, laptop)
+        await cluster.start(laptop)
+        await asyncio.sleep(3.0)
+        assert not left.ready.full.recovery.gc_pause_reason and not await alarms(laptop)
+
+    run_scenario(4, tmp_path, scenario, intermittent=1)
+
+
+@pytest.mark.parametrize("moved", [1, 2])
+def test_a_survivor_that_crashes_while_it_moves_its_files_aside_still_rejoins(tmp_path, monkeypatch, moved):
+    move_aside, calls = abandoned_log.move_aside, []
+
+    def crashing(path, number):
+        move_aside(path, number)
+        calls.append(path)
+        if len(calls) == moved:
+            raise RuntimeError("power cut")
+
+    async def scenario(cluster: SimCluster) -> None:
+        (left, dead), (laptop,) = await filled(cluster)
+        await kill(cluster, left, dead)
+        await cluster.force_quorum(left, [dead])
+        monkeypatch.setattr(abandoned_log, "move_aside", crashing)
+        await cluster.start(left)
+        await asyncio.sleep(5.0)
+        assert str(laptop.failure) == "power cut"
+        laptop.failure = None
+        await kill(cluster, laptop)
+        await cluster.start(laptop)
+        await rejoined(cluster, left, laptop)
+        assert await readable(cluster, laptop) == set(FILES)
+
+    run_scenario(5, tmp_path, scenario, nodes=2, intermittent=1)
+
+
+def test_survivors_accept_a_last_voter_whose_disk_was_rolled_back_and_it_loses_no_file(tmp_path):
+    async def scenario(cluster: SimCluster) -> None:
+        (left, dead), (laptop,) = await filled(cluster)
+        await kill(cluster, left)
+        shutil.copytree(left.data_dir, tmp_path / "backup")
+        for _ in range(3):
+            await cluster.start(left)
+            await rejoined(cluster, left, dead, laptop, generation=0)
+            await store(cluster, laptop, LATE)
+            await kill(cluster, left)
+        await kill(cluster, dead)
+        shutil.rmtree(left.data_dir)
+        (tmp_path / "backup").rename(left.data_dir)
+        await cluster.force_quorum(left, [dead], last_voter=True)
+        await cluster.start(left)
+        await rejoined(cluster, left, laptop)
+        assert await readable(cluster, left) == {*FILES, *LATE}
+
+    run_scenario(6, tmp_path, scenario, nodes=2, intermittent=1)
