@@ -64,6 +64,11 @@ tests/cluster/test_multi_site.py::test_without_relays_a_site_that_the_leader_can
 tests/cluster/test_rollback.py::test_without_each_rollback_check_a_majority_loses_an_acknowledged_write
     rollback detection: records in the node's other files
     rollback detection: copied data directories
+tests/cluster/test_forced_quorum_survivors.py::test_without_each_rule_a_forced_quorum_loses_files
+    forced quorum: surviving full nodes rejoin with their chunks
+    forced quorum: the catalog of a survivor that is ahead is used
+tests/cluster/test_forced_quorum_survivors.py::test_a_surviving_voter_forms_no_majority_with_lost_voters_that_return
+    forced quorum: surviving voters abandon the old log before the command ends
 tests/cluster/test_intermittent_nodes.py::test_if_intermittent_nodes_voted_nothing_could_be_stored_while_they_are_offline
     intermittent nodes do not vote
 tests/cluster/test_intermittent_nodes.py::test_if_copies_on_intermittent_nodes_counted_the_cluster_would_be_degraded

@@ -43,7 +43,7 @@ from dfs_core.replication.log import rollback_detection
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.server import Node, db_repair
 from dfs_core.server.api import status
-from dfs_core.server.config import IDENTITY_NAME
+from dfs_core.server.config import IDENTITY_NAME, NodeConfig
 from dfs_core.server.members.surplus_copy_grace import ReturnGrace
 from dfs_core.store.base import Usage
 from dfs_core.store.deletion_hold import DeletionHoldStore
@@ -300,6 +300,39 @@ async def test_a_node_continues_alone_if_the_other_one_is_lost(own_world):
     old = await own_world.start("n2")
     await until_advice(own_world, advice.MOVE_AWAY, "status", at=old)
     await old.stop()
+
+
+@covers(advice.AWAIT_REJOIN, advice.RECOVER_FILES)
+async def test_a_node_that_missed_a_forced_recovery_rejoins_and_lift_warns_of_its_files(own_world, monkeypatch):
+    monkeypatch.setattr("dfs_core.server.recovery.quorum_survey.SURVIVOR_WAIT_S", 0.0)
+    place, lost, laptop = own_world.place, await own_world.join("full"), await own_world.join("full")
+    await run_command(own_world, f"dfs-core layout set {laptop.node_id} --away 3d")
+    await until_output(own_world, "2 of 2 voters up", "status")
+    shutil.copytree(place / "n1", place / "backup", ignore=shutil.ignore_patterns("*.sock"))
+    await (await own_world.client_of(laptop)).store("late", FILES["file 1"])
+    async with own_world.stopped():
+        for node in (lost, laptop):
+            await own_world.stop(node)
+        shutil.rmtree(place / "n1")
+        (place / "backup").rename(place / "n1")
+        force = f"dfs-core recovery force-quorum --destroyed {lost.node_id} --last-voter"
+        await run_command(own_world, force, folder="n1")
+    assert "is offline. If it has not rejoined" in await run_command(own_world, "dfs-core recovery lift")
+    settings, address = place / "n3/node.toml", own_world.node.ready_line["listen"]
+    settings.write_text(re.sub(r"(?m)^bootstrap.*$", f'bootstrap = ["{address}"]', settings.read_text()))
+    for _ in range(2):  # as its process does, it restarts to move its log aside, and again with the new catalog
+        node = Node(NodeConfig.load(place / "n3"))
+        await node.start()
+        with pytest.raises(ExceptionGroup) as restart:
+            await node.run()
+        if advice.AWAIT_REJOIN() in node.context.peers.why_down(own_world.node.node_id):
+            _seen.add(advice.AWAIT_REJOIN)
+        await node.stop()
+        db_repair.DatabaseRepairs(place / "n3").prepare(db_repair.restart_cause(restart.value))
+    await own_world.start("n3")
+    _, lift = await until_advice(own_world, advice.RECOVER_FILES, "status")
+    assert re.search("chunks of these files deletable: .* knows 1 file", await run_command(own_world, lift))
+    assert "forced recovery" not in await run_command(own_world, "dfs-core status")
 
 
 @covers(advice.REJOIN_AS_NEW_NODE, advice.RESTORE_SECRETS, advice.GET_NEW_INVITATION)

@@ -144,7 +144,7 @@ def applied_index(node: SimNode) -> int:
 
 
 @pytest.mark.parametrize("awaits_voters", [True, False])
-def test_a_surviving_voter_never_forms_a_majority_with_lost_voters_that_return(tmp_path, monkeypatch, awaits_voters):
+def test_a_surviving_voter_forms_no_majority_with_lost_voters_that_return(tmp_path, monkeypatch, awaits_voters):
     """The second case is the ablation."""
 
     async def scenario(cluster: SimCluster) -> None:

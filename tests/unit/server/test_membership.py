@@ -1,6 +1,7 @@
 """How a full node invites, admits and removes members. For nodes marked out, see tests/cluster/test_members.py."""
 
 import asyncio
+import re
 from contextlib import nullcontext
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock, patch
@@ -10,7 +11,7 @@ import pytest
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.invitation import Invitation, redeem_proof
 from dfs_core.crypto.secrets import ClusterSecrets
-from dfs_core.encoding.admin_messages import HealthItem, ItemsListed
+from dfs_core.encoding.admin_messages import HealthItem, ItemsListed, MemberChange
 from dfs_core.encoding.control_messages import Invite
 from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown, Redeem
 from dfs_core.errors import InvalidInput, NoMajority, NotAllowed, NotLeader, PeerError, Refused, StoreFull
@@ -22,7 +23,7 @@ from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.api.node_names import NameRegistry
 from dfs_core.server.members.membership import NAMED_MAX, ClusterApi, RemovalCheck
 from tests.support.context import context
-from tests.world import CHUNK, recorded
+from tests.world import CHUNK, answer_when, recorded, until
 
 from .exchanges import FakeLink, ask
 
@@ -301,3 +302,22 @@ def test_only_a_proof_for_this_invitation_and_key_is_accepted(admission):
     for wrong in ({"zone": "\n"}, {"capacity": -1}, {"addresses": ["nowhere"]}):
         with pytest.raises(InvalidInput):
             admission.check(request(invitation, joiner, **wrong))
+
+
+async def test_remove_names_the_files_that_lose_their_last_copy_before_it_asks(own_world, monkeypatch):
+    """The audit takes a few seconds to count the copies."""
+    monkeypatch.setattr("dfs_core.replication.files.under_replicated.SCAN_VERSIONS_MAX", 1)  # as in a large catalog
+    await own_world.client.change_setting("copies", 1)
+    vault = await own_world.join("vault")
+    await own_world.client.change_layout(MemberChange(str(own_world.node.node_id), state="draining"))
+    for name in ("a", "b"):
+        await own_world.put(name, data=name.encode() * 100_000)
+    await until(lambda: not own_world.chunks[own_world.node.node_id].chunks)
+    await own_world.client.change_layout(MemberChange(str(own_world.node.node_id), state="joined"))
+    await own_world.end(vault)
+    removal = MemberChange(str(vault.node_id), state="removed")
+    await answer_when(lambda: own_world.client.preview_layout(removal), lambda found: not found.lost_unknown)
+    _, output = await own_world.run("remove", str(vault.node_id), "--force")
+    shown = output.partition("from the cluster permanently?")[0]
+    assert re.findall(r"no copy +(\S+) \(version", shown) == [own_world.key("a"), own_world.key("b")]
+    assert "Keep its disk" in output

@@ -41,7 +41,7 @@ async def test_each_kind_frees_its_estimate_and_nothing_else_and_nothing_during_
     # After a forced recovery, a file that looks deleted may be one that only the lost nodes knew.
     with (
         patch.object(
-            own_world.node.full.recovery, "gc_pause_reason", "nothing is deleted until 'dfs-core recovery lift'"
+            own_world.node.full.recovery, "alarms", lambda: ["nothing is deleted until 'dfs-core recovery lift'"]
         ),
         pytest.raises(Refused, match="recovery lift"),
     ):
