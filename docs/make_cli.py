@@ -404,6 +404,9 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "exact": "true if the numbers were calculated from all chunks; otherwise they are estimates",
         "refused": "why the change is not possible; empty if it is",
         "storing_after": "number of nodes that would store chunks; -1 from an older node",
+        "lost_files": "for a removal, up to 100 versions that would have no reachable copy, as in `health --items`",
+        "more_lost": "true if there may be more such versions",
+        "lost_unknown": "why these versions could not be determined; empty if they could",
     },
     SettingEntry: {
         "name": "name of the setting",

@@ -258,7 +258,7 @@ class CatalogRenewal:
 
     async def run(self) -> None:
         """Try to fetch the catalog until that succeeds, then raise RestartRequired."""
-        while not self._context.members.revision:  # a provisional member list (`recovery/abandoned_log.py`)
+        while not self._context.members.revision:  # a provisional member list (`members/abandoned_log.py`)
             await self._context.clock.sleep(POLL_INTERVAL_S)
         while True:
             # A catalog from before the newest forced recovery belongs to a log that was abandoned.

@@ -304,7 +304,7 @@ async def test_a_node_continues_alone_if_the_other_one_is_lost(own_world):
 
 @covers(advice.AWAIT_REJOIN, advice.RECOVER_FILES)
 async def test_a_node_that_missed_a_forced_recovery_rejoins_and_lift_warns_of_its_files(own_world, monkeypatch):
-    monkeypatch.setattr("dfs_core.server.recovery.quorum_survey.SURVIVOR_WAIT_S", 0.0)
+    monkeypatch.setattr("dfs_core.server.quorum_survey.SURVIVOR_WAIT_S", 0.0)
     place, lost, laptop = own_world.place, await own_world.join("full"), await own_world.join("full")
     await run_command(own_world, f"dfs-core layout set {laptop.node_id} --away 3d")
     await until_output(own_world, "2 of 2 voters up", "status")

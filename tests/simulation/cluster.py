@@ -34,8 +34,8 @@ from dfs_core.server.config import CONFIG_NAME, IDENTITY_NAME, NodeConfig
 from dfs_core.server.db_repair import DatabaseRepairs, restart_cause
 from dfs_core.server.node import Node
 from dfs_core.server.node_dependencies import Environment
-from dfs_core.server.recovery import force_quorum
-from dfs_core.server.recovery.force_quorum import Plan
+from dfs_core.server import force_quorum
+from dfs_core.server.force_quorum import Plan
 from dfs_core.store import blocking_io
 from dfs_core.store.base import Buffer, ChunkStore, Durability, Usage
 from dfs_core.store.blocking_io import finish_in_thread

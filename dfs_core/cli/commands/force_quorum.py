@@ -21,7 +21,7 @@ from dfs_core.util.format import counted, short_id
 if TYPE_CHECKING:
     from dfs_core.client import Client
     from dfs_core.model.ids import NodeId
-    from dfs_core.server.recovery.force_quorum import ForceResult, Plan
+    from dfs_core.server.force_quorum import ForceResult, Plan
 
 
 @click.command("force-quorum")
@@ -41,7 +41,7 @@ def force_majority(
     Garbage collection and expiry are paused until 'dfs-core recovery lift'. If a majority may return, start those nodes
     instead.
     """
-    from dfs_core.server.recovery.force_quorum import force_quorum
+    from dfs_core.server.force_quorum import force_quorum
 
     forced = force_quorum(
         (data_dir or node_data_dir()).absolute(),
@@ -145,15 +145,14 @@ async def lift(client: Client, yes: bool) -> None:
 
 async def _lift_warnings(client: Client) -> list[str]:
     """Return a warning for each group of chunks that may still be needed and that garbage collection would delete."""
-    paused = [alarm for alarm in (await client.status()).alarms if "'dfs-core recovery lift'" in advice_in(alarm)]
     warnings = [
         f"this makes the chunks of these files deletable: {alarm}"
-        for alarm in paused
+        for alarm in (await client.status()).alarms
         if "'dfs-core recovery files" in advice_in(alarm)
     ]
     return warnings + [
         f"{label_of(peer)} is offline. If it has not rejoined since the recovery, it may know files that the cluster"
         " lacks, and this makes their chunks deletable: start it first"
         for peer in await client.peers()
-        if paused and peer.role == "full" and peer.member_state != "removed" and peer.liveness not in ("self", "up")
+        if peer.role == "full" and peer.member_state != "removed" and peer.liveness not in ("self", "up")
     ]

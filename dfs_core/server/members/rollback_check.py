@@ -31,7 +31,7 @@ from dfs_core.model.incarnation import GIVEN_UP, KNOWN_LOSS, REFUSED, Incarnatio
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.members.addresses import SEQUENCES_PER_INCARNATION
-from dfs_core.server.recovery.abandoned_log import LogAbandoned
+from dfs_core.server.members.abandoned_log import LogAbandoned
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.hello import Hello
 from dfs_core.transport.mesh import Mesh

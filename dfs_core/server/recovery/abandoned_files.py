@@ -25,7 +25,7 @@ from dfs_core.limits import REQUEST_TIMEOUT_S
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.db_repair import CATALOG_NAME
-from dfs_core.server.recovery.abandoned_log import GIVEN_UP_CATALOGS
+from dfs_core.server.members.abandoned_log import GIVEN_UP_CATALOGS
 from dfs_core.store.node_state import NodeState
 from dfs_core.util.format import counted, shell_word
 

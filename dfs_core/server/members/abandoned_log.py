@@ -3,7 +3,7 @@
 The node's log and catalog belong to a generation that the cluster has abandoned. The node stops, moves both aside, and
 restarts in the same process. It then fetches the catalog of the new generation, as it does after damage
 (`db_repair.py`). The old files are never deleted, because they may list files that no other node knows
-(`abandoned_files.py`).
+(`recovery/abandoned_files.py`).
 
     log → log.given-up-N.sqlite, catalog → catalog.given-up-N.sqlite, then save the new generation in the member list
 

@@ -2,8 +2,8 @@
 
 The new log has this node as its only voter, a higher generation number, and an index far above any that a lost node can
 have used. Only the full nodes that the user names as destroyed are removed. The others stay members, and rejoin with
-their chunks (`abandoned_log.py`). The new catalog contains every entry of this node's log, committed or not, because
-it may be an acknowledged file. If a survivor has applied entries that this log lacks, its catalog is used instead.
+their chunks (`members/abandoned_log.py`). The new catalog contains every entry of this node's log, committed or not,
+because it may be an acknowledged file. If a survivor has applied entries that this log lacks, its catalog is used.
 
     prepare the catalog in tmp/ → ask the user → write `log.next` → install the catalog → make `log.next` the log
 
@@ -54,8 +54,8 @@ from dfs_core.server.db_upgrade import upgrade_databases
 from dfs_core.server.members.heartbeat import save_members
 from dfs_core.server.node import Node
 from dfs_core.server.node_dependencies import Environment
-from dfs_core.server.recovery.abandoned_log import apply_whole_log, free_number, given_up_path, move_aside
-from dfs_core.server.recovery.quorum_survey import QuorumSurvey, UnreadableFile, open_survey
+from dfs_core.server.members.abandoned_log import apply_whole_log, free_number, given_up_path, move_aside
+from dfs_core.server.quorum_survey import QuorumSurvey, UnreadableFile, open_survey
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.node_state import NodeState
 
@@ -99,7 +99,6 @@ class _OldLog:
     """The facts about this node's log that decide whether and how the quorum can be forced."""
 
     applied: int
-    last_index: int
     term: int
     voters: frozenset[NodeId]
     is_whole: bool
@@ -212,7 +211,7 @@ def _read_log(data_dir: Path, node: NodeId, last_voter: bool) -> _OldLog:
         write_snapshot(data_dir / CATALOG_NAME, data_dir / _NEXT_CATALOG)
         with closing(Applier(data_dir / _NEXT_CATALOG)) as applier:
             apply_whole_log(log, applier)
-    return _OldLog(applied, loaded.last_index, loaded.hard_state.term, voters, is_whole)
+    return _OldLog(applied, loaded.hard_state.term, voters, is_whole)
 
 
 def _destroyed_node(name: str, layout: Layout, voters: Collection[NodeId], me: NodeId, names: NameRegistry) -> NodeId:
@@ -377,10 +376,10 @@ async def await_voters(data_dir: Path, plan: Plan, environment: Environment) -> 
 
     Does nothing if no other voter has survived.
     """
-    awaited, clock = tuple(node for node in plan.voters if node not in plan.outdated), environment.clock
     if not plan.voters:
         return ()
-    start = clock.now()
+    clock, start = environment.clock, environment.clock.now()
+    awaited = tuple(node for node in plan.voters if node not in plan.outdated)
     with suppress(DfsError):  # starting the node shows the error
         async with Node(NodeConfig.load(data_dir), replace(environment, local_clients=False)) as node:
             while awaited and clock.now() - start < REJOIN_WAIT_S:
