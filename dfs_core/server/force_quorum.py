@@ -51,10 +51,10 @@ from dfs_core.server.api.node_names import NameRegistry, saved_names
 from dfs_core.server.config import NodeConfig
 from dfs_core.server.db_repair import CATALOG_NAME, LOG_NAME, NEXT_LOG_NAME, STATE_NAME
 from dfs_core.server.db_upgrade import upgrade_databases
+from dfs_core.server.members.abandoned_log import apply_whole_log, free_number, given_up_path, move_aside
 from dfs_core.server.members.heartbeat import save_members
 from dfs_core.server.node import Node
 from dfs_core.server.node_dependencies import Environment
-from dfs_core.server.members.abandoned_log import apply_whole_log, free_number, given_up_path, move_aside
 from dfs_core.server.quorum_survey import QuorumSurvey, UnreadableFile, open_survey
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.node_state import NodeState

@@ -262,9 +262,7 @@ def test_an_interrupted_force_did_nothing_or_is_completed_by_the_next(tmp_path, 
         for node in (second, third, survivor):
             await cluster.kill(node, silently=False)
         with monkeypatch.context() as patch:
-            patch.setattr(
-                f"dfs_core.server.force_quorum.{'_switch_to_next_log' if decided else 'move_catalog'}", cut
-            )
+            patch.setattr(f"dfs_core.server.force_quorum.{'_switch_to_next_log' if decided else 'move_catalog'}", cut)
             with pytest.raises(InterruptedError):
                 await cluster.force_quorum(survivor, [second, third])
         assert (survivor.data_dir / NEXT_LOG_NAME).exists()

@@ -11,9 +11,9 @@ from dfs_core.catalog.query import CatalogReader
 from dfs_core.encoding.commands import Remove
 from dfs_core.errors import DfsError, InvalidInput
 from dfs_core.model.raft_types import NOOP, LogEntry
-from dfs_core.server.members.rollback_check import RollbackCheck
 from dfs_core.server import force_quorum
 from dfs_core.server.members import abandoned_log
+from dfs_core.server.members.rollback_check import RollbackCheck
 from dfs_core.server.quorum_survey import QuorumSurvey
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.simulation.scenarios import run_scenario

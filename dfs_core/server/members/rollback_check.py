@@ -30,8 +30,8 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.incarnation import GIVEN_UP, KNOWN_LOSS, REFUSED, Incarnation, Incarnations, is_permanent_refusal
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.api.status import NodeInfo
-from dfs_core.server.members.addresses import SEQUENCES_PER_INCARNATION
 from dfs_core.server.members.abandoned_log import LogAbandoned
+from dfs_core.server.members.addresses import SEQUENCES_PER_INCARNATION
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.hello import Hello
 from dfs_core.transport.mesh import Mesh
