@@ -13,7 +13,6 @@ from dfs_core.errors import DfsError, InvalidInput
 from dfs_core.model.raft_types import NOOP, LogEntry
 from dfs_core.server import force_quorum
 from dfs_core.server.members import abandoned_log
-from dfs_core.server.members.rollback_check import RollbackCheck
 from dfs_core.server.quorum_survey import QuorumSurvey
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.simulation.scenarios import run_scenario
@@ -61,7 +60,7 @@ async def rejoined(cluster: SimCluster, *nodes: SimNode, generation: int = 1) ->
         is_current = full.catalog.generation().number == generation and full.log.is_whole()
         return is_current and full.consensus.leader is not None and others <= full.context.peers.alive()
 
-    await cluster.until(lambda: all(map(follows, nodes)), "all follow the new log", 40.0)
+    await cluster.until(lambda: all(map(follows, nodes)), "all follow the new log", 20.0)
 
 
 async def no_file_is_lost(cluster: SimCluster) -> None:
@@ -104,7 +103,7 @@ def test_survivors_rejoin_with_their_chunks_and_the_newest_catalog_continues(tmp
 
 @pytest.mark.parametrize(
     ("owner", "rule", "failure"),
-    [(RollbackCheck, "_abandon_log", "all follow the new log"), (QuorumSurvey, "most_advanced", "late")],
+    [(abandoned_log.LogAbandoned, "prepare", "all follow the new log"), (QuorumSurvey, "most_advanced", "late")],
 )
 def test_without_each_rule_a_forced_quorum_loses_files(tmp_path, monkeypatch, owner, rule, failure):
     monkeypatch.setattr(owner, rule, lambda *_: None)

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from dfs_core.encoding.commands import AnyCommand, EndVersion, Remove
 from dfs_core.encoding.space_messages import Freeable, FreeableFound, FreeSpace, HeldOn
-from dfs_core.errors import InvalidInput, NoMajority, Refused
+from dfs_core.errors import InvalidInput, NoMajority, PeerTooOld, Refused
 from dfs_core.limits import ENTRY_COMMANDS_MAX
 from dfs_core.model.ids import is_hidden
 from dfs_core.model.layout import LEVEL_S3
@@ -21,7 +21,7 @@ from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.gc import ID_BYTES, without_kept
-from dfs_core.replication.workers.s3_version_retention import BucketVersions
+from dfs_core.replication.workers.s3_expiry_exemptions import BucketVersions
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.maintenance.aborted_uploads import AbortedUploads
 from dfs_core.server.members.surplus_copy_grace import ReturnGrace
@@ -76,7 +76,10 @@ class ReclaimApi:
         if not consensus.leads:
             if consensus.leader is None:
                 raise NoMajority([])
-            answer = await self._context.peers.call(consensus.leader, request, timeout_s=LEADER_TIMEOUT_S)
+            try:
+                answer = await self._context.peers.call(consensus.leader, request, timeout_s=LEADER_TIMEOUT_S)
+            except PeerTooOld as error:
+                raise Refused(error.reason, f"only the leader can free space, but {error}") from error
             await exchange.respond(answer)
             return
         if request.kinds and (why := self._forbidden()):

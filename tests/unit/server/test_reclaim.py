@@ -94,7 +94,7 @@ async def test_one_request_deletes_all_due_chunks_and_a_vault_holds_them(own_wor
     assert 86_000 < early.pending.next_s <= 86_400
     await client.change_setting("grace_ms", 0)
     assert await client.collect(dry_run=True) == CollectReported(COUNT, BYTES, PendingFree(COUNT, BYTES, next_s=0))
-    with patch.object(own_world.node.full.recovery, "gc_pause_reason", "somebody forced a majority"):
+    with patch.object(own_world.node.full.recovery, "alarms", lambda: ["somebody forced a majority"]):
         held_back = await client.collect()
         assert (held_back.off, held_back.pending.condemned_chunks) == ("somebody forced a majority", 0)
     assert (await client.collect()).chunks == COUNT
