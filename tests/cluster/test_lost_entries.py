@@ -1,7 +1,6 @@
 """Voters are restored from backups. No number gets a second meaning, and every node says whom the voters wait for."""
 
 import asyncio
-import re
 import shutil
 from collections.abc import Sequence
 from pathlib import Path
@@ -164,6 +163,7 @@ def test_every_node_names_the_awaited_voter_and_the_way_out(tmp_path, restored, 
         assert f"can reach {dead.node_id.short}" in str(refused.value)
         reasons = {node.ready.health.reasons[0] for node in cluster.nodes if node is not dead}
         assert reasons == {two.ready.in_text(str(refused.value))}
-        assert bool(re.search("force-quorum .*--last-voter", reasons.pop())) == (restored == 2)
+        options = f"--destroyed {dead.node_id.short}{' --last-voter' * (restored == 2)}"
+        assert f"force-quorum {options}' there" in str(refused.value)
 
     run_scenario(1, tmp_path, scenario, **options)
