@@ -50,7 +50,7 @@ TypeError or AssertionError instead.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Self
 
 from dfs_core.advice import (
     ADD,
@@ -95,8 +95,22 @@ class NotFound(DfsError):
 
     code = "not_found"
 
+    @property
+    def stale(self) -> bool:
+        """Whether no leader confirmed the error, so that the object may exist after all."""
+        return _STALE_MARK in str(self)
 
-MAYBE_STALE = f"this node may not know the newest files: {SEE_HEALTH()}"
+    def set_stale(self, stale: bool) -> Self:
+        """Add or remove the mark `stale`, and return the error. The mark replaces the advice in the message."""
+        if stale != self.stale:
+            fact = str(self).rsplit(f"; {_STALE_MARK}" if self.stale else "; 'dfs-core ", 1)[0]
+            self.args = (f"{fact}; {MAYBE_STALE}" if stale else fact,)
+        return self
+
+
+# Do not reword: in the text of a NotFound, this is how nodes of all releases mark the error as stale.
+_STALE_MARK = "this node may not know the newest files"
+MAYBE_STALE = f"{_STALE_MARK}: {SEE_HEALTH()}"
 
 
 class KeyNotFound(NotFound):

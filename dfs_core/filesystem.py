@@ -6,6 +6,9 @@ the command line.
 
 Writes are atomic: a key changes only once the file has been written completely. If an exception ends the `with` block
 or the transaction, the old version stays.
+
+A read that no majority confirms issues a `StaleReadWarning`, or raises NoMajority with the storage option `confirmed`.
+Methods that change files always need a confirmation for what they read, such as the listing of a recursive move.
 """
 
 from __future__ import annotations
@@ -13,7 +16,9 @@ from __future__ import annotations
 import asyncio
 import io
 import sys
+import warnings
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from contextlib import nullcontext
 from datetime import UTC, datetime
 from functools import cached_property, partial
 from pathlib import Path
@@ -33,6 +38,8 @@ from dfs_core.client import (
     PeerUnreachable,
     SyncClient,
     VersionChanged,
+    confirmed_reads,
+    track_reads,
 )
 from dfs_core.client.blocking_client import run
 from dfs_core.client.connection import is_node_unreachable, with_reconnect
@@ -40,6 +47,7 @@ from dfs_core.client.filename_key_mapping import folder_key, is_folder_key
 from dfs_core.client.tree import FOLDER_MODE
 
 Result = TypeVar("Result")
+_STALE = "dfs:// returned a result that may be stale: no leader has confirmed it; 'dfs-core health' shows why"
 _BLOCKS_AHEAD = 2  # blocks that the program has written, but that are not yet sent to the node
 _FSSPEC_OPTIONS = {  # options that every fsspec file system accepts
     "use_listings_cache",
@@ -52,13 +60,23 @@ _FSSPEC_OPTIONS = {  # options that every fsspec file system accepts
 }
 
 
+class StaleReadWarning(UserWarning):
+    """No leader confirmed the result of a read, so it may be out of date."""
+
+
 class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
     """An fsspec file system whose files are dfs keys. A folder exists if it contains keys or was created explicitly."""
 
     protocol = "dfs"
 
     def __init__(
-        self, control: str = "", data_dir: str = "", operator_dir: str = "", address: str = "", **options: Any
+        self,
+        control: str = "",
+        data_dir: str = "",
+        operator_dir: str = "",
+        address: str = "",
+        confirmed: bool = False,
+        **options: Any,
     ) -> None:
         if unknown := sorted(options.keys() - _FSSPEC_OPTIONS):
             raise TypeError(
@@ -68,6 +86,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
         super().__init__(**options)
         self._control, self._data_dir = control or None, data_dir or None
         self._operator_dir, self._address = operator_dir, address
+        self._confirmed = confirmed
 
     @cached_property
     def client(self) -> SyncClient:
@@ -79,7 +98,12 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
     def _with_failover(self, call: Callable[[Client], Awaitable[Result]]) -> Result:
         """Run `call`, reconnecting and retrying if the connection is lost. `call` must be safe to repeat."""
         client = self.client.client
-        result: Result = run(with_reconnect(lambda: call(client)))
+        with confirmed_reads() if self._confirmed else nullcontext(), track_reads() as reads:
+            try:
+                result: Result = run(with_reconnect(lambda: call(client)))
+            finally:
+                if reads.stale:
+                    warnings.warn(_STALE, StaleReadWarning, stacklevel=2)
         return result
 
     @classmethod
@@ -170,6 +194,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
         except KeyNotFound:
             raise FileNotFoundError(path) from None
 
+    @confirmed_reads()
     def _version(self, path: str) -> int:
         """Return the number of the key's current version, or 0 if the key does not exist."""
         try:
@@ -222,8 +247,9 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
         cache_options: dict[str, Any] | None = None,
         **options: Any,
     ) -> DfsFile:
-        if "x" in mode and self.exists(path):
-            raise FileExistsError(path)  # checked again at commit, in case another program creates it first
+        with confirmed_reads():
+            if "x" in mode and self.exists(path):
+                raise FileExistsError(path)  # checked again at commit, in case another program creates it first
         file = DfsFile(self, path, mode, block_size, autocommit, cache_options=cache_options, **options)
         if mode == "rb" and file.details["type"] == "directory":
             raise IsADirectoryError(path)
@@ -232,11 +258,12 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
     def cat_file(self, path: str, start: int | None = None, end: int | None = None, **options: Any) -> bytes:
         path = self._strip_protocol(path)
         if (start or 0) >= 0 and (end is None or end >= 0):
-            size = self._entry(path).size
-            return self._read(path, min(start or 0, size), size if end is None else min(end, size))
+            entry = self._entry(path)
+            size = entry.size
+            return self._read(path, min(start or 0, size), size if end is None else min(end, size), entry.version)
         return bytes(super().cat_file(path, start, end, **options))
 
-    def _read(self, path: str, start: int, end: int, version: int = 0) -> bytes:
+    def _read(self, path: str, start: int, end: int, version: int) -> bytes:
         if start >= end:
             return b""
         try:
@@ -266,6 +293,13 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
         else:
             super().get_file(rpath, lpath, **options)
 
+    # fsspec builds these methods from listings and `exists`.
+    copy = confirmed_reads()(AbstractFileSystem.copy)
+    mv = confirmed_reads()(AbstractFileSystem.mv)
+    put = confirmed_reads()(AbstractFileSystem.put)
+    touch = confirmed_reads()(AbstractFileSystem.touch)
+
+    @confirmed_reads()
     def cp_file(self, path1: str, path2: str, **options: Any) -> None:
         path1, path2 = self._strip_protocol(path1), self._strip_protocol(path2)
         if self.isdir(path1):
@@ -281,6 +315,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
         if self.client.remove(path).missing:
             raise FileNotFoundError(path)
 
+    @confirmed_reads()
     def rm(self, path: str | list[str], recursive: bool = False, maxdepth: int | None = None) -> None:
         for one in reversed(self.expand_path(path, recursive=recursive and maxdepth is not None, maxdepth=maxdepth)):
             if not self.isdir(one):
@@ -292,17 +327,20 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
 
     # -- folders
 
+    @confirmed_reads()
     def mkdir(self, path: str, create_parents: bool = True, **options: Any) -> None:
         path = self._strip_protocol(path)
         if self.exists(path):
             raise FileExistsError(path)
         self.client.store(folder_key(path), b"", mode=FOLDER_MODE)
 
+    @confirmed_reads()
     def makedirs(self, path: str, exist_ok: bool = False) -> None:
         path = self._strip_protocol(path)
         if not (exist_ok and self.isdir(path)):
             self.mkdir(path)
 
+    @confirmed_reads()
     def rmdir(self, path: str) -> None:
         path = self._strip_protocol(path)
         if self.ls(path):

@@ -107,7 +107,9 @@ On a terminal, control characters and invisible characters in names are shown as
 are written unchanged; use `ls -0` if they may contain newlines. JSON output is ASCII with escapes.
 
 If a result may be out of date, the command warns on standard error:
-`this result may be stale: no leader has confirmed it`.
+`this result may be stale: no leader has confirmed it`. Commands that would change or compare files because of such a
+result fail instead, such as `sync`, `check`, `restore`, `import` and `share`. `sync --down` first fetches the files that
+are missing locally.
 
 ## Paths and keys
 

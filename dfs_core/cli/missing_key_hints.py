@@ -13,7 +13,7 @@ import click
 
 from dfs_core.cli.terminal import say
 from dfs_core.client.client import Client
-from dfs_core.errors import MAYBE_STALE, DfsError, KeyNotFound, NotFound
+from dfs_core.errors import DfsError, KeyNotFound, NotFound
 from dfs_core.model.ids import slash_error
 from dfs_core.util.format import format_wall, shell_word
 
@@ -28,7 +28,7 @@ async def with_advice(client: Client, error: KeyNotFound) -> KeyNotFound:
 
     The name may be that of a folder, a removed key, or a local file that was never stored.
     """
-    if error.key.startswith("b3:") or MAYBE_STALE in str(error):
+    if error.key.startswith("b3:") or error.stale:
         return error
     name = error.key.rstrip("/")
     try:

@@ -7,7 +7,6 @@ from typing import Any
 
 import msgspec
 
-from dfs_core.advice import SEE_HEALTH, with_advice
 from dfs_core.cli.terminal import out, printable
 from dfs_core.client import Client
 from dfs_core.util.format import short_id
@@ -15,8 +14,6 @@ from dfs_core.util.format import short_id
 _GAP = "  "  # between columns
 
 _NOTE_WIDTH_MIN = 40  # notes are never wrapped to fewer columns than this
-
-STALE = with_advice("this result may be stale: no leader has confirmed it", SEE_HEALTH())
 
 
 def out_json(*values: msgspec.Struct, **more: object) -> None:

@@ -13,11 +13,14 @@ import sys
 import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 import click
 
+from dfs_core.advice import SEE_HEALTH, with_advice
 from dfs_core.cli.terminal import say, say_all
+from dfs_core.client.read_scope import track_reads
 from dfs_core.errors import ConfigError, DfsError, InvalidInput, KeyNotFound, NodeNotRunning
 from dfs_core.util.process_setup import end_imports
 
@@ -31,6 +34,8 @@ if TYPE_CHECKING:
 OK, PARTIAL, USAGE = 0, 1, 2
 
 QUEUED = 17
+
+STALE = with_advice("this result may be stale: no leader has confirmed it", SEE_HEALTH())
 
 QUEUED_ARGUMENTS = "dfs_core.queued"  # key in click's `Context.meta` for the parsed arguments of a command with --queue
 
@@ -156,7 +161,8 @@ def with_client(
     """Connect to the node, run `use(client)`, disconnect, and return the result. Errors of either step propagate.
 
     If the node is not running, wait up to `wait_s` for it to start. Set `long_running` for commands such as `sync
-    --watch`: they use the faster uvloop, and fail over to any other node if the --connect node stops.
+    --watch`: they use the faster uvloop, and fail over to any other node if the --connect node stops. Any other
+    command warns once if it reads a stale result.
     """
 
     async def run() -> Result:
@@ -165,11 +171,12 @@ def with_client(
             if cluster := os.environ.get(QUEUED_FOR):
                 await _check_cluster(client, cluster)
             try:
-                return await use(client)
+                with nullcontext() if long_running else track_reads(lambda: say(STALE)):
+                    return await use(client)
             except KeyNotFound as error:
-                from dfs_core.cli.missing_key_hints import with_advice
+                from dfs_core.cli import missing_key_hints
 
-                raise await with_advice(client, error) from error
+                raise await missing_key_hints.with_advice(client, error) from error
 
     return run_async(run(), fast=long_running)
 

@@ -25,6 +25,11 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
     from dfs_core.client.folders.retrieve import RetrieveWatcher as RetrieveWatcher, retrieve_folder as retrieve_folder
     from dfs_core.client.folders.store import StoreWatcher as StoreWatcher, store_roots as store_roots
     from dfs_core.client.local_writer import Afterwards as Afterwards
+    from dfs_core.client.read_scope import (
+        TrackedReads as TrackedReads,
+        confirmed_reads as confirmed_reads,
+        track_reads as track_reads,
+    )
     from dfs_core.client.timespec import parse_moment as parse_moment
     from dfs_core.client.tree import (
         Found as Found,
@@ -158,6 +163,7 @@ _EXPORTS = {  # module → the public names that it defines
     "dfs_core.client.folders.retrieve": "RetrieveWatcher retrieve_folder",
     "dfs_core.client.folders.store": "StoreWatcher store_roots",
     "dfs_core.client.local_writer": "Afterwards",
+    "dfs_core.client.read_scope": "TrackedReads confirmed_reads track_reads",
     "dfs_core.client.timespec": "parse_moment",
     "dfs_core.client.tree": "Found Problem Root Walked check_distinct is_unchanged path_below root_of walk",
     "dfs_core.client.upload": "Progress Source hash_file",

@@ -17,7 +17,7 @@ from blake3 import blake3
 
 from dfs_core.client.connection import is_node_unreachable, label_link_errors
 from dfs_core.client.upload import retry_until_reply
-from dfs_core.encoding.batch_lookup_messages import FoundFile
+from dfs_core.encoding.batch_lookup_messages import FilesFound, FindFiles, FoundFile
 from dfs_core.encoding.control_messages import (
     FilesRetrieved,
     FilesStored,
@@ -34,6 +34,7 @@ from dfs_core.errors import (
     IntegrityError,
     NodeNotRunning,
     NoMajority,
+    NotFound,
     OutcomeUnknown,
     PeerError,
     PeerTimeout,
@@ -43,6 +44,7 @@ from dfs_core.errors import (
 )
 from dfs_core.limits import (
     BATCH_BYTES_MAX,
+    CLIENT_REPLY_TIMEOUT_S,
     FRAME_BYTES_MAX,
     INLINE_BYTES_MAX,
     LOOKUP_KEYS_MAX,
@@ -73,14 +75,12 @@ class RequestBatchers:
 
     def __init__(
         self,
-        find: Callable[..., Awaitable[Sequence[EntryAndContent | DfsError]]],
+        find: Callable[..., Awaitable[Sequence[FilesFound]]],
         store: Callable[[Sequence[SmallFile]], Awaitable[Sequence[FileStored | DfsError]]],
         remove: Callable[[Sequence[str]], Awaitable[Sequence[bool]]],
     ) -> None:
-        self.finds: Batcher[str, EntryAndContent] = Batcher(
-            find, concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX
-        )
-        self.reads: Batcher[str, EntryAndContent] = Batcher(
+        self.finds: Batcher[str, FilesFound] = Batcher(find, concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX)
+        self.reads: Batcher[str, FilesFound] = Batcher(
             partial(find, small=True), concurrency=_CONCURRENCY, batch_size_max=LOOKUP_KEYS_MAX
         )
         self._inline_uploads: Batcher[SmallFile, FileStored] = Batcher(
@@ -101,13 +101,23 @@ class RequestBatchers:
         )
 
 
-def verify_found_file(file: FoundFile) -> EntryAndContent | DfsError:
+async def find_files(link: Link, keys: Sequence[str], *, small: bool) -> FilesFound:
+    """Look up the current versions of `keys` with one request. See `Client.find` for `small`."""
+    reply = await link.call(FindFiles(list(keys), small * FIND_CONTENT_BYTES_MAX), timeout_s=CLIENT_REPLY_TIMEOUT_S)
+    assert isinstance(reply, FilesFound)
+    # The node sets `stale` only for files that it has found. The error for a missing key has its own mark.
+    errors = (from_wire(file.code, file.text, file.facts) for file in reply.files if file.entry is None)
+    return FilesFound(reply.files, reply.stale or any(isinstance(one, NotFound) and one.stale for one in errors))
+
+
+def verify_found_file(file: FoundFile, *, stale: bool) -> EntryAndContent | DfsError:
     """Return the entry and content of one lookup result, or the error that the node reported for it.
 
-    Returns an IntegrityError if the content does not match its hash.
+    `stale` applies to a NotFound. Returns an IntegrityError if the content does not match its hash.
     """
     if file.entry is None:
-        return from_wire(file.code, file.text, file.facts)
+        error = from_wire(file.code, file.text, file.facts)
+        return error.set_stale(stale) if isinstance(error, NotFound) else error
     if file.content and blake3(file.content).hexdigest() != file.entry.hash:
         return IntegrityError(f"{file.entry.key!r}: the received data is corrupt; do not use it")
     return file.entry, file.content

@@ -7,6 +7,8 @@ of its node.
 A call in progress when the connection breaks raises PeerUnreachable, with two exceptions. A call that creates a version
 first reconnects and asks whether the version was committed (see the module `upload`). A download into a pipe resumes.
 
+Every read goes through `Client._read`, which applies the caller's `confirmed_reads` and `track_reads`.
+
 Calls may run concurrently and can be cancelled. Errors are the classes of `dfs_core.errors`, as raised by the node.
 """
 
@@ -50,9 +52,11 @@ from dfs_core.client.connection import (
 )
 from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
+from dfs_core.client.read_confirmation import Dials, OtherNodes, is_confirmed, unconfirmed_error
+from dfs_core.client.read_scope import Demand, current_demand, is_tracked, record_stale_read
 from dfs_core.client.version_history import PROTOCOL_POINT_IN_TIME, HistoryCalls, wall_ms
 from dfs_core.encoding import admin_messages as messages
-from dfs_core.encoding.batch_lookup_messages import FilesFound, FindFiles
+from dfs_core.encoding.batch_lookup_messages import FilesFound
 from dfs_core.encoding.control_messages import (
     CancelTransfer,
     ChangeSetting,
@@ -81,6 +85,7 @@ from dfs_core.encoding.control_messages import (
     PeerStatus,
     RemoveKeys,
     RemoveMember,
+    RetrieveFile,
     SettingsListed,
     SettleStore,
     SmallContent,
@@ -98,6 +103,7 @@ from dfs_core.encoding.message_base import Done, Message
 from dfs_core.errors import (
     Cancelled,
     DfsError,
+    NotFound,
     Refused,
     from_wire,
 )
@@ -122,6 +128,7 @@ if TYPE_CHECKING:
     from dfs_core.transport.link import Link
 
 Result = TypeVar("Result")
+_UNMARKED_READS = (messages.FindAccess, messages.FindLock)  # the node responds without consulting a leader
 WATCH_S_MAX = 60.0  # the longest report interval that a node accepts
 
 
@@ -145,6 +152,7 @@ class Client(HistoryCalls, AdministrationCalls):
         self._link, self._dial = link, dial
         self._dialling = asyncio.Lock()
         self._batchers: batch.RequestBatchers | None = None
+        self._others = OtherNodes()
         self._closed = False
 
     @classmethod
@@ -176,7 +184,14 @@ class Client(HistoryCalls, AdministrationCalls):
         async def dial() -> Link:
             return await dial_first(await asyncio.to_thread(find), timeout_s)
 
-        return cls(await dial_first(meant, timeout_s), dial)
+        def others() -> Dials:
+            sockets = find().sockets
+            dials = {str(one): partial(dial_first, SelectedNode((one,), ""), timeout_s) for one in sockets}
+            return dials if len(dials) > 1 else {}
+
+        client = cls(await dial_first(meant, timeout_s), dial)
+        client._others = OtherNodes(others)
+        return client
 
     @classmethod
     def connect_tls(
@@ -204,7 +219,13 @@ class Client(HistoryCalls, AdministrationCalls):
         def dial(others: bool = moves) -> Awaitable[Link]:
             return operator.dial(address, timeout_s=timeout_s, others=others)
 
-        return cls(await dial(others=False), dial)
+        def others() -> Dials:
+            addresses = operator.candidates(address, others=moves)
+            return {one: partial(operator.dial, one, timeout_s=timeout_s) for one in addresses if len(addresses) > 1}
+
+        client = cls(await dial(others=False), dial)
+        client._others = OtherNodes(others)
+        return client
 
     async def __aenter__(self) -> Self:
         return self
@@ -218,6 +239,7 @@ class Client(HistoryCalls, AdministrationCalls):
         """Close the connection. Calls in progress raise PeerUnreachable; committed changes are not undone."""
         self._closed = True
         await self._link.close()
+        await self._others.close()
 
     async def share_memory(self) -> None:
         """Does nothing. In earlier releases, it made large streams use shared memory."""
@@ -228,7 +250,7 @@ class Client(HistoryCalls, AdministrationCalls):
         This helps programs that make many small calls concurrently. With batching, a cancelled `store` may still take
         effect.
         """
-        self._batchers = self._batchers or batch.RequestBatchers(self.find_files, self.store_files, self._remove)
+        self._batchers = self._batchers or batch.RequestBatchers(self._find_batch, self.store_files, self._remove)
 
     async def _open_link(self) -> Link:
         async with self._dialling:
@@ -261,12 +283,84 @@ class Client(HistoryCalls, AdministrationCalls):
         version.
         """
         check_str_fields(request)
-        link = await self._open_link()
-        _require_protocol(link, protocol)
-        with label_link_errors(link):
+
+        async def send(link: Link) -> Reply:
+            _require_protocol(link, protocol)
             reply = await link.call(request, timeout_s=timeout_s)
-        assert isinstance(reply, kind)
-        return reply
+            assert isinstance(reply, kind)
+            return reply
+
+        if isinstance(request, _UNMARKED_READS):
+            await self._confirm_unmarked_read()
+        return await self._read(send, numbered=isinstance(request, StatKey) and request.version > 0)
+
+    async def _read(
+        self,
+        send: Callable[[Link], Awaitable[Result]],
+        *,
+        numbered: bool = False,
+        first: Callable[[], Awaitable[Result]] | None = None,
+    ) -> Result:
+        """Return the result of `send`. If that result or its NotFound is stale, do what the caller's block demands.
+
+        Within `confirmed_reads`, `send` is repeated on a node that a leader has confirmed. Otherwise the stale read is
+        recorded for `track_reads`. `numbered` is true if the request names a version, so that only its absence needs
+        confirmation. `first` replaces `send` in the first attempt.
+        """
+        link, demand = await self._open_link(), current_demand()
+        try:
+            with label_link_errors(link):
+                result = await (send(link) if first is None else first())
+        except NotFound as error:
+            if not error.stale:
+                raise
+            if demand is None:
+                record_stale_read()
+                raise
+        else:
+            stale = getattr(result, "stale", None)  # None for a reply that is not the result of a read
+            if demand is None:
+                if stale:
+                    record_stale_read()
+                return result
+            if stale is False:
+                demand.link = link
+            if not stale or numbered:
+                return result
+        link = await self._confirmed_link(demand)
+        try:
+            with label_link_errors(link):
+                result = await send(link)
+        except NotFound as error:
+            error.set_stale(False)
+            raise
+        return msgspec.structs.replace(result, stale=False) if isinstance(result, msgspec.Struct) else result
+
+    async def _confirmed_link(self, demand: Demand) -> Link:
+        """Return the connection to a node that a leader has just confirmed, and use it from now on.
+
+        Raises NoMajority if no node is confirmed in time.
+        """
+        link = await self._others.first_confirmed(await self._open_link(), demand.wait_s)
+        if link is None:
+            raise unconfirmed_error(await self.status())
+        if link is not self._link:
+            self._others.retire(self._link)
+            self._link = link
+        demand.link = link
+        return link
+
+    async def _confirm_unmarked_read(self) -> None:
+        """Apply the caller's `confirmed_reads` or `track_reads` ahead of a read whose reply has no field `stale`."""
+        link, demand = await self._open_link(), current_demand()
+        if (demand is None and not is_tracked()) or (demand is not None and demand.link is link):
+            return
+        with label_link_errors(link):
+            confirmed = await is_confirmed(link, patient=False)
+        if demand is not None:
+            demand.link = link if confirmed else await self._confirmed_link(demand)
+        elif not confirmed:
+            record_stale_read()
 
     # -- node and cluster
 
@@ -581,13 +675,28 @@ class Client(HistoryCalls, AdministrationCalls):
         the version, and `file.stale` is true if no leader confirmed that it is current. The iteration ends normally
         only if all data arrived intact (see `Retrieval`).
         """
-        version = await self._version(name, version, at)
-        request = download.request_for(name, version=version, start=start, end=end)
-        link = await self._open_link()
-        request = msgspec.structs.replace(request, at_once=link.hello.protocol_max >= PROTOCOL_LOCKS)
-        with label_link_errors(link):
-            async with download.Retrieval(link, request) as retrieval:
-                yield retrieval
+        request = await self._download_request(name, version, start, end, at)
+        async with contextlib.AsyncExitStack() as opened:
+
+            async def begin(link: Link) -> Retrieval:
+                at_once = msgspec.structs.replace(request, at_once=link.hello.protocol_max >= PROTOCOL_LOCKS)
+                retrieval = await opened.enter_async_context(download.Retrieval(link, at_once))
+                opened.enter_context(label_link_errors(link))
+                return retrieval
+
+            yield await self._read(begin, numbered=True)
+
+    async def _download_request(
+        self, name: str, version: int, start: int, end: int, at: datetime | None
+    ) -> RetrieveFile:
+        """Build the request for a download. Within `confirmed_reads`, it always names a version or a content hash.
+
+        The current version is looked up first in that case, because a download cannot be taken back once it has begun.
+        """
+        request = download.request_for(name, version=await self._version(name, version, at), start=start, end=end)
+        if request.version or request.hash or current_demand() is None:
+            return request
+        return msgspec.structs.replace(request, version=(await self.stat(name, holders=False)).entry.version)
 
     async def retrieve_path(
         self,
@@ -619,12 +728,11 @@ class Client(HistoryCalls, AdministrationCalls):
         forbids replacing the file at `path`. Raises IntegrityError if the data does not match the stored hash; nothing
         is written then. Raises FileUnusable if permission is denied, the disk is full, or `path` is a directory.
         """
-        version = await self._version(name, version, at)
-        link = await self._open_link()
-        request = download.request_for(name, version=version, start=start, end=end)
-        with label_link_errors(link):
-            place = Place(Path(path), if_exists, replaces)
-            return await download.retrieve_to(
+        request = await self._download_request(name, version, start, end, at)
+        place = Place(Path(path), if_exists, replaces)
+
+        def retrieve(link: Link) -> Awaitable[Retrieved]:
+            return download.retrieve_to(
                 link,
                 request,
                 place,
@@ -633,6 +741,8 @@ class Client(HistoryCalls, AdministrationCalls):
                 follow=follow,
                 afterwards=afterwards,
             )
+
+        return await self._read(retrieve, numbered=True)
 
     async def retrieve_into(
         self,
@@ -651,9 +761,8 @@ class Client(HistoryCalls, AdministrationCalls):
         version. If the data is corrupt, IntegrityError is raised only after all of it has been written. See `retrieve`
         for `at`.
         """
-        version = await self._version(name, version, at)
-        request = download.request_for(name, version=version, start=start, end=end)
-        return await self._with_reconnect(download.PipeDownload(request, write, progress).run)
+        pipe = download.PipeDownload(await self._download_request(name, version, start, end, at), write, progress)
+        return await with_reconnect(partial(self._read, pipe.run, numbered=True), until=lambda: self._closed)
 
     async def find(self, key: str, *, small: bool = False) -> tuple[KeyEntry, bytes]:
         """Return the current version of a key, with its content if the file is small and b"" otherwise.
@@ -663,12 +772,21 @@ class Client(HistoryCalls, AdministrationCalls):
         """
         if (await self._open_link()).hello.protocol_max < PROTOCOL_FIND_FILES:
             return (await self.stat(key, holders=False)).entry, b""
-        if self._batchers is not None:
-            return await (self._batchers.reads if small else self._batchers.finds).submit(check_key(key))
-        (found,) = await self.find_files(key, small=small)
+        batchers, first = self._batchers, None
+        if batchers is not None:
+            first = partial((batchers.reads if small else batchers.finds).submit, check_key(key))
+        reply = await self._read(partial(batch.find_files, keys=[key], small=small), first=first)
+        found = batch.verify_found_file(reply.files[0], stale=reply.stale)
         if isinstance(found, DfsError):
             raise found
         return found
+
+    async def _find_batch(self, keys: Sequence[str], *, small: bool = False) -> list[FilesFound]:
+        """Look up the keys of several concurrent calls of `find`, and return a reply of its own for each."""
+        link = await self._open_link()
+        with label_link_errors(link):
+            reply = await batch.find_files(link, keys, small=small)
+        return [FilesFound([file], reply.stale) for file in reply.files]
 
     async def find_files(
         self, keys: str | Sequence[str], *, small: bool = False
@@ -677,12 +795,9 @@ class Client(HistoryCalls, AdministrationCalls):
 
         Raises Refused if the node is too old.
         """
-        reply = await self._call(
-            FindFiles(as_list(keys, str), small * batch.FIND_CONTENT_BYTES_MAX),
-            FilesFound,
-            protocol=PROTOCOL_FIND_FILES,
-        )
-        return [*map(batch.verify_found_file, reply.files)]
+        _require_protocol(await self._open_link(), PROTOCOL_FIND_FILES)
+        reply = await self._read(partial(batch.find_files, keys=as_list(keys, str), small=small))
+        return [batch.verify_found_file(file, stale=reply.stale) for file in reply.files]
 
     async def retrieve_files(
         self, entries: KeyEntry | Sequence[KeyEntry], *, views: bool = False
@@ -724,6 +839,7 @@ class Client(HistoryCalls, AdministrationCalls):
         With `at`, list the versions that were current at that time (see `version_at`), as far as they are still
         retained (see `kept_since`). Raises Refused if the node is too old for `at`.
         """
+        patient = patient and current_demand() is None  # `confirmed_reads` does the waiting
         request = ListKeys(prefix, after, limit, copies, removed, hashes, at_ms=wall_ms(at), patient=patient)
         page = await self._call(request, KeyPage, protocol=PROTOCOL_POINT_IN_TIME if at else 1)
         return page if folders else _files_only(page)

@@ -76,6 +76,13 @@ class Operator:
         ]
         return list(dict.fromkeys((*self._record.addresses, *listed)))
 
+    def candidates(self, address: str, *, others: bool) -> list[str]:
+        """Return the addresses that `dial` tries for these arguments, in order."""
+        named = address.replace(",", " ").split()
+        for each in named:
+            split_host_port(each)
+        return list(dict.fromkeys((*named, *(self.addresses() if others or not named else ()))))
+
     async def dial(self, address: str = "", *, timeout_s: float = 5.0, others: bool = False) -> Link:
         """Connect to the first node that responds at `address`, a comma-separated list of HOST:PORT.
 
@@ -83,9 +90,7 @@ class Operator:
         PeerUnreachable if no node responds, NotAdmitted if the node is not a member or does not know this operator, and
         InvalidInput if an address is not HOST:PORT.
         """
-        named = address.replace(",", " ").split()
-        for each in named:
-            split_host_port(each)
+        candidates = self.candidates(address, others=others)
         failure: DfsError = PeerUnreachable(
             "the cluster", "no node's network address is known; give one with --connect HOST:PORT"
         )
@@ -98,7 +103,6 @@ class Operator:
                 failure = _operator_error(each, error)
                 return None
 
-        candidates = dict.fromkeys((*named, *(self.addresses() if others or not named else ())))
         link = await first_link(partial(dial, each) for each in candidates)
         if link is None:
             raise failure

@@ -13,6 +13,7 @@ import msgspec
 from dfs_core.client import upload
 from dfs_core.client.connection import Calls
 from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.read_scope import confirmed_reads, track_reads
 from dfs_core.encoding import admin_messages as messages
 from dfs_core.encoding.control_messages import (
     CopyKey,
@@ -65,16 +66,17 @@ class HistoryCalls(Calls):
         exist then, or if that version has expired.
         """
         at_ms = wall_ms(at)
-        async with contextlib.aclosing(self.history(key)) as entries:
-            async for entry in entries:
-                if entry.stored_ms <= at_ms:
-                    if entry.removed:
-                        break
-                    return entry
+        with track_reads() as reads:
+            async with contextlib.aclosing(self.history(key)) as entries:
+                async for entry in entries:
+                    if entry.stored_ms <= at_ms:
+                        if entry.removed:
+                            break
+                        return entry
         raise NotFound(
             f"{key!r} did not exist on {at.astimezone():%Y-%m-%d at %H:%M:%S}, or its version from that time has"
             " expired; 'dfs-core history' lists the versions"
-        )
+        ).set_stale(reads.stale)
 
     async def page_changes(
         self,
@@ -122,11 +124,12 @@ class HistoryCalls(Calls):
 
         `at` selects the version that was current at that time. With neither `version` nor `at`, the key's removal is
         undone; InvalidInput is raised if the key is not removed. Raises KeyNotFound, VersionNotFound or NotFound if the
-        version no longer exists.
+        version no longer exists, and NoMajority if no leader confirms the key's history.
         """
-        if len(normal_forms(key)) > 1:  # the cluster may have the key in the other Unicode normal form
-            key = (await self.page_history(key, limit=1)).entries[0].key
-        version = await self._version(key, version, at) or await self._before_removal(key)
+        with confirmed_reads():
+            if len(normal_forms(key)) > 1:  # the cluster may have the key in the other Unicode normal form
+                key = (await self.page_history(key, limit=1)).entries[0].key
+            version = await self._version(key, version, at) or await self._before_removal(key)
         return await self._copy(CopyKey(key, check_key(key), False, version, upload.new_upload_id()))
 
     async def _before_removal(self, key: str) -> int:

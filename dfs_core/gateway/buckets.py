@@ -127,9 +127,12 @@ class Buckets:
         at, bucket = self._cache.get(name, (-CACHE_TTL_S, None))
         if bucket is not None and time.monotonic() - at < CACHE_TTL_S and not refresh:
             return bucket
-        if refresh or name not in self._lookups:  # concurrent requests share one lookup
+        shared = name in self._lookups and not refresh  # concurrent requests share one lookup
+        if not shared:
             self._lookups[name] = asyncio.ensure_future(self._load_and_cache(name))
         found = await asyncio.shield(self._lookups[name])
+        if found is None and shared:  # the lookup began before this request, perhaps before the bucket was created
+            return await self.get(name, refresh=True)
         if found is None:
             raise S3Error("NoSuchBucket", "The specified bucket does not exist", {"BucketName": name})
         return found
@@ -147,8 +150,8 @@ class Buckets:
                     self._cache[name] = (began, found)
         return found
 
-    def _invalidate(self, name: str) -> None:
-        """Drop the cached state and any pending lookup of a bucket that has changed."""
+    def invalidate(self, name: str) -> None:
+        """Drop the cached state and any pending lookup of a bucket, so that the next `get` reads it again."""
         self._cache.pop(name, None)
         self._lookups.pop(name, None)
 
@@ -230,7 +233,7 @@ class Buckets:
         except VersionChanged:
             raise S3Error("OperationAborted", "Another request is changing this bucket; try again") from None
         finally:
-            self._invalidate(name)
+            self.invalidate(name)
 
     async def change(
         self,
@@ -274,7 +277,7 @@ class Buckets:
             raise S3Error("BucketNotEmpty", "The bucket you tried to delete is not empty", {"BucketName": bucket.name})
         if bucket.entry:
             await self._client.remove(prefix + FOLDER_PART)
-        self._invalidate(bucket.name)
+        self.invalidate(bucket.name)
         return S3Response(204)
 
     async def _removed_versions(self, bucket: Bucket) -> list[str]:

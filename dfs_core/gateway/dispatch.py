@@ -25,6 +25,7 @@ from dfs_core.gateway.request import Operation, S3Request, S3Response, access_de
 from dfs_core.gateway.request_key_scope import scope_of, scoped_client, set_scope
 
 _MINIO_HEADERS = ("x-minio-force-delete", "x-minio-extract")  # MinIO: recursive delete; read inside zip files
+_FROM_CACHE = ("", "delete", "location", "uploads", "versions")  # subresources that may use a cached bucket
 _METHODS = ("GET", "HEAD", "PUT", "POST", "DELETE")
 
 
@@ -124,6 +125,8 @@ class S3Dispatcher:
             if method not in _METHODS:
                 raise S3Error("MethodNotAllowed", "The specified method is not allowed against this resource")
             raise not_implemented(f"{method} {kind}{subresource and '?' + subresource}")
+        if kind == BUCKET and (method == "HEAD" or subresource not in _FROM_CACHE):
+            self.buckets.invalidate(request.bucket)  # the bucket itself is the subject, so its state must be current
         set_scope(scope_of(request))
         if (headers := with_acl(request.headers)) is not request.headers:
             request = dataclasses.replace(request, headers=headers)

@@ -18,7 +18,7 @@ import logging
 from collections.abc import Sequence
 from typing import NamedTuple, NoReturn
 
-from dfs_core.client import Client, DfsError, KeyEntry, KeyNotFound, Refused, VersionChanged
+from dfs_core.client import Client, DfsError, KeyEntry, KeyNotFound, Refused, VersionChanged, confirmed_reads
 from dfs_core.gateway.buckets import Bucket, Buckets
 from dfs_core.gateway.delete_version import delete_version
 from dfs_core.gateway.errors import S3Error
@@ -59,13 +59,14 @@ class Lifecycle:
         await asyncio.sleep(_START_DELAY_S)
         while True:
             try:
-                names = await self._buckets_with_rules()
-                now_ms = await self.take_turn() if names else 0
-                if now_ms:
-                    done = await self.apply_rules(names, now_ms)
-                    await self.end_turn()
-                    if any(done):
-                        log.info("lifecycle rules deleted %d objects, %d versions and %d incomplete uploads", *done)
+                with confirmed_reads():
+                    names = await self._buckets_with_rules()
+                    now_ms = await self.take_turn() if names else 0
+                    if now_ms:
+                        done = await self.apply_rules(names, now_ms)
+                        await self.end_turn()
+                        if any(done):
+                            log.info("lifecycle rules deleted %d objects, %d versions and %d incomplete uploads", *done)
             except (DfsError, S3Error) as error:
                 log.warning("could not apply lifecycle rules: %s", error)
             await asyncio.sleep(_POLL_INTERVAL_S)

@@ -23,7 +23,7 @@ from urllib.parse import quote, urlsplit
 import aiohttp
 from blake3 import blake3
 
-from dfs_core.client import Client, DfsError, EventsDropped, KeyChanged, KeyEntry, KeyNotFound
+from dfs_core.client import Client, DfsError, EventsDropped, KeyChanged, KeyEntry, KeyNotFound, confirmed_reads
 from dfs_core.gateway.buckets import Bucket, Buckets
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.key_mapping import IMPORTED, UPLOADS, object_key
@@ -156,12 +156,13 @@ class EventNotifier:
         ):
             return None
         found: list[KeyEntry] = []
-        with suppress(KeyNotFound):  # all versions of the key may already be deleted
-            found = (await self._client.page_history(changed.key, changed.version + 1, 2, hashes=True)).entries
-        try:
-            bucket = await self._buckets.get(name, refresh=True)
-        except S3Error:
-            bucket = Bucket(name, 0)
+        with confirmed_reads():
+            with suppress(KeyNotFound):  # all versions of the key may already be deleted
+                found = (await self._client.page_history(changed.key, changed.version + 1, 2, hashes=True)).entries
+            try:
+                bucket = await self._buckets.get(name, refresh=True)
+            except S3Error:
+                bucket = Bucket(name, 0)
         if not found or found[0].version != changed.version:
             return event_of(changed, None, bucket)
         # An already reported version becomes current again if a newer one, with other content, is deleted permanently.
@@ -173,7 +174,7 @@ class EventNotifier:
 
         If there is no checkpoint yet, create it and return its own version number, so that only later changes are sent.
         """
-        with suppress(KeyNotFound):
+        with confirmed_reads(), suppress(KeyNotFound):
             if delivered := int(await self._client.retrieve(self._checkpoint_key)):
                 return delivered
         return (await self._client.store(self._checkpoint_key, b"0")).version

@@ -104,11 +104,12 @@ async def serve(
     events: str = "",
     events_for: Sequence[str] = (),
     ready: Callable[[str], None] = lambda _: None,
+    allow_stale_reads: bool = False,
 ) -> None:
     """Serve S3 requests until SIGTERM or SIGINT. `ready` is called with the gateway's URL once it listens.
 
     `events` is a webhook URL that is notified of every change. `events_for` limits the notifications to objects that
-    match one of these BUCKET/KEY patterns, which may contain `*`.
+    match one of these BUCKET/KEY patterns, which may contain `*`. See `S3Gateway` for `allow_stale_reads`.
 
     Raises InvalidInput if a non-loopback `host` has no certificate, ConfigError if the certificate is unusable, and
     OSError if the address cannot be bound.
@@ -120,7 +121,7 @@ async def serve(
     for each in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(each, stop.set)
     await client.gather()
-    gateway = S3Gateway(client, domains)
+    gateway = S3Gateway(client, domains, allow_stale_reads=allow_stale_reads)
     server = web.Server(gateway.handle)
     listening = await loop.create_server(lambda: gateway.connection(server), host, port, ssl=tls, backlog=128)
     at = listening.sockets[0].getsockname()

@@ -2,6 +2,9 @@
 
 Every resource that a client can consume is bounded: the size of headers and the time to send them (aiohttp), bodies
 (`body.py`), XML documents, the time that a block may take in either direction, and the number of concurrent requests.
+
+Each request runs within `confirmed_reads`, so no handler sees an answer that a majority has not confirmed, and no cache
+holds one. The few reads that may do without a majority (`stale_reads.py`) are repeated with caches of their own.
 """
 
 from __future__ import annotations
@@ -17,7 +20,8 @@ from urllib.parse import parse_qsl, quote, unquote, urlsplit
 from aiohttp import web
 from aiohttp.web_request import BaseRequest
 
-from dfs_core.client import Client, DfsError, KeyNotFound
+from dfs_core.client import Client, DfsError, KeyNotFound, NoMajority, confirmed_reads
+from dfs_core.gateway import stale_reads
 from dfs_core.gateway.body import Body
 from dfs_core.gateway.checksums import HEADERS
 from dfs_core.gateway.cors import cors_headers
@@ -109,14 +113,15 @@ class Connection(web.RequestHandler):
 class S3Gateway:
     """The HTTP request handler of the S3 gateway. It serves a cluster's files to S3 clients through one `Client`."""
 
-    def __init__(self, client: Client, domains: Sequence[str] = ()) -> None:
-        """Create a gateway that accepts the host name BUCKET.DOMAIN for `localhost` and for each of `domains`."""
-        self._client, self._domains = client, domains
-        self._access_cache: dict[str, tuple[float, Access]] = {}
-        self._lookups: dict[str, asyncio.Task[Access]] = {}
+    def __init__(self, client: Client, domains: Sequence[str] = (), *, allow_stale_reads: bool = False) -> None:
+        """Create a gateway that accepts the host name BUCKET.DOMAIN for `localhost` and for each of `domains`.
+
+        With `allow_stale_reads`, a GET or HEAD that no majority confirms is answered from the node's own catalog.
+        """
+        self._allow_stale_reads = allow_stale_reads
+        self._confirmed, self._unconfirmed = _Responder(client, domains), _Responder(client, domains)
         self._in_flight = 0
-        self._dispatcher = S3Dispatcher(client)
-        self._buckets, self.lifecycle = self._dispatcher.buckets, self._dispatcher.lifecycle
+        self.lifecycle = self._confirmed.dispatcher.lifecycle
 
     def connection(self, server: web.Server) -> Connection:
         """Return the asyncio protocol for a new connection. `server` tracks all connections and calls `handle`."""
@@ -138,12 +143,12 @@ class S3Gateway:
         try:
             if self._in_flight > REQUESTS_MAX and not request.raw_path.startswith(_HEALTH):
                 raise S3Error("SlowDown", "Please reduce your request rate", headers={"retry-after": "1"})
-            result = await self._respond(request, content, headers)
-            return await self._send(request, result, headers)
+            return await self._respond(request, content, headers)
         except S3Error as error:
             return await self._error_response(request, content, error, headers)
         except DfsError as error:
-            log.warning("%s %s: %s", request.method, request.path, error)
+            if not request.raw_path.startswith(_HEALTH):  # a load balancer polls every second
+                log.warning("%s %s: %s", request.method, request.path, error)
             return await self._error_response(request, content, s3_error(error), headers)
         except (ConnectionError, web.RequestPayloadError) as error:  # the client disconnected
             error.__traceback__ = None  # `request` holds the error, whose traceback would keep the buffers alive
@@ -152,164 +157,28 @@ class S3Gateway:
         finally:
             self._in_flight -= 1
 
-    async def _respond(self, request: BaseRequest, content: _Content, common: dict[str, str]) -> S3Response:
-        """Parse an HTTP request and return its S3 response.
-
-        The CORS headers are added to `common` first, so that they are also sent with an error or a delayed response.
-        """
-        raw_path, raw_query = _target(request)
-        headers = {name.lower(): ",".join(request.headers.getall(name)) for name in request.headers}
-        try:
-            query = parse_qsl(
-                raw_query, keep_blank_values=True, errors="surrogateescape", max_num_fields=_QUERY_FIELDS_MAX
-            )
-            path = unquote(raw_path, errors="strict").removeprefix("/")
-        except ValueError as error:
-            raise S3Error("InvalidURI", f"Couldn't parse the specified URI: {error}") from None
-        bucket = await self._bucket_of_host(headers.get("host", ""), creates=request.method == "PUT" and not path)
-        by_host, key = bool(bucket), path
-        if not by_host:
-            bucket, _, key = path.partition("/")
-        if request.method == "OPTIONS":  # CORS preflight requests are unsigned
-            if "origin" not in headers or "access-control-request-method" not in headers:
-                raise S3Error("InvalidRequest", "Insufficient information. Origin request header needed.")
-            allowed = await self._cors(bucket, headers, "OPTIONS")
-            if not allowed:
-                raise S3Error("AccessDenied", "CORSResponse: This CORS request is not allowed")
-            return S3Response(headers=allowed)
-        common |= await self._cors(bucket, headers, request.method)
-        signed = SignedRequest(request.method, raw_path, query, headers)
-        return await self._authenticate_and_execute(request, content, signed, bucket, key, by_host=by_host)
-
-    async def _cors(self, bucket: str, headers: Mapping[str, str], method: str) -> dict[str, str]:
-        """Return the CORS response headers for a request to `bucket`, or {} if no CORS rule allows it."""
-        if "origin" not in headers or not bucket:
-            return {}
-        try:
-            found = await self._buckets.get(bucket)
-            return cors_headers(found.documents.get("cors", ""), headers, method)
-        except (S3Error, DfsError):
-            return {}
-
-    async def _bucket_of_host(self, host: str, *, creates: bool) -> str:
-        """Return the bucket in the host name of a virtual-hosted-style request, or "" for a path-style request.
-
-        NAME.localhost may also be the gateway's own name. So NAME counts as a bucket only if that bucket exists, or if
-        the request `creates` it.
-        """
-        name = host.rpartition(":")[0] or host
-        for domain in self._domains:
-            bucket = name.removesuffix(f".{domain}")
-            if bucket != name:
-                return bucket
-        bucket = name.removesuffix(f".{_LOCAL}")
-        if bucket == name:
-            return ""
-        if not creates:
+    async def _respond(self, request: BaseRequest, content: _Content, common: dict[str, str]) -> web.StreamResponse:
+        """Execute a request and send its response. Raises NoMajority if it needs a confirmation and gets none."""
+        path, query = _target(request)
+        may_be_stale = stale_reads.is_allowed(request.method, query, every_read=self._allow_stale_reads)
+        quick = may_be_stale or path.startswith(_HEALTH)
+        with confirmed_reads(stale_reads.SHORT_WAIT_S if quick else stale_reads.WAIT_S):
             try:
-                await self._buckets.get(bucket)
-            except S3Error:
-                return ""
-        return bucket
-
-    async def _authenticate_and_execute(
-        self,
-        request: BaseRequest,
-        content: _Content,
-        signed: SignedRequest,
-        bucket: str,
-        key: str,
-        *,
-        by_host: bool,
-    ) -> S3Response:
-        """Authenticate a request and execute it. `by_host` is true if the host name, not the path, names the bucket."""
-        query, headers = signed.query, dict(signed.headers)
-        if request.method == "POST" and not key and not query and "authorization" not in headers:
-            return await self._post_object(request, content, bucket)
-        claim = read_claim(signed, time.time())
-        if claim is None:
-            if signed.path.startswith(_HEALTH) and request.method in ("GET", "HEAD"):
-                return S3Response(200 if (await self._client.status()).leader else 503)
-            body = _NO_BODY if request.method in _WITHOUT_BODY else _with_md5(Body(content, headers))
-            return await self._execute(
-                S3Request(
-                    request.method,
-                    bucket,
-                    key,
-                    dict(query),
-                    headers,
-                    GrantedAccess(),
-                    body,
-                    frozenset(),
-                    _peer(request),
-                )
-            )
-        if claim.version == 2 and by_host:  # SigV2 signs the bucket as part of the path, and not the host name
-            signed = signed._replace(path=f"/{bucket}{signed.path}")
-        access = await self._access_of(claim)
-        claim.check(signed, access.secret_access_key)
-        if claim.version == 2 and subresources(dict(query)) - V2_RESOURCE:
-            raise S3Error(
-                "AccessDenied",
-                "This request needs signature version 4; version 2 does not sign all of its query parameters",
-            )
-        if claim.presigned:
-            headers |= hoisted_headers(query)
-        if request.method in _WITHOUT_BODY:
-            body = _NO_BODY
-        elif request.method == "POST" and any(name == "uploadId" for name, _ in query):  # CompleteMultipartUpload
-            # Its checksum headers describe the whole object, not this body.
-            body_headers = {name: value for name, value in headers.items() if name not in HEADERS}
-            body = Body(content, body_headers, claim, access.secret_access_key)
-        else:
-            body = Body(content, headers, claim, access.secret_access_key)
-            body = _with_md5(body) if claim.presigned else body
-        parsed = S3Request(
-            request.method, bucket, key, dict(query), headers, access, body, None, _peer(request), url=_url(request)
-        )
-        return await self._execute(parsed)
-
-    async def _execute(self, parsed: S3Request) -> S3Response:
-        """Execute a request. A GET or HEAD is retried on another node if the current node is lost."""
-        if parsed.method in ("GET", "HEAD"):
-            return await with_failover(lambda: self._dispatcher.execute(parsed))
-        return await self._dispatcher.execute(parsed)
-
-    async def _post_object(self, request: BaseRequest, content: _Content, bucket: str) -> S3Response:
-        """Handle POST Object (POST /bucket): an upload with an HTML form that carries the signature in a field."""
-        await content.send_continue()
-        form = await read_form(request)
-        claim = form.claim()
-        access: Access = GrantedAccess() if claim is None else await self._access_of(claim)
-        if claim is not None:
-            form.check(claim, access.secret_access_key, bucket, time.time())
-        anyone = frozenset[str]() if claim is None else None
-        headers = form.headers | {name: request.headers[name] for name in _BROWSER_HEADERS if name in request.headers}
-        body = _with_md5(Body(form, headers))
-        stored = await self._dispatcher.execute(
-            S3Request("PUT", bucket, form.key, {}, headers, access, body, anyone, _peer(request))
-        )
-        return form.response(stored, bucket, f"{_url(request).rstrip('/')}/{quote(form.key)}")
-
-    async def _access_of(self, claim: Claim) -> Access:
-        at, access = self._access_cache.get(claim.access_key_id, (-_ACCESS_CACHE_TTL_S, None))
-        now = time.monotonic()
-        if access is None or now - at >= _ACCESS_CACHE_TTL_S:
-            self._access_cache.pop(claim.access_key_id, None)
-            id_ = claim.access_key_id
-            if id_ not in self._lookups:  # concurrent requests share one lookup
-                self._lookups[id_] = asyncio.ensure_future(with_failover(lambda: self._client.find_access(id_)))
-                self._lookups[id_].add_done_callback(lambda _: self._lookups.pop(id_, None))
-            try:
-                access = await asyncio.shield(self._lookups[id_])
-            except KeyNotFound:
-                raise S3Error(
-                    "InvalidAccessKeyId",
-                    "The access key id you provided does not exist",
-                    {"AWSAccessKeyId": claim.access_key_id},
-                ) from None
-            self._access_cache[claim.access_key_id] = now, access
-        return access
+                result = await self._confirmed.respond(request, content, common)
+            except NoMajority as error:
+                if not may_be_stale:
+                    raise
+                no_majority = error
+            else:
+                return await self._send(request, result, common)
+        try:
+            result = await self._unconfirmed.respond(request, content, common)
+        except (S3Error, DfsError) as error:
+            if not self._allow_stale_reads and stale_reads.needs_confirmation(error):
+                raise no_majority from None
+            common |= stale_reads.MARK
+            raise
+        return await self._send(request, result, common | stale_reads.MARK)
 
     # -- responses
 
@@ -373,6 +242,177 @@ class S3Gateway:
         if content.expects_continue or not request.content.is_eof():
             response.force_close()  # the unread body, if it is sent, would be parsed as the next request
         return response
+
+
+class _Responder:
+    """Parses, authenticates and executes HTTP requests. It caches access keys and buckets for up to a second."""
+
+    def __init__(self, client: Client, domains: Sequence[str]) -> None:
+        self._client, self._domains = client, domains
+        self._access_cache: dict[str, tuple[float, Access]] = {}
+        self._lookups: dict[str, asyncio.Task[Access]] = {}
+        self.dispatcher = S3Dispatcher(client)
+        self._buckets = self.dispatcher.buckets
+
+    async def respond(self, request: BaseRequest, content: _Content, common: dict[str, str]) -> S3Response:
+        """Parse an HTTP request and return its S3 response.
+
+        The CORS headers are added to `common` first, so that they are also sent with an error or a delayed response.
+        """
+        raw_path, raw_query = _target(request)
+        headers = {name.lower(): ",".join(request.headers.getall(name)) for name in request.headers}
+        try:
+            query = parse_qsl(
+                raw_query, keep_blank_values=True, errors="surrogateescape", max_num_fields=_QUERY_FIELDS_MAX
+            )
+            path = unquote(raw_path, errors="strict").removeprefix("/")
+        except ValueError as error:
+            raise S3Error("InvalidURI", f"Couldn't parse the specified URI: {error}") from None
+        bucket = await self._bucket_of_host(headers.get("host", ""), creates=request.method == "PUT" and not path)
+        by_host, key = bool(bucket), path
+        if not by_host:
+            bucket, _, key = path.partition("/")
+        if request.method == "OPTIONS":  # CORS preflight requests are unsigned
+            if "origin" not in headers or "access-control-request-method" not in headers:
+                raise S3Error("InvalidRequest", "Insufficient information. Origin request header needed.")
+            allowed = await self._cors(bucket, headers, "OPTIONS")
+            if not allowed:
+                raise S3Error("AccessDenied", "CORSResponse: This CORS request is not allowed")
+            return S3Response(headers=allowed)
+        common |= await self._cors(bucket, headers, request.method)
+        signed = SignedRequest(request.method, raw_path, query, headers)
+        return await self._authenticate_and_execute(request, content, signed, bucket, key, by_host=by_host)
+
+    async def _cors(self, bucket: str, headers: Mapping[str, str], method: str) -> dict[str, str]:
+        """Return the CORS response headers for a request to `bucket`, or {} if no CORS rule allows it."""
+        if "origin" not in headers or not bucket:
+            return {}
+        try:
+            found = await self._buckets.get(bucket)
+            return cors_headers(found.documents.get("cors", ""), headers, method)
+        except S3Error:
+            return {}
+
+    async def _bucket_of_host(self, host: str, *, creates: bool) -> str:
+        """Return the bucket in the host name of a virtual-hosted-style request, or "" for a path-style request.
+
+        NAME.localhost may also be the gateway's own name. So NAME counts as a bucket only if that bucket exists, or if
+        the request `creates` it.
+        """
+        name = host.rpartition(":")[0] or host
+        for domain in self._domains:
+            bucket = name.removesuffix(f".{domain}")
+            if bucket != name:
+                return bucket
+        bucket = name.removesuffix(f".{_LOCAL}")
+        if bucket == name:
+            return ""
+        if not creates:
+            try:
+                await self._buckets.get(bucket)
+            except S3Error:
+                return ""
+        return bucket
+
+    async def _authenticate_and_execute(
+        self,
+        request: BaseRequest,
+        content: _Content,
+        signed: SignedRequest,
+        bucket: str,
+        key: str,
+        *,
+        by_host: bool,
+    ) -> S3Response:
+        """Authenticate a request and execute it. `by_host` is true if the host name, not the path, names the bucket."""
+        query, headers = signed.query, dict(signed.headers)
+        if request.method == "POST" and not key and not query and "authorization" not in headers:
+            return await self._post_object(request, content, bucket)
+        claim = read_claim(signed, time.time())
+        if claim is None:
+            if signed.path.startswith(_HEALTH) and request.method in ("GET", "HEAD"):
+                await with_failover(lambda: self._client.page_names(limit=1))  # a read that needs confirmation
+                return S3Response()
+            body = _NO_BODY if request.method in _WITHOUT_BODY else _with_md5(Body(content, headers))
+            return await self._execute(
+                S3Request(
+                    request.method,
+                    bucket,
+                    key,
+                    dict(query),
+                    headers,
+                    GrantedAccess(),
+                    body,
+                    frozenset(),
+                    _peer(request),
+                )
+            )
+        if claim.version == 2 and by_host:  # SigV2 signs the bucket as part of the path, and not the host name
+            signed = signed._replace(path=f"/{bucket}{signed.path}")
+        access = await self._access_of(claim)
+        claim.check(signed, access.secret_access_key)
+        if claim.version == 2 and subresources(dict(query)) - V2_RESOURCE:
+            raise S3Error(
+                "AccessDenied",
+                "This request needs signature version 4; version 2 does not sign all of its query parameters",
+            )
+        if claim.presigned:
+            headers |= hoisted_headers(query)
+        if request.method in _WITHOUT_BODY:
+            body = _NO_BODY
+        elif request.method == "POST" and any(name == "uploadId" for name, _ in query):  # CompleteMultipartUpload
+            # Its checksum headers describe the whole object, not this body.
+            body_headers = {name: value for name, value in headers.items() if name not in HEADERS}
+            body = Body(content, body_headers, claim, access.secret_access_key)
+        else:
+            body = Body(content, headers, claim, access.secret_access_key)
+            body = _with_md5(body) if claim.presigned else body
+        parsed = S3Request(
+            request.method, bucket, key, dict(query), headers, access, body, None, _peer(request), url=_url(request)
+        )
+        return await self._execute(parsed)
+
+    async def _execute(self, parsed: S3Request) -> S3Response:
+        """Execute a request. A GET or HEAD is retried on another node if the current node is lost."""
+        if parsed.method in ("GET", "HEAD"):
+            return await with_failover(lambda: self.dispatcher.execute(parsed))
+        return await self.dispatcher.execute(parsed)
+
+    async def _post_object(self, request: BaseRequest, content: _Content, bucket: str) -> S3Response:
+        """Handle POST Object (POST /bucket): an upload with an HTML form that carries the signature in a field."""
+        await content.send_continue()
+        form = await read_form(request)
+        claim = form.claim()
+        access: Access = GrantedAccess() if claim is None else await self._access_of(claim)
+        if claim is not None:
+            form.check(claim, access.secret_access_key, bucket, time.time())
+        anyone = frozenset[str]() if claim is None else None
+        headers = form.headers | {name: request.headers[name] for name in _BROWSER_HEADERS if name in request.headers}
+        body = _with_md5(Body(form, headers))
+        stored = await self.dispatcher.execute(
+            S3Request("PUT", bucket, form.key, {}, headers, access, body, anyone, _peer(request))
+        )
+        return form.response(stored, bucket, f"{_url(request).rstrip('/')}/{quote(form.key)}")
+
+    async def _access_of(self, claim: Claim) -> Access:
+        at, access = self._access_cache.get(claim.access_key_id, (-_ACCESS_CACHE_TTL_S, None))
+        now = time.monotonic()
+        if access is None or now - at >= _ACCESS_CACHE_TTL_S:
+            self._access_cache.pop(claim.access_key_id, None)
+            id_ = claim.access_key_id
+            if id_ not in self._lookups:  # concurrent requests share one lookup
+                self._lookups[id_] = asyncio.ensure_future(with_failover(lambda: self._client.find_access(id_)))
+                self._lookups[id_].add_done_callback(lambda _: self._lookups.pop(id_, None))
+            try:
+                access = await asyncio.shield(self._lookups[id_])
+            except KeyNotFound:
+                raise S3Error(
+                    "InvalidAccessKeyId",
+                    "The access key id you provided does not exist",
+                    {"AWSAccessKeyId": claim.access_key_id},
+                ) from None
+            self._access_cache[claim.access_key_id] = now, access
+        return access
 
 
 def _with_md5(body: Body) -> Body:

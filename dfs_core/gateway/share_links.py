@@ -6,7 +6,7 @@ import time
 from ipaddress import ip_address
 from urllib.parse import urlsplit
 
-from dfs_core.client import AccessKey, Client, InvalidInput, Refused
+from dfs_core.client import AccessKey, Client, InvalidInput, Refused, confirmed_reads
 from dfs_core.gateway.key_mapping import object_key
 from dfs_core.gateway.signing import EXPIRES_MAX_S, presigned
 from dfs_core.util.format import shell_line
@@ -19,18 +19,21 @@ _OTHERS, _UNKNOWN, _THIS_MACHINE = range(3)  # who can connect to a gateway, bes
 async def link_to(client: Client, key: str, for_s: float = EXPIRES_MAX_S, endpoint: str = "") -> str:
     """Return a presigned URL with which anyone can download the file `key` for `for_s` seconds.
 
-    `endpoint` is the S3 gateway's URL as recipients reach it. If it is empty, a running gateway is chosen.
+    `endpoint` is the S3 gateway's URL as recipients reach it. If it is empty, a running gateway is chosen. Raises
+    NoMajority if no leader confirms that the file and the signing key still exist.
     """
     if not 1 <= for_s <= EXPIRES_MAX_S:
         raise InvalidInput("a presigned URL must be valid for between 1 second and 7 days")
     given = _normalise_url(endpoint) if endpoint else ""
-    found = (await client.stat(key, holders=False)).entry
+    with confirmed_reads():
+        found = (await client.stat(key, holders=False)).entry
     bucket, slash, _ = key.partition("/")
     if not slash:
         move = shell_line(["dfs-core", "mv", key, f"FOLDER/{key}"])
         raise InvalidInput(f"only files in a folder can be shared: move the file with '{move}'")
     url = given or _normalise_url(_best_gateway([one for peer in await client.peers() for one in peer.gateways]))
-    signer = await _signer(client)
+    with confirmed_reads():
+        signer = await _signer(client)
     path = f"{bucket}/{object_key(found.key)}"
     return presigned(url, path, signer.access_key_id, signer.secret_access_key, expires_s=int(for_s), now_s=time.time())
 

@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack, suppress
 from typing import TypeVar
 
 from dfs_core.client import Client
+from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.gateway.buckets import Buckets
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.listing import Listings
@@ -50,6 +51,10 @@ class BucketImport:
 
     async def run(self) -> tuple[ImportStats, str]:
         """Run the import, and return its statistics and a one-line summary."""
+        with confirmed_reads():
+            return await self._import()
+
+    async def _import(self) -> tuple[ImportStats, str]:
         self._versions = self._versions and await self._source.has_versions()
         objects = self._new_importer(VersionImporter if self._versions else ObjectImporter)
         await self._survey(objects)
@@ -68,6 +73,10 @@ class BucketImport:
 
     async def compare(self) -> tuple[ImportStats, str]:
         """Report how the source differs from its imported copy, changing nothing. Return statistics and a summary."""
+        with confirmed_reads():
+            return await self._compare()
+
+    async def _compare(self) -> tuple[ImportStats, str]:
         objects = self._new_importer(ImportVerifier)
         objects.every_version = self._versions and await self._source.has_versions()
         if (settings := self._settings) is not None:

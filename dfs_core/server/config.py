@@ -84,6 +84,9 @@ class NodeConfig:
     )
     map_port: Switch = setting("off", "'on' asks the router to forward the port (UPnP), so other nodes can connect")
     s3_events: str = setting("", "URL of a webhook that the S3 gateway notifies of each change (gateways.md)")
+    s3_stale_reads: Switch = setting(
+        "off", "'on' lets the S3 gateway serve reads that may be out of date while there is no majority (gateways.md)"
+    )
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "data_dir", expand_path(self.data_dir))
@@ -103,8 +106,9 @@ class NodeConfig:
         _ = self.hold_s, self.capacity_bytes
         if self.durability not in get_args(Durability):
             raise InvalidInput(f"durability must be 'durable' or 'relaxed', not {self.durability!r}")
-        if self.map_port not in get_args(Switch):
-            raise InvalidInput(f"map_port must be 'on' or 'off', not {self.map_port!r}")
+        for name in ("map_port", "s3_stale_reads"):
+            if getattr(self, name) not in get_args(Switch):
+                raise InvalidInput(f"{name} must be 'on' or 'off', not {getattr(self, name)!r}")
         if self.mdns not in get_args(Mdns):
             raise InvalidInput(f"mdns must be 'auto', 'on' or 'off', not {self.mdns!r}")
         try:

@@ -42,6 +42,8 @@ async def _supervise(config: NodeConfig) -> None:
         command += ["--domain", config.s3_domain]
     if config.s3_certificate:
         command += ["--certificate", config.s3_certificate]
+    if config.s3_stale_reads == "on":
+        command += ["--allow-stale-reads"]
     # A webhook's URL is often a secret, and every user of the machine can read a process's command line.
     environment = {**os.environ, "DFS_S3_EVENTS": config.s3_events}
     failures = 0

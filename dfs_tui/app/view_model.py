@@ -93,6 +93,12 @@ class ViewModel(ClusterData):
         return self.age_note or self._missing()
 
     @property
+    def catalog_note(self) -> str:
+        """The warning for lists that come from the catalog, which is stale if no connected node has a leader."""
+        no_leader = self.view.connection is Connection.LIVE and self.view.live and not self.view.can_store
+        return "stale: no leader" if no_leader else self.note
+
+    @property
     def age_note(self) -> str:
         """A label with the age of the data, such as "stale 5s", while no node responds. Otherwise empty."""
         if self.view.connection in (Connection.LIVE, Connection.OPENING) or not self.view.reports:

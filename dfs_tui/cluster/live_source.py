@@ -25,6 +25,7 @@ from dfs_core.client import (
     PeerUnreachable,
 )
 from dfs_core.client.connection import THE_NODE, with_reconnect
+from dfs_core.client.read_scope import track_reads
 from dfs_core.local import LocalCluster
 from dfs_core.util.format import short_id
 from dfs_tui.cluster import events
@@ -260,7 +261,9 @@ class LiveSource(Source):
     # -- keys
 
     def _clients(self) -> list[Client]:
-        return [link.client for link in self._links.values() if link.client is not None]
+        """Return the connected clients. Those whose node has a leader come first: the others return stale results."""
+        links = sorted(self._links.values(), key=lambda link: not link.has_leader)
+        return [link.client for link in links if link.client is not None]
 
     def _client(self, link: str = "") -> Client:
         """Return the client of the connection named `link`, or any connected client if `link` is empty.
@@ -291,7 +294,7 @@ class LiveSource(Source):
         """Keep the list of keys complete, by listing all keys again when changes may have been missed.
 
         This is checked whenever a connection opens or closes. No listing is needed while the connection that delivered
-        the last one stays open, because it reports every change.
+        the last one stays open, because it reports every change. A stale listing is repeated when a node gains a leader.
         """
         while True:
             await self._list_keys.wait()
@@ -304,7 +307,10 @@ class LiveSource(Source):
                 continue
             self._listed_with = clients[0]
             try:
-                await self._list(clients[0])
+                with track_reads() as reads:
+                    await self._list(clients[0])
+                if reads.stale:
+                    self._listed_with = None
             except SourceError as error:
                 self._listed_with = None
                 self._emit(events.Noted(Level.WARNING, f"Keys could not be listed: {error}"))

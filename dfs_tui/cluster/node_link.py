@@ -75,11 +75,13 @@ class NodeLink:
         """Prepare a connection through `dial`, or through the control socket `control` if `dial` is None.
 
         `keys_changed` is called when copy counts may have changed or events were missed, and `nodes_changed` when a
-        node connects or disconnects. `resolve_names` replaces the node ids in a text with names.
+        node connects, disconnects, or gains or loses its leader. `resolve_names` replaces the node ids in a text with
+        names.
         """
         self.name = name
         self.control = control
         self.client: Client | None = None
+        self.has_leader = False  # according to the node's latest report
         self._emit = emit
         self._clock = clock
         self._keys_changed = keys_changed
@@ -197,6 +199,9 @@ class NodeLink:
         match event:
             case StatusReported(status=status):
                 self._emit(NodeReported(self.name, with_names(status, self._resolve_names)))
+                if self.has_leader != bool(status.leader):
+                    self.has_leader = bool(status.leader)
+                    self._nodes_changed()
             case WorkerReported(worker=worker):
                 self._emit(WorkersReported(self.name, (self._worker(worker),)))
             case TransferReported(transfer=Transfer(key=key)) | KeyChanged(entry=KeyEntry(key=key)) if is_folder_key(

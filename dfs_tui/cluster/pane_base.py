@@ -19,11 +19,13 @@ class Pane(Container):
     """One view of the main screen. `show` is called after changes, and once a second while the view is visible.
 
     `reported` is true if the view shows data reported by nodes; its titles then show the age of stale data.
+    `from_catalog` is true if that data is also stale while the nodes have no leader.
     `lists_nodes` is true if its table has the same rows as the Nodes view.
     """
 
     view: ClassVar[str]
     reported: ClassVar[bool] = True
+    from_catalog: ClassVar[bool] = False
     lists_nodes: ClassVar[bool] = False
 
     def __init__(self, table: VirtualTable, detail: Lines | None = None) -> None:
@@ -51,7 +53,7 @@ class Pane(Container):
     def show_staleness(self, view_model: ViewModel) -> None:
         """Show in the box titles how old stale data is, or how many nodes have not reported."""
         boxes, details = self.boxes_with_node_data()
-        note, age = view_model.note, view_model.age_note
+        note, age = view_model.catalog_note if self.from_catalog else view_model.note, view_model.age_note
         for box in boxes:
             box.set_note(note)
         for detail in details:

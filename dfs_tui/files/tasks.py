@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from dfs_core.client import KeyDetail, KeyEntry, KeyPage, NotFound
 from dfs_core.client.change_preview_text import change_of_copies, verification_summary
 from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
+from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.util.format import counted, shell_word
 from dfs_tui.cluster.events import CopiesChosen, KeyRemoved, KeysListed
 from dfs_tui.cluster.shared_value_types import Level
@@ -307,7 +308,8 @@ class FileOperations:
         found: dict[str, int] = {}
         after, deleted = folder, past is not None and past.deleted
         while after.startswith(folder):
-            page = await self.bridge.source.call(partial(_folders_after, folder=folder, after=after, past=past))
+            with confirmed_reads():
+                page = await self.bridge.source.call(partial(_folders_after, folder=folder, after=after, past=past))
             for entry in page.entries:
                 if entry.key.startswith(folder) and is_folder_key(entry.key) and entry.removed == deleted:
                     found[entry.key] = 0 if deleted else entry.version
@@ -408,7 +410,8 @@ async def _folders_after(client: Client, folder: str, after: str, past: PastList
 async def _current(client: Client, key: str) -> int:
     """Return the number of the current version of `key`, or 0 if the key does not exist or is deleted."""
     try:
-        newest = (await client.page_history(key, limit=1)).entries[0]
+        with confirmed_reads():
+            newest = (await client.page_history(key, limit=1)).entries[0]
     except NotFound:
         return 0
     return 0 if newest.removed else newest.version

@@ -11,6 +11,7 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from dfs_core.client import FileVersion, KeyEntry, NotFound, VersionChanged
+from dfs_core.client.read_scope import confirmed_reads
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import NoResponse, SourceError
 from dfs_tui.widgets import format as fmt
@@ -86,7 +87,8 @@ class Reversal:
         the step, the whole group is skipped. Raises NotFound if a version that must be restored is no longer kept.
         """
         try:
-            plan = await self._plan(client, group)
+            with confirmed_reads():
+                plan = await self._plan(client, group)
         except NotFound:  # a retry cannot succeed
             group.clear()
             raise

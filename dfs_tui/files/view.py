@@ -62,6 +62,7 @@ class KeysPane(Pane):
     """
 
     view = "keys"
+    from_catalog = True
     table: KeysTable
 
     def __init__(self) -> None:

@@ -93,6 +93,7 @@ class GatewaysPane(Pane):
     """
 
     view = "gateways"
+    from_catalog = True
 
     def __init__(self) -> None:
         super().__init__(VirtualTable("gateways", GATEWAY_COLUMNS, sorts="rows", noun="gateway"))

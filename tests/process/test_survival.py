@@ -122,5 +122,6 @@ def test_five_nodes_with_random_faults_lose_nothing_and_recover_by_themselves(tm
         error.add_note("\n".join(log))
         raise
     assert stats.acknowledged, "nothing was stored"
+    assert stats.s3_answered > 10, stats
     assert not stats.lacks(), stats
     assert stats.happened[FILLED] or not thrash.cluster.may_fill, stats

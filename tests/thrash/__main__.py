@@ -1,6 +1,7 @@
 """Run the thrasher on real nodes: `python -m tests.thrash [SECONDS [SEED…]]`. The exit code is 1 if a check fails."""
 
 import asyncio
+import logging
 import sys
 import tempfile
 import time
@@ -16,6 +17,7 @@ def main() -> int:
         print("the thrasher needs Linux's /proc to find the process that opened a connection", file=sys.stderr)
         return 2
     fault_phase_s = float(sys.argv[1]) if len(sys.argv) > 1 else 300.0
+    logging.getLogger("dfs.s3").setLevel(logging.ERROR)  # the gateways log every 503
     failed = []
     for seed in [int(text) for text in sys.argv[2:]] or [1]:
         began = time.monotonic()

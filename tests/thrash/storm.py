@@ -1,4 +1,7 @@
-"""The thrasher: run clients and random faults against real node processes, then check that no data was lost."""
+"""The thrasher: run clients and random faults against real node processes, then check that no data was lost.
+
+S3 clients run too (`s3_clients.py`), and their history must be linearizable.
+"""
 
 import asyncio
 import re
@@ -14,7 +17,9 @@ from blake3 import blake3
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.client import Client, DfsError, KeyNotFound, NoMajority, NotEnoughCopies
 from dfs_core.limits import DEFER_FSYNC_AFTER_BYTES, KIB, MIB
+from dfs_core.model.ids import UPLOADS
 from tests.thrash.nodes import NODES, ThrashCluster, ThrashNode
+from tests.thrash.s3_clients import BUCKET, S3Workload
 from tests.thrash.skewed import CONDEMNED, DELAYING
 
 KILLED, PAUSED, PARTITIONED, CUT, FILLED = "killed", "paused", "partitioned", "cut", "filled"
@@ -65,6 +70,8 @@ class Stats:
     acknowledged: int = 0
     failed: int = 0
     read: int = 0
+    s3_answered: int = 0
+    s3_unavailable: int = 0
     clean_s: float = 0.0
     pending_bytes: int = 0
     collected_s: float = 0.0
@@ -77,7 +84,8 @@ class Stats:
         happened = ", ".join(f"{count} {what}" for what, count in sorted(self.happened.items()))
         return (
             f"{self.fault_phase_s:.0f} s: {happened}; {self.acknowledged} changes acknowledged, {self.failed} failed, "
-            f"{self.read} reads; clean after {self.clean_s:.0f} s; {self.pending_bytes:,} bytes shown as pending, "
+            f"{self.read} reads; {self.s3_answered} S3 requests linearizable, {self.s3_unavailable} without a result; "
+            f"clean after {self.clean_s:.0f} s; {self.pending_bytes:,} bytes shown as pending, "
             f"gone after {self.collected_s:.0f} s"
         )
 
@@ -117,6 +125,7 @@ class Timing:
     fault_every_s: float
     sizes: tuple[int, ...]
     large_one_in: int  # one in this many uploads is large, in addition to the first
+    s3_pause_s: float
 
     @classmethod
     def for_duration(cls, fault_phase_s: float):
@@ -124,7 +133,9 @@ class Timing:
 
         A short run uses small files, to leave CPU time for tests that run in parallel.
         """
-        return cls(15.0, 5.0, 1.25, _SIZES, 40) if fault_phase_s >= 60.0 else cls(4.0, 1.0, 0.6, _SIZES[:4], 1000)
+        if fault_phase_s >= 60.0:
+            return cls(15.0, 5.0, 1.25, _SIZES, 40, 0.1)
+        return cls(4.0, 1.0, 0.6, _SIZES[:4], 1000, 0.5)
 
     @property
     def absent_s(self) -> float:
@@ -299,10 +310,14 @@ class Thrash:
             await self.cluster.create()
             await self._set_grace(timing.grace_s)
             self._report("created")
-            await self._run_workload(fault_phase_s, timing)
-            stats = self.stats
-            stats.clean_s = await self._until(self._clean, "the cluster is healthy", CLEAN_WITHIN_S)
-            self._report("clean")
+            stats, s3 = self.stats, S3Workload(Random(f"s3 {self._seed}"), timing.s3_pause_s)
+            async with s3.gateways(self.cluster.nodes):
+                await self._run_workload(fault_phase_s, timing, s3)
+                stats.clean_s = await self._until(self._clean, "the cluster is healthy", CLEAN_WITHIN_S)
+                self._report("clean")
+                await s3.read_everywhere()
+            s3.check()
+            stats.s3_answered, stats.s3_unavailable = s3.answered, s3.unavailable
             await self._compare()
             self._report("compared")
             await self._set_grace(FINAL_GRACE_S)
@@ -317,16 +332,18 @@ class Thrash:
         async with await Client.connect(self.cluster.nodes[0].control) as client:
             await client.change_setting("grace_ms", int(grace_s * 1000))
 
-    async def _run_workload(self, fault_phase_s: float, timing: Timing) -> None:
+    async def _run_workload(self, fault_phase_s: float, timing: Timing, s3: S3Workload) -> None:
         stats, clients = self.stats, self.clients
         async with asyncio.TaskGroup() as group:
             for client in clients:
                 group.create_task(client.work())
+            for node in self.cluster.nodes:
+                group.create_task(s3.work(node.name))
             content = Random(f"doomed {self._seed}").randbytes(DOOMED_BYTES)
             await self._at_any_node(lambda client: client.store(DOOMED, content))
             await self._inject_faults(fault_phase_s, timing)
             await self._end_faults()
-            for client in clients:
+            for client in (*clients, s3):
                 client.stopping = True
         stats.acknowledged = sum(client.acknowledged for client in clients)
         stats.failed = sum(client.failed for client in clients)
@@ -543,7 +560,7 @@ class Thrash:
         """Purge all keys, and return the number of bytes that the cluster reports as pending deletion."""
         async with await Client.connect(self.cluster.nodes[0].control) as client:
             names = [client.keys[0].name.partition("/")[0] for client in self.clients]
-            await client.remove(names, True, True)
+            await client.remove([*names, BUCKET, UPLOADS], True, True)
             pending = (await client.status()).pending_free
         assert pending.bytes > 0, "no bytes are reported as pending deletion"
         return pending.bytes

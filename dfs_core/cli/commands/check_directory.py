@@ -8,7 +8,7 @@ import click
 
 from dfs_core.cli.commands.du_diff import SIGNS
 from dfs_core.cli.options import KEY, PATH, exclude_options, json_option, links_option, node_options
-from dfs_core.cli.output import STALE, out_json
+from dfs_core.cli.output import out_json
 from dfs_core.cli.progress import ProgressBar, Report
 from dfs_core.cli.run import PARTIAL, NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
@@ -47,9 +47,7 @@ def check(
         if not root.folder:
             raise FileUnusable(root.path, "is not a directory")
         with ProgressBar(f"comparing {escaped(root.path)}") as report.bar:
-            stale = await check_folder(client, root, report, walk_options)
-        if stale:
-            say(STALE)
+            await check_folder(client, root, report, walk_options)
         different = counted(report.mismatch_count, "difference")
         say(f"{different}; {counted(report.same_count, 'file')} with the same content ({format_size(report.bytes)})")
         return exit_code_of_all(report.errors) or (PARTIAL if report.mismatch_count else 0)

@@ -33,7 +33,7 @@ from dfs_core.cli.options import (
     with_node,
     yes_option,
 )
-from dfs_core.cli.output import STALE, names_of, out_fields, out_json, out_table
+from dfs_core.cli.output import names_of, out_fields, out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, line_width, out, say
@@ -294,8 +294,6 @@ def show(as_json: bool, where: NodeSelector) -> int:
 def _show(as_json: bool, where: NodeSelector) -> int:
     async def run(client: Client) -> int:
         found = await client.layout()
-        if found.stale:
-            say(STALE)
         if as_json:
             out_json(found)
             return 0

@@ -8,7 +8,7 @@ import click
 import msgspec
 
 from dfs_core.cli.options import KEY, WholeNumber, json_option, with_node, yes_option
-from dfs_core.cli.output import STALE, out_json, out_table
+from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.terminal import confirmed, out, say
 from dfs_core.client.change_preview_text import change_of_copies
@@ -48,8 +48,6 @@ async def copies(client: Client, folder: str, number: int | None, default: bool,
         found = msgspec.structs.replace(await client.copies(folder), counting=False)
     elif folder.isdecimal() and not found.folders[0].files:
         raise InvalidInput(f"name a folder before the number, or use 'dfs-core settings copies {folder}' for all files")
-    if found.stale:
-        say(STALE)
     if as_json:
         out_json(*found.folders)
     else:

@@ -11,7 +11,7 @@ import click
 
 from dfs_core.cli.missing_key_hints import empty_at_time_error, report_no_keys, warn_if_expired
 from dfs_core.cli.options import KEY, POINT_IN_TIME, WholeNumber, at_option, json_option, node_options, with_node
-from dfs_core.cli.output import STALE, out_json, out_table
+from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client import Client, FolderTotal, KeyChange, KeyEntry, KeyNotFound
@@ -27,8 +27,6 @@ async def list_folder(client: Client, folder: str, at: datetime | None, *, as_js
     """Print the files and subfolders directly in `folder`, sorted by name, and return the exit code."""
     await warn_if_expired(client, at)
     summed = await client.folder_totals(folder, at=at)
-    if summed.stale:
-        say(STALE)
     totals = {one.folder: one for one in summed.totals}
     titles, after, prefix = ("FILES", "SIZE", "STORED", "KEY"), "", _prefix(folder)
     while True:
@@ -80,8 +78,6 @@ async def _sizes(client: Client, top: str, depth: int, at: datetime | None) -> l
     Raises KeyNotFound if the folder does not exist, or NotFound if it did not exist at the time `at`.
     """
     summed = await client.folder_totals(top, at=at)
-    if summed.stale:
-        say(STALE)
     if top and not summed.totals:
         raise empty_at_time_error(top) if at else KeyNotFound(top.rstrip("/"))
     parts = summed.totals
@@ -150,8 +146,6 @@ def diff(key: str, since: datetime, until: datetime | None, as_json: bool, where
 async def _changes(client: Client, key: str, since: datetime, until: datetime | None) -> AsyncIterator[KeyChange]:
     """Yield the change of the file `key`, if any, and then the changes in the folder of the same name."""
     first = await client.page_changes(key, since, until, limit=1)
-    if first.stale:
-        say(STALE)
     for change in first.changes:
         if _entry(change).key == key:
             yield change

@@ -18,11 +18,12 @@ from dfs_core.cli.missing_key_hints import (
     with_advice,
 )
 from dfs_core.cli.options import KEY, POINT_IN_TIME, WholeNumber, at_option, json_option, node_options
-from dfs_core.cli.output import STALE, names_of, out_fields, out_json, out_table
+from dfs_core.cli.output import names_of, out_fields, out_json, out_table
 from dfs_core.cli.progress import Report, with_wait_notice
 from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.errors import KeyNotFound, NotFound
 from dfs_core.limits import LIST_PAGE_MAX
 from dfs_core.util.format import counted, format_duration, format_size, format_wall, short_id
@@ -66,7 +67,8 @@ def ls(
 async def _list_names(client: Client, prefix: str, at: datetime | None, end: str) -> int:
     await warn_if_expired(client, at)
     page = await client.page_names(prefix, at=at)
-    await _print_hints(client, prefix, at, any_key=bool(page.names), stale=page.stale)
+    if prefix and not page.names:
+        await report_no_keys(client, prefix, at)
     while True:
         if page.names:
             out(end.join(map(printable, page.names) if sys.stdout.isatty() else page.names), end=end)
@@ -75,18 +77,12 @@ async def _list_names(client: Client, prefix: str, at: datetime | None, end: str
         page = await client.page_names(prefix, page.after, at=at)
 
 
-async def _print_hints(client: Client, prefix: str, at: datetime | None, *, any_key: bool, stale: bool) -> None:
-    if stale:
-        say(STALE)
-    if prefix and not any_key:
-        await report_no_keys(client, prefix, at)
-
-
 async def _list_long(client: Client, prefix: str, at: datetime | None, *, as_json: bool) -> int:
     """Print the keys that begin with `prefix` as a table (`ls -l`) or as JSON, and return the exit code."""
     await warn_if_expired(client, at)
     page = await client.page_keys(prefix, copies=True, hashes=as_json, at=at)
-    await _print_hints(client, prefix, at, any_key=bool(page.entries), stale=page.stale)
+    if prefix and not page.entries:
+        await report_no_keys(client, prefix, at)
     titles = ("COPIES", "SIZE", "STORED", "KEY")
     while True:
         if as_json:
@@ -115,8 +111,6 @@ def find(text: str, null: bool, as_json: bool, where: NodeSelector) -> int:
 
     async def run(client: Client) -> int:
         page = await client.page_found(text)
-        if page.stale:
-            say(STALE)
         if not page.entries:
             why = ": '*' and '?' are ordinary characters; leave them out" if {"*", "?"}.intersection(text) else ""
             say(f"no key contains {text!r}{why}")
@@ -158,8 +152,6 @@ def stat(key: str, version: int | None, chunks: bool, as_json: bool, where: Node
 
     async def show(client: Client) -> int:
         detail = await client.stat(key, version or 0, chunks)
-        if detail.stale:
-            say(STALE)
         if as_json:
             out_json(detail)
         else:
@@ -253,8 +245,6 @@ def history(key: str, as_json: bool, where: NodeSelector) -> int:
 
     async def show(client: Client) -> int:
         page = await client.page_history(key)
-        if page.stale:
-            say(STALE)
         titles = ("VERSION", "SIZE", "STORED", "BY")
         named = short_id if as_json else await names_of(client)
         while True:
@@ -326,12 +316,12 @@ def restore(
         raise click.UsageError("--delete needs --at")
 
     async def run(client: Client) -> int:
-        if recursive and at:
-            return await _restore_folder_at(
-                client, key.rstrip("/"), at, delete=delete, dry_run=dry_run, as_json=as_json
-            )
         if recursive:
-            return await _restore_removed(client, key.rstrip("/"), since, dry_run=dry_run, as_json=as_json)
+            prefix = key.rstrip("/")
+            with confirmed_reads():
+                if at:
+                    return await _restore_folder_at(client, prefix, at, delete=delete, dry_run=dry_run, as_json=as_json)
+                return await _restore_removed(client, prefix, since, dry_run=dry_run, as_json=as_json)
         outcome = await with_wait_notice(client, client.restore(key, version or 0, at=at))
         if as_json:
             out_json(outcome)

@@ -16,7 +16,7 @@ from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client import Client, DfsError, FileStored, Problem
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS, as_async, pages, run_concurrently
-from dfs_core.client.folders.delete_guard import stale_listing_error
+from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 from dfs_core.model.ids import check_key
@@ -84,12 +84,8 @@ async def _transfer(client: Client, transfer: Transfer, done: str, old: str, new
 
 
 async def _keys_below(client: Client, folder: str) -> list[str]:
-    keys: list[str] = []
-    async for page in pages(client, f"{folder}/"):
-        if page.stale:
-            raise await stale_listing_error(client)
-        keys += [entry.key for entry in page.entries]
-    return keys
+    with confirmed_reads():
+        return [entry.key async for page in pages(client, f"{folder}/") for entry in page.entries]
 
 
 async def _transfer_folder(

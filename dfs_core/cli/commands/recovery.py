@@ -29,7 +29,7 @@ from dfs_core.cli.options import (
     with_local_node,
     with_node,
 )
-from dfs_core.cli.output import STALE, names_of, out_json
+from dfs_core.cli.output import names_of, out_json
 from dfs_core.cli.progress import PeriodicProgress, with_wait_notice
 from dfs_core.cli.recovery_sheet_input import read_sheet
 from dfs_core.cli.run import EXIT_CODES, NodeSelector, with_client
@@ -188,8 +188,6 @@ def check(words: tuple[str, ...], where: NodeSelector) -> int:
     async def run(client: Client) -> int:
         await _check_cluster(sheet, client)
         listed = await client.secret_epochs()
-        if listed.stale:
-            say(STALE)
         hashes = {number: sheet.secrets.hash(number).hex() for number in sheet.epochs}
         good = [epoch.number for epoch in listed.epochs if hashes.get(epoch.number) == epoch.hash]
         newest = listed.epochs[-1].number if listed.epochs else 0
@@ -238,8 +236,6 @@ async def snapshot(client: Client, listing: bool, as_json: bool) -> None:
     cannot be restored from vaults alone.
     """
     found = await client.snapshots() if listing else await client.take_snapshot()
-    if found.stale:
-        say(STALE)
     for entry in found.snapshots:
         if as_json:
             out_json(entry, nodes=found.nodes)

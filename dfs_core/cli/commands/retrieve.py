@@ -13,7 +13,6 @@ import click
 
 from dfs_core.cli.missing_key_hints import empty_at_time_error, refuse_folders, warn_if_expired
 from dfs_core.cli.options import KEY, PLACE, RANGE, ByteRange, WholeNumber, at_option, node_options
-from dfs_core.cli.output import STALE
 from dfs_core.cli.progress import ProgressBar, Report
 from dfs_core.cli.run import NodeSelector, exit_code_of, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
@@ -186,8 +185,6 @@ async def _retrieve_file(
         resumed = f", {format_size(done.resumed)} of it from an earlier run" if done.resumed else ""
         replaced = ", existing file replaced" if done.replaced else ""
         out(f"retrieved {key} to {path} ({format_size(done.length)}{resumed}){replaced}")
-    if done.stale:
-        say(STALE)
     return 0
 
 
@@ -198,9 +195,7 @@ async def _to_stdout(client: Client, name: str, version: int, at: datetime | Non
     write = functools.partial(os.write, sys.stdout.fileno())
     start, end = await _bounds(client, name, version, part)
     with ProgressBar(f"retrieving {escaped(name)}", data_on_stdout=True) as bar:
-        done = await client.retrieve_into(name, write, version=version, start=start, end=end, progress=bar.set_position)
-    if done.stale:
-        say(STALE)
+        await client.retrieve_into(name, write, version=version, start=start, end=end, progress=bar.set_position)
     return 0
 
 
@@ -223,7 +218,7 @@ async def _retrieve_folder(
                 with contextlib.suppress(Refused):  # older nodes do not support this request
                     totals = (await client.folder_totals(prefix, at=at)).totals
                     report.bar.set_total(sum(one.bytes for one in totals))
-            stale = await retrieve_folder(client, prefix, target, report, if_exists=policy, keep_same=True, at=at)
+            await retrieve_folder(client, prefix, target, report, if_exists=policy, keep_same=True, at=at)
     except KeyNotFound:
         try:
             if not prefix:
@@ -244,8 +239,6 @@ async def _retrieve_folder(
         )
     if len(report.renamed) > RENAMED_SHOWN:
         say(f"and {len(report.renamed) - RENAMED_SHOWN:,} more were renamed for the same reason")
-    if stale:
-        say(STALE)
     if any(isinstance(error, FileThere) for error in report.errors):
         say(IF_EXISTS_HINT)
     return exit_code_of_all(report.errors)

@@ -48,6 +48,11 @@ def serve() -> None:
     metavar="PATTERN",
     help="Post events only for objects like 'photos/*.jpg'; repeatable.",
 )
+@click.option(
+    "--allow-stale-reads",
+    is_flag=True,
+    help="For emergencies: without a majority, serve reads that may be out of date instead of responding with 503.",
+)
 @click.option("--until-input-ends", is_flag=True, hidden=True, help="Exit when standard input is closed.")
 @node_options
 def s3(
@@ -58,6 +63,7 @@ def s3(
     domain: tuple[str, ...],
     events: str,
     events_for: tuple[str, ...],
+    allow_stale_reads: bool,
     until_input_ends: bool,
 ) -> int:
     """Run the S3 gateway until Ctrl-C or SIGTERM.
@@ -100,6 +106,7 @@ def s3(
                 events=events,
                 events_for=events_for,
                 ready=print_ready,
+                allow_stale_reads=allow_stale_reads,
             )
 
     use_one_heap()

@@ -8,7 +8,7 @@ import click
 
 from dfs_core.advice import ADD_OR_FEWER, with_advice
 from dfs_core.cli.options import json_option, with_node, yes_option
-from dfs_core.cli.output import STALE, out_json, out_table
+from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.terminal import confirmed, out, say
 from dfs_core.client.change_preview_text import few_nodes
@@ -52,8 +52,6 @@ async def settings(client: Client, name: str | None, value: str | None, yes: boo
             return
         await with_wait_notice(client, client.change_setting(name, new_value))
     found = await client.settings()
-    if found.stale:
-        say(STALE)
     chosen = [setting for setting in found.settings if name in (None, setting.name)]
     if not chosen:
         known = ", ".join(setting.name for setting in found.settings)

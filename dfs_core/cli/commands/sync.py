@@ -23,7 +23,7 @@ from dfs_core.cli.options import (
     node_options,
     queue_option,
 )
-from dfs_core.cli.output import STALE, out_json
+from dfs_core.cli.output import out_json
 from dfs_core.cli.progress import ProgressBar, Report
 from dfs_core.cli.run import NodeSelector, exit_code_of, exit_code_of_all, with_client
 from dfs_core.cli.terminal import confirmed, out, printable, say
@@ -227,8 +227,6 @@ class SyncReport(Report):
         if result.left_out:
             more = f" and {len(result.left_out) - 1} more" if len(result.left_out) > 1 else ""
             say(f"skipped because it belongs to dfs itself: {result.left_out[0]}{more}")
-        if result.stale:
-            say(STALE)
         if self._as_json:
             return
         if self._dry_run:

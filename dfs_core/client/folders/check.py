@@ -15,6 +15,7 @@ from dfs_core.client.folders.comparison_policy import CHECK, SymlinkPolicy
 from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.folders.tree_diff import TreeDiff, merge_remapped
+from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.client.tree import Found, Problem, Root, Walked
 
 if TYPE_CHECKING:
@@ -45,14 +46,15 @@ async def check_folder(
     how: Walked = Walked(),  # noqa: B008 - immutable
     *,
     stat_cache: StatCache | None = None,
-) -> bool:
+) -> None:
     """Read the files below `root` and compare their hashes with those of the stored versions.
 
     A file is not read if `stat_cache` shows that it has not changed since it was last uploaded or compared. Permissions
     and mtimes are not compared. Every file is reported to `watcher`; a matching file is reported under the key that it
-    has in the cluster. Returns whether the cluster's key listing may be stale.
+    has in the cluster. Raises NoMajority if no leader confirms the key listing.
     """
-    root = root._replace(key=(await find_folder(client, root.key))[0])
+    with confirmed_reads():
+        root = root._replace(key=(await find_folder(client, root.key))[0])
     links = SymlinkPolicy.KEEP if how.keep_links else CHECK.links
 
     def classify(pair: Pair) -> tuple[Pair, bool] | None:
@@ -99,7 +101,7 @@ async def check_folder(
             except PER_FILE_ERRORS as error:
                 watcher.failed(Problem(found.path, error))
 
-    await run_concurrently(pairs(), check)
+    with confirmed_reads():
+        await run_concurrently(pairs(), check)
     for problem in scan.problems:
         watcher.failed(problem)
-    return scan.stale

@@ -31,7 +31,7 @@ from dfs_core.client.folders.state_db import SyncBase
 from dfs_core.client.folders.tree_overlap import MASS_DELETION_MIN, Overlap
 from dfs_core.client.tree import Root, has_files, has_mtime
 from dfs_core.disk.mounts import mounts_of
-from dfs_core.errors import DfsError, NoMajority, Unconfirmed
+from dfs_core.errors import DfsError, Unconfirmed
 
 _NAMES_SHOWN = 3
 _COARSE_NS = 2 * 10**9  # the coarsest mtime resolution of any file system (FAT)
@@ -287,12 +287,3 @@ def _keys(steps: Sequence[Step]) -> list[str]:
 
 def _format_count(steps: Sequence[Step]) -> str:
     return f"{len(steps):,} file{'s' * (len(steps) != 1)}"
-
-
-async def stale_listing_error(client: Client) -> NoMajority:
-    """Return the NoMajority error that stops a sync when no leader has confirmed that its key listing is current."""
-    status = await client.status()
-    up = {peer.node for peer in status.peers if peer.liveness in ("self", "up")}
-    missing = [voter for voter in status.voters if voter not in up]
-    why = "" if status.leader else next(iter(status.reasons), "")
-    return NoMajority(missing, "; the list of stored files may be out of date", why=why)

@@ -63,6 +63,7 @@ from dfs_core.client.local_writer import (
     where_supported,
     write_batch,
 )
+from dfs_core.client.read_scope import track_reads
 from dfs_core.client.tree import FOLDER_MODE, Problem, has_files, path_below
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
 from dfs_core.errors import FileThere, FileUnusable, InvalidInput, KeyNotFound, PeerError
@@ -204,7 +205,7 @@ async def retrieve_folder(
     page = functools.partial(client.page_keys, folders=True, hashes=hashes, at=at)
     first = await with_reconnect(lambda: page(f"{prefix}/" if prefix else ""))
     if not first.entries:
-        raise KeyNotFound(f"{prefix}/" if prefix else "(anything)")
+        raise KeyNotFound(f"{prefix}/" if prefix else "(anything)").set_stale(first.stale)
     for spelling in normal_forms(prefix):  # the node may have found another Unicode normal form
         if first.entries[0].key.startswith(f"{spelling}/"):
             prefix = spelling
@@ -219,8 +220,9 @@ async def retrieve_folder(
                 modes[folder_of(folder, prefix, entry.key)] = entry.mode
     downloader = _TreeDownloader(client, prefix, folder, watcher, if_exists, keep_same=keep_same, modes=modes)
     use_batches = release_of(await with_reconnect(client.node_version)) >= BATCHING_RELEASE
-    await downloader.download(_entries(functools.partial(page, below), first), use_batches=use_batches)
-    return first.stale
+    with track_reads() as reads:
+        await downloader.download(_entries(functools.partial(page, below), first), use_batches=use_batches)
+    return first.stale or reads.stale
 
 
 class LocalFiles(NamedTuple):

@@ -23,7 +23,7 @@ from dfs_core.client.download import Retrieved
 from dfs_core.client.filename_key_mapping import file_name, folder_key, folders_above, is_below, is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import BATCHING_RELEASE, as_async, release_of
 from dfs_core.client.folders.comparison_policy import Direction
-from dfs_core.client.folders.delete_guard import DeleteGuard, first_removal_time, stale_listing_error
+from dfs_core.client.folders.delete_guard import DeleteGuard, first_removal_time
 from dfs_core.client.folders.delete_propagation import delete_files, remove_empty, remove_keys
 from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.folders.plan import ComparisonSummary, Step, SyncAction, SyncOptions
@@ -36,6 +36,8 @@ from dfs_core.client.folders.store import FolderUploader, UploadCandidate
 from dfs_core.client.folders.sync_pass_state import SyncRun, SyncWatcher
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.local_writer import SupportedNames
+from dfs_core.client.read_confirmation import unconfirmed_error
+from dfs_core.client.read_scope import confirmed_reads, track_reads
 from dfs_core.client.tree import Found, Problem, Root, identity_of, root_of
 from dfs_core.encoding.control_messages import FileStored, KeyEntry, NodeStatus
 from dfs_core.errors import FileUnusable, InvalidInput, KeyNotFound
@@ -80,11 +82,17 @@ class Synchroniser:
         Errors that affect one file are reported to the watcher. Raises:
 
         - KeyNotFound if the sync only downloads and the key prefix does not exist.
-        - NoMajority if no leader confirms the key listing.
+        - NoMajority if no leader confirms the key listing. A sync that only downloads has fetched the files that were
+          missing locally, and has changed no other file.
         - Unconfirmed if a disk is missing, or if nearly all files on one side would be removed. In the second case, all
           other steps have been carried out.
         - FileUnusable if the directory was moved or replaced, so that its missing files are not real deletions.
         """
+        only_downloads = self.options.policy.direction is Direction.DOWN and not self.options.dry_run
+        with contextlib.nullcontext() if only_downloads else confirmed_reads():
+            return await self._run(only, changed)
+
+    async def _run(self, only: Collection[str], changed: Collection[str] | None) -> ComparisonSummary:
         await asyncio.to_thread(self.check_root, accept_new=not only)
         status = await self._find_key()
         only = await asyncio.to_thread(self._keys_to_compare, only)
@@ -172,10 +180,11 @@ class Synchroniser:
         status = await with_reconnect(self.client.status)
         if release_of(status.version) < BATCHING_RELEASE:
             raise InvalidInput(f"the node runs dfs {status.version}, which does not support sync: upgrade it first")
-        key, exists = await find_folder(self.client, self.root.key)
+        with track_reads() as reads:
+            key, exists = await find_folder(self.client, self.root.key)
         policy = self.options.policy
         if not exists and policy.direction is Direction.DOWN and not policy.shared_only:
-            raise KeyNotFound(f"{key}/")
+            raise KeyNotFound(f"{key}/").set_stale(reads.stale)
         self.root = self.root._replace(key=key)
         return status
 
@@ -204,7 +213,8 @@ class _SyncPass:
             await asyncio.to_thread(self._sync_base.write, run.planner.recovered_uploads)
         await asyncio.to_thread(run.check_root)
         if run.planner.comparison.stale:
-            steps = await self._without_removals(steps)
+            # The listing may lack keys or show replaced versions, so it must not change a file that exists.
+            steps = [step for step in steps if step.action is SyncAction.RETRIEVE and step.pair.found is None]
         steps = await self._apply_guard(steps, whole=run.planner.compared_keys == [run.root.key])
         try:
             await asyncio.to_thread(self._make_writable, steps)
@@ -214,16 +224,9 @@ class _SyncPass:
             if not run.dry_run:
                 await asyncio.to_thread(self._sync_base.write_mounts, self._mounts)
                 await asyncio.to_thread(run.save)
+        if run.planner.comparison.stale:
+            raise unconfirmed_error(await run.client.status())
         return run.planner.comparison
-
-    async def _without_removals(self, steps: list[Step]) -> list[Step]:
-        """Drop all local deletions from `steps`, because no leader confirmed the key listing and it may lack keys.
-
-        Raises NoMajority if the sync would write to the cluster.
-        """
-        if self._run.options.policy.direction is not Direction.DOWN and not self._run.dry_run:
-            raise await stale_listing_error(self._run.client)
-        return [step for step in steps if step.action is not SyncAction.DELETE]
 
     async def _apply_guard(self, steps: list[Step], *, whole: bool) -> list[Step]:
         """Check the steps for mass deletions, and return those that need no confirmation from the user.

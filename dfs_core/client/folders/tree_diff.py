@@ -63,7 +63,7 @@ class TreeDiff(FolderScan[Result]):
             key = self._root.key
             own = await with_reconnect(lambda: self._client.page_keys(key, limit=1, folders=True, hashes=self._hashes))
             entries = [entry for entry in own.entries if entry.key == key]
-            return msgspec.structs.replace(page, entries=[*entries, *page.entries])
+            return msgspec.structs.replace(page, entries=[*entries, *page.entries], stale=page.stale or own.stale)
         return page
 
     def _count_excluded(self, path: str) -> None:

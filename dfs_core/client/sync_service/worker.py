@@ -24,12 +24,12 @@ from dfs_core.client.excludes import Excluded
 from dfs_core.client.filename_key_mapping import is_below, is_folder_key, key_part, original_name
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
-from dfs_core.client.folders.delete_guard import stale_listing_error
 from dfs_core.client.folders.plan import ComparisonSummary, Step, SyncAction, SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.sync_pass_state import SyncOutcome
 from dfs_core.client.folders.watch import COMPARE_ALL_S, PendingChanges, watch_changes
 from dfs_core.client.gateway_sync_registration import FolderAnnouncement
+from dfs_core.client.read_confirmation import unconfirmed_error
 from dfs_core.client.sync_service.config import FolderRequest, SyncedFolder, now_ms
 from dfs_core.client.sync_service.connections import Connections
 from dfs_core.client.sync_service.state import LISTED_MAX, FolderState, PendingFile, Question, RecentAction
@@ -181,7 +181,7 @@ class FolderWorker:
                 f" {found[:8]}: to sync it with the new cluster, remove it from the synced folders and add it again"
             )
         if not status.leader and self._folder.direction != "down":
-            raise await stale_listing_error(client)
+            raise unconfirmed_error(status)
 
     async def _sync_changes(self, sync: Synchroniser, changes: PendingChanges) -> NoReturn:
         loop = asyncio.get_running_loop()

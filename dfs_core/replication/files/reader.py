@@ -17,7 +17,6 @@ from dfs_core.crypto.seal import content_tokens, open_chunk, open_manifest_part
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.commands import ManifestPage
 from dfs_core.errors import (
-    MAYBE_STALE,
     IntegrityError,
     InvalidInput,
     KeyNotFound,
@@ -100,13 +99,13 @@ class FileReader:
         if number:
             version = await self._runner.run(self.catalog.version, key, number)
             if version is None:
-                raise VersionNotFound(key, number)
+                raise VersionNotFound(key, number).set_stale(stale)
             if version.removed:
                 raise NotFound(f"version {number} of {key!r} only marks the file as removed, and has no content")
         else:
             version = await self._runner.run(self.catalog.current, key)
             if version is None:
-                raise KeyNotFound(key, MAYBE_STALE) if stale else KeyNotFound(key)
+                raise KeyNotFound(key).set_stale(stale)
         return await self.open(version, stale=stale)
 
     async def current_versions(self, keys: Sequence[str]) -> Sequence[Version | None]:
@@ -119,7 +118,7 @@ class FileReader:
             version = await asyncio.to_thread(self.catalog.by_content, token)
             if version is not None:
                 return await self.open(version, stale=stale)
-        raise NotFound(f"no stored file has the hash b3:{content_hash.hex()}")
+        raise NotFound(f"no stored file has the hash b3:{content_hash.hex()}").set_stale(stale)
 
     async def open(self, version: Version, *, stale: bool = False) -> OpenVersion:
         """Return `version` with its decrypted manifest head. Raises SealBroken or IntegrityError if the head is

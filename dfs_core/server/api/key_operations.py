@@ -249,9 +249,10 @@ class Lookup:
         Raises NoMajority if no leader confirms that this node is up to date.
         """
         if version:  # a numbered version never changes
-            return await self.find(key, version=version)
+            with contextlib.suppress(VersionNotFound):
+                return await self.find(key, version=version)
         await catch_up_or_fail(self._log)
-        return await self._find(key, 0, stale=False)
+        return await self._find(key, version, stale=False)
 
     async def find_all(self, wanted: Sequence[tuple[str, int]]) -> list[OpenVersion]:
         """Find the version for each (key, version number) pair, after catching up with the log once.
@@ -504,7 +505,7 @@ class KeyListings:
         query = partial(self._catalog.history, heads=request.hashes)
         found = await asyncio.to_thread(query, key, request.limit, request.before)
         if not found and not request.before:
-            raise KeyNotFound(key)
+            raise KeyNotFound(key).set_stale(stale)
         versions, more = _page_of(found, request.limit, {})
         entries = (
             await asyncio.to_thread(self._with_hashes, versions, {})
@@ -581,7 +582,7 @@ class KeysApi(KeyListings):
         """
         if len(normal_forms(key)) == 1:
             return key
-        await self._log.catch_up()
+        await catch_up_or_fail(self._log)
         return await asyncio.to_thread(self._normal_form, key)
 
     def _normal_form(self, key: str) -> str:

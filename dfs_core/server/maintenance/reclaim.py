@@ -81,7 +81,8 @@ class ReclaimApi:
             return
         if request.kinds and (why := self._forbidden()):
             raise Refused("held", why)
-        await consensus.catch_up()
+        if not await consensus.catch_up() and request.kinds:  # a deposed leader may take a current version for old
+            raise consensus.no_majority()
         found = await asyncio.to_thread(self._estimate, self._surplus())
         if request.kinds:
             await self._delete(request.kinds)

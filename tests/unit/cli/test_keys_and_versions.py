@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from dfs_core.cli.output import STALE
+from dfs_core.cli.run import STALE
 from dfs_core.client import Client, PeerUnreachable
 from dfs_core.clock import SystemClock
 from dfs_core.encoding.control_messages import FindKeys, GetHistory, KeyEntry, KeyPage, ListKeys, VersionPage

@@ -774,16 +774,18 @@ async def test_nothing_is_decided_without_a_leader(world, folder, monkeypatch):
     """Keys that were changed wait for it only once, however many they are."""
     monkeypatch.setattr(batch_listing_and_hashing, "LEADER_WAIT_S", 0.0)
     await put(world, "a", b"a")
+    await put(world, "c", b"replaced in the meantime")
     write(folder / "b", "b")
+    write(folder / "c", "current")
     with world.without_leader():
-        for direction in (UP, BOTH):
+        for direction in (UP, BOTH, DOWN):
             with pytest.raises(NoMajority):
                 await synchronise(world, folder, direction, delete=True)
-        assert (await synchronise(world, folder, DOWN, delete=True)).acts == ["retrieve a"]
-        assert on_disk(folder) == {"a": b"a", "b": b"b"}
+        assert on_disk(folder) == {"a": b"a", "b": b"b", "c": b"current"}
         world.requests.clear()
         keys = {world.key(f"k/{number}") for number in range(20)}
-        await Synchroniser(world.client, folder, world.key("k"), sync_options(DOWN), Watcher()).run(keys)
+        with pytest.raises(NoMajority):
+            await Synchroniser(world.client, folder, world.key("k"), sync_options(DOWN), Watcher()).run(keys)
         assert sum(request.patient for request in world.asked(ListKeys)) < len(keys)
 
 

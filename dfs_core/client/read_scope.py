@@ -1,0 +1,84 @@
+"""Blocks of code in which reads must be confirmed by a majority, or in which stale reads are recorded.
+
+A node that reaches no leader responds from its own catalog and marks the response as stale. Many calls of `Client`
+return plain values that cannot carry this mark, and functions such as `retrieve_folder` make many calls. So the choice
+belongs to a block of code: it applies to every client in the block, to `SyncClient` and fsspec too, and to the tasks
+that the block starts. Code that changes anything because of what it has read must read within `confirmed_reads`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+
+from dfs_core.limits import COMMIT_TIMEOUT_S
+
+
+class TrackedReads:
+    """The result of `track_reads`. `stale` becomes true as soon as a read in the block returns a stale result."""
+
+    def __init__(self, on_stale: Callable[[], None] | None = None) -> None:
+        self.stale, self._on_stale = False, on_stale
+
+    def _record(self) -> None:
+        was_stale, self.stale = self.stale, True
+        if self._on_stale is not None and not was_stale:
+            self._on_stale()
+
+
+class Demand:
+    """The state of a `confirmed_reads` block. `link` is the connection on which its last read was confirmed."""
+
+    def __init__(self, wait_s: float) -> None:
+        self.wait_s = wait_s
+        self.link: object = None
+
+
+_demand: ContextVar[Demand | None] = ContextVar("demand", default=None)
+_trackers: ContextVar[tuple[TrackedReads, ...]] = ContextVar("trackers", default=())
+
+
+@contextmanager
+def confirmed_reads(wait_s: float = COMMIT_TIMEOUT_S) -> Iterator[None]:
+    """Make every read in the `with` block return a result that a majority has confirmed, or raise NoMajority.
+
+    If the client's node cannot confirm a result, the read waits up to `wait_s` for a leader. Meanwhile the client tries
+    the other nodes that it may use, and moves to the first that has a leader. "Not found" is confirmed too. Reading a
+    version by its number needs no confirmation, because a version never changes.
+    """
+    token = _demand.set(Demand(wait_s))
+    try:
+        yield
+    finally:
+        _demand.reset(token)
+
+
+@contextmanager
+def track_reads(on_stale: Callable[[], None] | None = None) -> Iterator[TrackedReads]:
+    """Record whether any read in the `with` block returns a stale result or raises a stale NotFound.
+
+    Use `with track_reads() as reads:`, then test `reads.stale`. `on_stale` is called at the first such read.
+    """
+    reads = TrackedReads(on_stale)
+    token = _trackers.set((*_trackers.get(), reads))
+    try:
+        yield reads
+    finally:
+        _trackers.reset(token)
+
+
+def current_demand() -> Demand | None:
+    """Return the state of the innermost `confirmed_reads` block, or None outside of such a block."""
+    return _demand.get()
+
+
+def is_tracked() -> bool:
+    """Return whether the caller runs within `track_reads`."""
+    return bool(_trackers.get())
+
+
+def record_stale_read() -> None:
+    """Mark all enclosing `track_reads` blocks as stale."""
+    for reads in _trackers.get():
+        reads._record()

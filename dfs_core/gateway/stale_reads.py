@@ -1,0 +1,36 @@
+"""The S3 reads that may be served without a majority, and how their responses are marked.
+
+S3 clients assume that every response is current, so a request that no majority confirms gets a 503. There are two
+exceptions: a read of an explicit version, whose content never changes, and every read if the operator allows it.
+"""
+
+from __future__ import annotations
+
+from urllib.parse import parse_qsl
+
+from dfs_core.client import DfsError
+from dfs_core.gateway.buckets import NULL
+from dfs_core.gateway.errors import S3Error
+from dfs_core.gateway.request import s3_error, subresources
+
+MARK = {"x-dfs-stale": "true"}  # the response header
+WAIT_S = 4.0  # how long a request waits for a leader: longer than an election, shorter than the timeouts of clients
+SHORT_WAIT_S = 0.5  # for a health check, and for a read that is served even if no leader is found
+_READS = ("GET", "HEAD", "OPTIONS")
+_OF_VERSION = {"versionId", "acl", "attributes", "tagging"}  # unlike its object lock, these are fixed for a version
+
+
+def is_allowed(method: str, raw_query: str, *, every_read: bool) -> bool:
+    """Return whether a request may be served without a majority. `every_read` is the operator's option."""
+    if method not in _READS:
+        return False
+    if every_read or "versionId" not in raw_query:
+        return every_read
+    query = dict(parse_qsl(raw_query, keep_blank_values=True))
+    named = {name for name in subresources(query) if not name.startswith("response-")}
+    return query.get("versionId", "") not in ("", NULL) and named <= _OF_VERSION
+
+
+def needs_confirmation(error: S3Error | DfsError) -> bool:
+    """Return whether `error` may only mean that the node has not learned of a new version, bucket or access key."""
+    return (error if isinstance(error, S3Error) else s3_error(error)).status in (400, 403, 404)
