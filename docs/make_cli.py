@@ -108,8 +108,8 @@ are written unchanged; use `ls -0` if they may contain newlines. JSON output is 
 
 If a result may be out of date, the command warns on standard error:
 `this result may be stale: no leader has confirmed it`. Commands that would change or compare files because of such a
-result fail instead, such as `sync`, `check`, `restore`, `import` and `share`. `sync --down` first fetches the files that
-are missing locally.
+result fail instead, such as `sync`, `check`, `restore`, `import` and `share`. `sync --down` first fetches the files
+that are missing locally.
 
 ## Paths and keys
 

@@ -36,6 +36,7 @@ from dfs_core.gateway.request import (
     Peer,
     S3Request,
     S3Response,
+    page_of,
     s3_error,
     subresources,
     with_failover,
@@ -331,7 +332,7 @@ class _Responder:
         claim = read_claim(signed, time.time())
         if claim is None:
             if signed.path.startswith(_HEALTH) and request.method in ("GET", "HEAD"):
-                await with_failover(lambda: self._client.page_names(limit=1))  # a read that needs confirmation
+                await with_failover(lambda: page_of(self._client, "", limit=1))  # a read that needs confirmation
                 return S3Response()
             body = _NO_BODY if request.method in _WITHOUT_BODY else _with_md5(Body(content, headers))
             return await self._execute(

@@ -294,7 +294,8 @@ class LiveSource(Source):
         """Keep the list of keys complete, by listing all keys again when changes may have been missed.
 
         This is checked whenever a connection opens or closes. No listing is needed while the connection that delivered
-        the last one stays open, because it reports every change. A stale listing is repeated when a node gains a leader.
+        the last one stays open, because it reports every change. A stale listing is repeated when a node
+        gains a leader.
         """
         while True:
             await self._list_keys.wait()

@@ -74,11 +74,12 @@ class S3Workload:
                     await asyncio.sleep(0.2)
             yield
 
-    async def work(self, node: str) -> None:
+    async def work(self, node: ThrashNode) -> None:
         """Send random requests to the gateway of `node` until `stopping` is set."""
         kinds = (self._put, self._get, self._list, self._copy, self._delete)
         while not self.stopping:
-            await self._random.choices(kinds, (5, 6, 2, 2, 2))[0](node)
+            if node.process is not None:  # each write without a result is an excuse for a wrong read
+                await self._random.choices(kinds, (5, 6, 2, 2, 2))[0](node.name)
             await asyncio.sleep(self._random.uniform(0.0, self._pause_s))
 
     async def read_everywhere(self) -> None:

@@ -338,7 +338,7 @@ class Thrash:
             for client in clients:
                 group.create_task(client.work())
             for node in self.cluster.nodes:
-                group.create_task(s3.work(node.name))
+                group.create_task(s3.work(node))
             content = Random(f"doomed {self._seed}").randbytes(DOOMED_BYTES)
             await self._at_any_node(lambda client: client.store(DOOMED, content))
             await self._inject_faults(fault_phase_s, timing)

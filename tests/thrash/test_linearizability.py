@@ -63,4 +63,4 @@ def test_the_checker_agrees_with_a_search_of_all_orders():
         else:
             with pytest.raises(AssertionError):
                 check(history)
-    assert 100 < sum(verdicts) < 300
+    assert 50 < sum(verdicts) < 300

@@ -110,15 +110,20 @@ async def test_the_blocking_client_and_fsspec_follow_the_flag(world):
 
 
 async def test_commands_warn_or_refuse(world, tmp_path):
-    """In this world a write would succeed, as it does when the leader returns between the read and the write."""
+    """In this world a write would succeed, as it does when the leader returns between the read and the write.
+
+    Takes a second, so that there is a point in time after the uploads.
+    """
     await world.put("d/a", "d/gone")
     folder = world.key("d")
     await world.client.remove(f"{folder}/gone")
     (tmp_path / "a").write_bytes(b"x")
+    await asyncio.sleep(1.0)
+    now, path = f"{datetime.now():%Y-%m-%d %H:%M:%S}", str(tmp_path / "a")
     with world.without_leader():
         for command in (
             ("access", "list"),
-            ("retrieve", f"{folder}/a", "--at", "0s", "-o", str(tmp_path / "a")),
+            ("retrieve", f"{folder}/a", "--at", now, "-o", str(tmp_path / "a")),
             ("ls", folder),
         ):
             code, text = await world.run(*command)
@@ -127,7 +132,7 @@ async def test_commands_warn_or_refuse(world, tmp_path):
             ("check", str(tmp_path), folder),
             ("restore", f"{folder}/gone"),
             ("restore", "-r", folder),
-            ("restore", "-r", folder, "--at", "0s", "--delete"),
+            ("restore", "-r", folder, "--at", now, "--delete"),
             ("cp", "-r", folder, f"{folder}2"),
         ):
             assert "no majority" in (await world.run(*command))[1], command
