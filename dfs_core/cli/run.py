@@ -20,7 +20,6 @@ import click
 
 from dfs_core.advice import SEE_HEALTH, with_advice
 from dfs_core.cli.terminal import say, say_all
-from dfs_core.client.read_scope import track_reads
 from dfs_core.errors import ConfigError, DfsError, InvalidInput, KeyNotFound, NodeNotRunning
 from dfs_core.util.process_setup import end_imports
 
@@ -164,6 +163,7 @@ def with_client(
     --watch`: they use the faster uvloop, and fail over to any other node if the --connect node stops. Any other
     command warns once if it reads a stale result.
     """
+    from dfs_core.client.read_scope import track_reads  # `--help` needs no client
 
     async def run() -> Result:
         async with await _connect_when_started(where, wait_s, moves=long_running) as client:

@@ -391,6 +391,7 @@ class AdministrationCalls(Calls):
         `progress` is called with the number of chunks checked and the total. Raises KeyNotFound or VersionNotFound if
         the key or version does not exist.
         """
+        await self._confirm_unmarked_read()
         link = await self._open_link()
         with label_link_errors(link):
             async with await link.open(messages.VerifyKey(key, version), timeout_s=REQUEST_TIMEOUT_S) as exchange:

@@ -59,6 +59,9 @@ class Calls(ABC):
     @abstractmethod
     async def _open_link(self) -> Link: ...
 
+    @abstractmethod
+    async def _confirm_unmarked_read(self) -> None: ...
+
 
 class Connecting(Coroutine[Any, Any, ClientT]):
     """The result of `Client.connect`: await it to get the client, or use it in `async with`.

@@ -47,7 +47,7 @@ from dfs_core.gateway.signing import V2_RESOURCE, Claim, SignedRequest, read_cla
 REQUESTS_MAX = 256
 IDLE_MAX_S = 75.0  # timeout for an idle connection, and for receiving a request's headers
 _READ_BUFFER_BYTES = 256 * 1024
-_ACCESS_CACHE_TTL_S = 0.5
+ACCESS_CACHE_TTL_S = 0.5
 KEEPALIVE_INTERVAL_S = 10.0  # after this long, a slow operation sends spaces as a keep-alive, as S3 does
 _QUERY_FIELDS_MAX = 100
 _BROWSER_HEADERS = ("referer", "user-agent")  # policies can test these headers, but a form has no fields for them
@@ -396,9 +396,9 @@ class _Responder:
         return form.response(stored, bucket, f"{_url(request).rstrip('/')}/{quote(form.key)}")
 
     async def _access_of(self, claim: Claim) -> Access:
-        at, access = self._access_cache.get(claim.access_key_id, (-_ACCESS_CACHE_TTL_S, None))
+        at, access = self._access_cache.get(claim.access_key_id, (-ACCESS_CACHE_TTL_S, None))
         now = time.monotonic()
-        if access is None or now - at >= _ACCESS_CACHE_TTL_S:
+        if access is None or now - at >= ACCESS_CACHE_TTL_S:
             self._access_cache.pop(claim.access_key_id, None)
             id_ = claim.access_key_id
             if id_ not in self._lookups:  # concurrent requests share one lookup

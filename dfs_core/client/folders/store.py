@@ -39,6 +39,7 @@ from dfs_core.client.folders.change_detection import ContentMatch, compare, has_
 from dfs_core.client.folders.comparison_policy import STORE, FolderPolicy, VanishedPolicy
 from dfs_core.client.folders.merge_join import FolderScan, Pair, unreadable_below
 from dfs_core.client.folders.name_mapping import NameMapper, fetch_listing, resolve_root
+from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.client.tree import Found, Problem, Root, Walked, mtime_of, needs_entry, walk
 from dfs_core.client.upload import FileSource, new_upload_id, open_file_blocking, open_found
 from dfs_core.encoding.control_messages import FileStored, KeyEntry, SmallFile
@@ -205,7 +206,8 @@ class ChangeScanner:
         how = how._replace(left_out=left_out.append)
         for root in roots:
             if root.folder:
-                resolved, exists = await resolve_root(self._client, root, roots)
+                with confirmed_reads():  # the result is the spelling of the keys that are written
+                    resolved, exists = await resolve_root(self._client, root, roots)
                 name_mapper = NameMapper(resolved, partial(fetch_listing, self._client)) if exists else None
                 files = self.compare_below(f"{resolved.key}/", walk(resolved, how), name_mapper)
             else:

@@ -16,8 +16,8 @@ import msgspec
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.excludes import Rules
-from dfs_core.client.filename_key_mapping import file_name, folders_above, is_folder_key
-from dfs_core.client.folders.batch_listing_and_hashing import PageRetry
+from dfs_core.client.filenames import file_name, folders_above, is_folder_key
+from dfs_core.client.folders.bulk_helpers import PageRetry
 from dfs_core.client.folders.comparison_policy import SymlinkPolicy
 from dfs_core.client.folders.merge_join import FolderScan, Pair, Result
 from dfs_core.client.folders.name_mapping import FolderListing, NameMapper, listings_from_keys
@@ -63,7 +63,7 @@ class TreeDiff(FolderScan[Result]):
             key = self._root.key
             own = await with_reconnect(lambda: self._client.page_keys(key, limit=1, folders=True, hashes=self._hashes))
             entries = [entry for entry in own.entries if entry.key == key]
-            return msgspec.structs.replace(page, entries=[*entries, *page.entries], stale=page.stale or own.stale)
+            return msgspec.structs.replace(page, entries=[*entries, *page.entries])
         return page
 
     def _count_excluded(self, path: str) -> None:

@@ -33,6 +33,7 @@ async def test_every_read_is_tracked_and_can_be_confirmed(world, tmp_path):
             lambda: listed(client.keys(world.key())),
             lambda: listed(client.history(key)),
             lambda: client.version_at(key, datetime.now(UTC)),
+            lambda: client.verify(key),
             client.list_access,
             lambda: client.find_access(access.access_key_id),
             lambda: client.find_lock(version),

@@ -42,7 +42,7 @@ async def gateway(world, **options):
 @pytest.fixture
 def expired_caches(monkeypatch):
     monkeypatch.setattr(buckets, "CACHE_TTL_S", 0.0)
-    monkeypatch.setattr(server, "_ACCESS_CACHE_TTL_S", 0.0)
+    monkeypatch.setattr(server, "ACCESS_CACHE_TTL_S", 0.0)
 
 
 async def test_without_a_leader_every_request_gets_a_503_and_changes_nothing(own_world):
