@@ -38,10 +38,6 @@ import msgspec
 from dfs_core.client import batch, download, upload
 from dfs_core.client.administration import AdministrationCalls
 from dfs_core.client.connection import (
-    PROTOCOL_FIND_FILES,
-    PROTOCOL_LOCKS,
-    PROTOCOL_PERMISSIONS,
-    PROTOCOL_WATCH_SINCE,
     Connecting,
     Reply,
     check_str_fields,
@@ -54,9 +50,9 @@ from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
 from dfs_core.client.read_confirmation import Dials, OtherNodes, is_confirmed, unconfirmed_error
 from dfs_core.client.read_scope import Demand, current_demand, is_tracked, record_stale_read
-from dfs_core.client.version_history import PROTOCOL_POINT_IN_TIME, HistoryCalls, wall_ms
+from dfs_core.client.version_history import HistoryCalls, wall_ms
 from dfs_core.encoding import admin_messages as messages
-from dfs_core.encoding.batch_lookup_messages import FilesFound
+from dfs_core.encoding.batch_lookup_messages import FilesFound, FindFiles
 from dfs_core.encoding.control_messages import (
     CancelTransfer,
     ChangeSetting,
@@ -104,7 +100,6 @@ from dfs_core.errors import (
     Cancelled,
     DfsError,
     NotFound,
-    Refused,
     from_wire,
 )
 from dfs_core.limits import (
@@ -274,18 +269,14 @@ class Client(HistoryCalls, AdministrationCalls):
 
         return await with_reconnect(once, until=lambda: self._closed)
 
-    async def _call(
-        self, request: Message, kind: type[Reply], *, timeout_s: float = CLIENT_REPLY_TIMEOUT_S, protocol: int = 1
-    ) -> Reply:
+    async def _call(self, request: Message, kind: type[Reply], *, timeout_s: float = CLIENT_REPLY_TIMEOUT_S) -> Reply:
         """Send `request` and return its reply, which must be of type `kind`.
 
-        `protocol` is the protocol version that introduced the request. Raises Refused if the node does not support that
-        version.
+        Raises PeerTooOld if the node's release does not know the request.
         """
         check_str_fields(request)
 
         async def send(link: Link) -> Reply:
-            _require_protocol(link, protocol)
             reply = await link.call(request, timeout_s=timeout_s)
             assert isinstance(reply, kind)
             return reply
@@ -389,12 +380,7 @@ class Client(HistoryCalls, AdministrationCalls):
         `can` sets the permissions: "read", "store" (add versions, but not delete old ones) or "manage" (the default).
         Raises Refused if a node runs a release that is too old for `can`.
         """
-        return await self._call(
-            Invite(role, expires_s, addresses, can),
-            Invited,
-            timeout_s=REQUEST_TIMEOUT_S,
-            protocol=PROTOCOL_PERMISSIONS if can else 1,
-        )
+        return await self._call(Invite(role, expires_s, addresses, can), Invited, timeout_s=REQUEST_TIMEOUT_S)
 
     async def remove_member(self, node: str, force: bool = False) -> None:
         """Remove a node from the cluster permanently. `node` is its id or a prefix of the id.
@@ -439,7 +425,6 @@ class Client(HistoryCalls, AdministrationCalls):
         recent events that the node has kept; older nodes send none.
         """
         link = await self._open_link()
-        _require_protocol(link, PROTOCOL_WATCH_SINCE if since else 1)
         with label_link_errors(link):
             exchange = await link.open(
                 Watch(interval_s, quiet_s, since=since, recorded=recorded), timeout_s=REQUEST_TIMEOUT_S
@@ -491,7 +476,7 @@ class Client(HistoryCalls, AdministrationCalls):
         """Store `data` under `key`. See `store_path` for the other arguments and the errors."""
         if len(data) <= batch.IN_REQUEST_BYTES_MAX and not min_copies:
             link = await self._open_link()
-            if link.hello.protocol_max >= PROTOCOL_LOCKS:
+            if link.supports(SmallFile, "attributes"):
                 now = time.time_ns() if mtime_ns is None else mtime_ns
                 id_, attrs = upload.new_upload_id(), dict(attributes or {})
                 file = SmallFile(check_key(key), id_, now, mode, data, expects, attrs)
@@ -679,7 +664,7 @@ class Client(HistoryCalls, AdministrationCalls):
         async with contextlib.AsyncExitStack() as opened:
 
             async def begin(link: Link) -> Retrieval:
-                at_once = msgspec.structs.replace(request, at_once=link.hello.protocol_max >= PROTOCOL_LOCKS)
+                at_once = msgspec.structs.replace(request, at_once=link.supports(type(request), "at_once"))
                 retrieval = await opened.enter_async_context(download.Retrieval(link, at_once))
                 opened.enter_context(label_link_errors(link))
                 return retrieval
@@ -770,7 +755,7 @@ class Client(HistoryCalls, AdministrationCalls):
         The size limit for the content is 4 KiB, or usually 128 KiB with `small`. Raises KeyNotFound if the key does not
         exist, and IntegrityError if the content does not match the stored hash.
         """
-        if (await self._open_link()).hello.protocol_max < PROTOCOL_FIND_FILES:
+        if not (await self._open_link()).supports(FindFiles):
             return (await self.stat(key, holders=False)).entry, b""
         batchers, first = self._batchers, None
         if batchers is not None:
@@ -795,7 +780,6 @@ class Client(HistoryCalls, AdministrationCalls):
 
         Raises Refused if the node is too old.
         """
-        _require_protocol(await self._open_link(), PROTOCOL_FIND_FILES)
         reply = await self._read(partial(batch.find_files, keys=as_list(keys, str), small=small))
         return [batch.verify_found_file(file, stale=reply.stale) for file in reply.files]
 
@@ -841,7 +825,7 @@ class Client(HistoryCalls, AdministrationCalls):
         """
         patient = patient and current_demand() is None  # `confirmed_reads` does the waiting
         request = ListKeys(prefix, after, limit, copies, removed, hashes, at_ms=wall_ms(at), patient=patient)
-        page = await self._call(request, KeyPage, protocol=PROTOCOL_POINT_IN_TIME if at else 1)
+        page = await self._call(request, KeyPage)
         return page if folders else _files_only(page)
 
     async def keys(
@@ -861,7 +845,7 @@ class Client(HistoryCalls, AdministrationCalls):
     ) -> NamePage:
         """Return a page of key names without their metadata. This is several times faster than `page_keys`."""
         request = ListKeys(prefix, after, limit, names=True, at_ms=wall_ms(at))
-        page = await self._call(request, KeyPage, protocol=PROTOCOL_POINT_IN_TIME if at else 1)
+        page = await self._call(request, KeyPage)
         names = [entry.key for entry in page.entries] or (page.names.split("\0") if page.names else [])
         if FOLDER_PART in page.names or page.entries:
             names = [name for name in names if not is_folder_key(name)]
@@ -889,7 +873,7 @@ class Client(HistoryCalls, AdministrationCalls):
         the folders that contain its last item. See `page_keys` for the other arguments.
         """
         request = ListLevel(prefix, delimiter, after, limit, removed, hashes, wall_ms(at), above)
-        page = await self._call(request, LevelPage, protocol=PROTOCOL_POINT_IN_TIME if at else 2)
+        page = await self._call(request, LevelPage)
         return page if folders else _files_only(page)
 
     async def folder_totals(self, folder: str = "", *, at: datetime | None = None) -> FoldersSummed:
@@ -903,7 +887,7 @@ class Client(HistoryCalls, AdministrationCalls):
         after, stale = "", False
         while True:
             request = messages.SumFolders(name, after, wall_ms(at))
-            part = await self._call(request, messages.FoldersSummed, protocol=PROTOCOL_POINT_IN_TIME)
+            part = await self._call(request, messages.FoldersSummed)
             for one in part.totals:
                 before = found.get(one.folder)
                 files, size = (before.files, before.bytes) if before else (0, 0)
@@ -929,7 +913,7 @@ class Client(HistoryCalls, AdministrationCalls):
         See `page_keys` for `folders` and `at`.
         """
         request = FindKeys(text, after, limit, wall_ms(at))
-        page = await self._call(request, KeyPage, protocol=PROTOCOL_POINT_IN_TIME if at else 1)
+        page = await self._call(request, KeyPage)
         return page if folders else _files_only(page)
 
     async def remove(self, keys: str | Iterable[str], prefix: bool = False, purge: bool = False) -> KeysRemoved:
@@ -966,13 +950,6 @@ class Client(HistoryCalls, AdministrationCalls):
     async def _copy(self, request: CopyKey) -> FileStored:
         check_str_fields(request)
         return await upload.derive(await self._open_link(), request, self)
-
-
-def _require_protocol(link: Link, protocol: int) -> None:
-    if link.hello.protocol_max < protocol:
-        raise Refused(
-            "version", "this node runs an older dfs, which does not support this request: upgrade and restart it"
-        )
 
 
 def _to_file_stored(file: SmallFile, outcome: SmallFileOutcome, copies: int) -> FileStored:

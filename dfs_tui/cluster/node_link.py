@@ -81,7 +81,7 @@ class NodeLink:
         self.name = name
         self.control = control
         self.client: Client | None = None
-        self.has_leader = False  # according to the node's latest report
+        self.has_leader = True  # until a report of the node says otherwise
         self._emit = emit
         self._clock = clock
         self._keys_changed = keys_changed

@@ -124,7 +124,7 @@ async def test_commands_warn_or_refuse(world, tmp_path):
     with world.without_leader():
         for command in (
             ("access", "list"),
-            ("retrieve", f"{folder}/a", "--at", now, "-o", str(tmp_path / "a")),
+            ("retrieve", f"{folder}/a", "--at", now, "-o", path),
             ("ls", folder),
         ):
             code, text = await world.run(*command)
