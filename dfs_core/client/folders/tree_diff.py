@@ -16,8 +16,8 @@ import msgspec
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.excludes import Rules
-from dfs_core.client.filenames import file_name, folders_above, is_folder_key
-from dfs_core.client.folders.bulk_helpers import PageRetry
+from dfs_core.client.filename_key_mapping import file_name, folders_above, is_folder_key
+from dfs_core.client.folders.batch_listing_and_hashing import PageRetry
 from dfs_core.client.folders.comparison_policy import SymlinkPolicy
 from dfs_core.client.folders.merge_join import FolderScan, Pair, Result
 from dfs_core.client.folders.name_mapping import FolderListing, NameMapper, listings_from_keys
