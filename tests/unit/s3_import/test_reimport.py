@@ -7,10 +7,13 @@ from datetime import UTC, datetime
 
 import aiohttp
 import boto3
+import pytest
 import pytest_asyncio
 from aiohttp.test_utils import RawTestServer
 from botocore.config import Config
+from msgspec.structs import replace
 
+from dfs_core.client import KeyPage, NoMajority
 from dfs_core.gateway.key_mapping import IMPORTED, SOURCE_VERSION_ID
 from dfs_core.gateway.server import S3Gateway
 from dfs_core.s3_import.bucket import BucketImport
@@ -133,3 +136,13 @@ async def test_reimport_adds_the_metadata_that_release_0_7_0_omitted(moving):
     await moving.move()
     here = await moving.ask("head_object", Bucket="new", Key="a")
     assert (here["ExpiresString"], here["LastModified"]) == (there["ExpiresString"], there["LastModified"])
+
+
+async def test_neither_an_import_nor_a_comparison_succeeds_on_a_stale_listing(moving, monkeypatch):
+    """The source is a gateway of the same node. It keeps working, because it needs no page of keys for a known user."""
+    monkeypatch.setattr("dfs_core.gateway.server.ACCESS_CACHE_TTL_S", 3600.0)
+    await moving.move()
+    moving.world.changes[KeyPage] = lambda page: replace(page, stale=True)
+    for work in (moving.move, moving.differences):
+        with pytest.raises(NoMajority):
+            await work()
