@@ -40,18 +40,22 @@ ALLOW_OFFLINE = Advice("let the node be offline for days: 'dfs-core layout set {
 
 # a node was rejected or removed, or runs another version of dfs
 REJOIN = Advice(
-    "stop the node, let this machine join again with an empty data directory ('dfs-core invite' on another full node,"
-    " 'dfs-core join' here), then run 'dfs-core remove {node}'"
+    "let that machine rejoin with its chunks ('dfs-core invite' on a full node, 'dfs-core recovery rejoin' on the"
+    " stopped node), then run 'dfs-core remove {node}'"
 )
+REJOIN_HERE = Advice(
+    "to make it a new member that keeps its chunks, run 'dfs-core invite' on a full node (for a vault, add --role"
+    " vault), then 'dfs-core recovery rejoin INVITATION{option}' here"
+)
+REJOIN_AGAIN = Advice("run 'dfs-core recovery rejoin INVITATION{option}' again, with the same invitation or a new one")
 FORCE_FIRST = Advice(
-    "stop both full nodes; on the other one, run 'dfs-core recovery force-quorum --destroyed {node}' and start it"
-    " again; then let this machine join with an empty data directory ('dfs-core invite', 'dfs-core join')"
+    "first stop the other full node, run 'dfs-core recovery force-quorum --destroyed {node}' there and start it again"
 )
 REJOIN_AS_NEW_NODE = Advice(
     "let this machine join again with an empty data directory ('dfs-core invite' on another full node, 'dfs-core join'"
-    " here), then 'dfs-core remove' the old node there. Keep the old directory until 'dfs-core health' says HEALTHY"
+    " here), copy the old chunks into the cluster ('dfs-core recovery import OLD_DIRECTORY'), then 'dfs-core remove' the"
+    " old node. Keep the old directory until 'dfs-core health' says HEALTHY"
 )
-MOVE_AWAY = Advice("move the node's data directory away, then run 'dfs-core join' with an empty one")
 FORCE_AGAIN = Advice("run 'dfs-core recovery force-quorum' again, then start the node")
 RESTORE_SECRETS = Advice(
     "print the recovery sheet on another full node ('dfs-core recovery show'), then run 'dfs-core recovery restore"
@@ -79,6 +83,7 @@ RETRY_SOON = Advice("try again in a moment")
 SEE_HEALTH_ITEMS = Advice("'dfs-core health --items' lists the files")
 SEE_STATUS = Advice("go to that node: 'dfs-core status' there says why")
 FIND_DISK = Advice("reconnect any disk that you removed; 'dfs-core lost' lists the files")
+IMPORT_CHUNKS = Advice("if you have the data directory of a former node, run 'dfs-core recovery import DIR'")
 RESTORE_LOST = Advice(
     "reconnect any disk that you removed, or store an intact original again ('dfs-core store'); 'dfs-core lost KEY"
     " --version N --from FILE' repairs an older version from a local copy; if you have no copy, 'dfs-core lost"

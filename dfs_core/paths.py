@@ -21,6 +21,7 @@ import msgspec
 
 from dfs_core.advice import MAKE_NODE, START_NODE
 from dfs_core.errors import ConfigError, InvalidInput
+from dfs_core.store.rejection_mark import why_rejected
 from dfs_core.util.format import shell_word
 
 CLUSTER_NAME = "cluster.json"  # describes a local cluster; `dfs_core.local` writes it to the cluster's root
@@ -223,6 +224,8 @@ def _how_to_start(data_dir: Path) -> str:
             if _exists(inside / MARKER_NAME):
                 return f"wrong directory: the node's data directory is {inside}"
         return f"there is no node in that directory: mount the directory's disk, or {MAKE_NODE()}"
+    if why := why_rejected(data_dir):
+        return why
     if (root := local_cluster_of(data_dir)) is not None:
         return START_NODE(command=f"local up{_option_unless_default('--root', root, local_root)}")
     return START_NODE(command=f"node{_option_unless_default('--data-dir', data_dir, node_data_dir)}")

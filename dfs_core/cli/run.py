@@ -99,7 +99,7 @@ MEANINGS: dict[int, str] = {
     12: "a setting is missing, malformed or unknown",
     13: "the selected node is not running, or did not start",
     14: "the two programs use incompatible protocol versions",
-    15: "this node was removed, or its data directory was copied or restored: it must not be started again",
+    15: "this node was removed, or its data directory was copied or restored: see `dfs-core recovery rejoin`",
     16: "`sync` needs confirmation (`--yes`): nearly everything would be removed, or a disk is not mounted",
     QUEUED: "queued, not stored yet: `dfs-core queue` shows the status",
     INTERRUPTED: "interrupted by Ctrl-C, or the transfer was cancelled",

@@ -51,6 +51,7 @@ if TYPE_CHECKING:
     from dfs_core.encoding.alert_messages import AlertsListed, AlertTried, Receiver
 
 FREE_TIMEOUT_S = 600.0  # the node reads, and may delete, every old version
+IMPORT_TIMEOUT_S = 600.0  # the chunks may have to cross a slow network link
 SNAPSHOT_TIMEOUT_S = 3600.0  # storing a large catalog takes as long as uploading a large file
 
 
@@ -361,6 +362,21 @@ class AdministrationCalls(Calls):
             await source.close()
         assert isinstance(reply, messages.FileMended)
         return reply
+
+    async def needed_chunks(self, addresses: Sequence[bytes]) -> messages.ChunksNeeded:
+        """Return for up to 1,024 chunk addresses whether the cluster refers to the chunk, and lacks copies of it."""
+        return await self._call(messages.FindNeededChunks(b"".join(addresses)), messages.ChunksNeeded, protocol=11)
+
+    async def import_chunks(self, chunks: Sequence[bytes]) -> None:
+        """Give the cluster these encrypted chunks, which `needed_chunks` has selected. Each has a durable copy on return.
+
+        Together they may be as large as the largest possible chunk. Raises NotEnoughCopies if no node can store one.
+        """
+        link, request = await self._open_link(), messages.ImportChunks([len(chunk) for chunk in chunks])
+        with label_link_errors(link):
+            async with await link.open(request, timeout_s=REQUEST_TIMEOUT_S) as exchange:
+                await exchange.send(b"".join(chunks), last=True)
+                await exchange.reply(timeout_s=IMPORT_TIMEOUT_S)
 
     async def give_up_versions(self, key: str, versions: int | Sequence[int]) -> list[int]:
         """Permanently delete these old versions of a key, regardless of retention. Return the numbers of those deleted.

@@ -222,6 +222,30 @@ class MendFile(ClientRequest, frozen=True, tag="mend_file"):
     right = "store"
 
 
+class ChunksNeeded(Message, frozen=True, tag="chunks_needed"):
+    """The response to FindNeededChunks: whether each chunk has too few copies, and whether the catalog refers to it."""
+
+    needed: list[bool]
+    referenced: list[bool]
+    protocol = 11
+
+
+class FindNeededChunks(ClientRequest, frozen=True, tag="find_needed_chunks"):
+    """A request to find out which of these chunks are worth importing. `addresses` are concatenated."""
+
+    addresses: bytes
+    reply = ChunksNeeded
+    protocol = 11
+
+
+class ImportChunks(ClientRequest, frozen=True, tag="import_chunks"):
+    """A request to replicate the encrypted chunks that follow on the stream. Unreferenced chunks are ignored."""
+
+    sizes: list[int]
+    reply = Done
+    protocol = 11
+
+
 class VersionsGivenUp(Message, frozen=True, tag="versions_given_up"):
     """The response to GiveUpVersions: the versions of `key` that were deleted. Any other requested version was kept."""
 

@@ -40,7 +40,7 @@ from dfs_core.local.state import (
     with_defaults,
 )
 from dfs_core.paths import local_root
-from dfs_core.store.data_dir import MARKER_NAME
+from dfs_core.store.data_dir import MARKER_NAME, marker_of
 
 Result = TypeVar("Result")
 
@@ -126,7 +126,7 @@ class LocalCluster:
             return
         members = {node.node for node in layout.nodes}
         for node in stopped:
-            if not layout.stale and node.node_id not in members:
+            if not layout.stale and _member_in(node) not in members:
                 state.change(self.root, methodcaller("without", node.name))
                 report(
                     node.name,
@@ -419,6 +419,14 @@ async def _run_all(tasks: Iterable[Awaitable[Result]]) -> list[Result]:
         if isinstance(result, BaseException):
             raise result
     return [result for result in results if not isinstance(result, BaseException)]
+
+
+def _member_in(node: LocalNode) -> str:
+    """Return the id of the member in the node's data directory. After `recovery rejoin`, it is not the recorded one."""
+    try:
+        return str(marker_of(Path(node.data_dir)).node)
+    except DfsError:
+        return node.node_id
 
 
 def _expected_voters(running: int) -> int:

@@ -16,8 +16,10 @@ import subprocess
 import sys
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
+from xml.parsers.expat import ExpatError
 
 import msgspec
 
@@ -28,6 +30,7 @@ MADE_BY = "Written by 'dfs-core service install'; 'dfs-core service remove' dele
 
 SYSTEM_LOGS = Path("/Library/Logs")  # on macOS
 
+_DESCRIPTION = "Description=dfs node in "  # in a unit file, followed by the data directory
 FINAL_CODES = (2, 15)  # exit codes that prevent a restart: invalid command line, node permanently rejected
 
 SIGNALLED = 128
@@ -115,6 +118,17 @@ def services_of(data_dir: Path) -> list[ServiceState]:
         except (OSError, ConfigError, NodeFailed, UnicodeDecodeError):
             continue
     return found
+
+
+def data_dir_of(managed: Service) -> Path | None:
+    """Return the data directory of the node that a service runs, or None if its file does not name one."""
+    with suppress(OSError, ValueError, KeyError, IndexError, ExpatError):
+        text = managed.path.read_text()
+        if isinstance(managed, SystemdUnit):
+            return Path(text.split(f"\n{_DESCRIPTION}")[1].partition("\n")[0].replace("%%", "%"))
+        words = plistlib.loads(text.encode())["ProgramArguments"]
+        return Path(words[words.index("--data-dir") + 1])
+    return None
 
 
 class SystemdUnit:
@@ -360,7 +374,7 @@ _CONFINED_SYSTEM = (
 
 def _unit(plan: ServicePlan, name: str, *, system: bool) -> list[str]:
     writes = " ".join(_quoted(str(path)) for path in (plan.data_dir, *plan.writes))
-    lines = ["[Unit]", f"Description=dfs node in {str(plan.data_dir).replace('%', '%%')}"]
+    lines = ["[Unit]", f"{_DESCRIPTION}{str(plan.data_dir).replace('%', '%%')}"]
     if system:
         lines += ["Wants=network-online.target", "After=network-online.target", f"RequiresMountsFor={writes}"]
     lines += ["", "[Service]"]

@@ -31,6 +31,8 @@ from dfs_core.advice import (
     ADD_VAULT,
     FIND_DISK,
     FREE_SPACE,
+    IMPORT_CHUNKS,
+    REJOIN,
     REPLACE,
     SEE_STATUS,
     START,
@@ -293,17 +295,18 @@ def cluster_health(
     counting: Collection[NodeId],
     without_space: Collection[NodeId] = (),
     behind: Collection[NodeId] = (),
+    rejected: Collection[NodeId] = (),
 ) -> tuple[str, list[str]]:
     """Return the health state of the cluster and the reasons for it. Runs on the leader.
 
-    `counting` are the nodes whose copies count, `without_space` the nodes whose disks are full, and `behind` the nodes
-    that lag behind the log.
+    `counting` are the nodes whose copies count, `without_space` the nodes whose disks are full, `behind` the nodes that
+    lag behind the log, and `rejected` the nodes that the leader has rejected permanently.
     """
     state, reasons = HEALTHY, []
     wanted, placed = layout.copies, len(layout.storing())
     nodes = [each for each in layout.members if each.is_node]
     absent = [each for each in nodes if each.node not in reachable]
-    if expected := [each.node for each in absent if each.node in layout.intermittent]:
+    if expected := [each.node for each in absent if each.node in layout.intermittent and each.node not in rejected]:
         steps = (START(it=it(len(expected))),) if totals.under_chunks else ()
         reasons.append(with_advice(f"intermittent nodes that are offline, as expected: {_names(expected)}", *steps))
     out = [each.node for each in nodes if each.state == "out"]
@@ -311,9 +314,7 @@ def cluster_health(
     if placed < wanted or totals.under_chunks or totals.uncounted_partitions:  # their copies are not all replaced
         replaced = []
     if away := [each for each in absent if each.node not in (*expected, *replaced)]:
-        names = _names([each.node for each in away])
-        text = f"{len(away)} of {len(nodes)} nodes cannot be reached: {names}"
-        reasons.append(with_advice(text, START(it=it(len(away)))))
+        reasons += _unreachable_reasons([each.node for each in away], rejected, len(nodes))
         if any(each.stores_chunks for each in away):
             state = DEGRADED
     if replaced:
@@ -333,7 +334,7 @@ def cluster_health(
     if totals.lost:
         state = LOST
         lost = f"{_chunks(totals.lost)} no copy anywhere; the data is lost unless a removed disk comes back"
-        reasons.append(with_advice(lost, FIND_DISK()))
+        reasons.append(with_advice(lost, FIND_DISK(), IMPORT_CHUNKS()))
     if totals.absent:
         state = _worse(state, AT_RISK)
         reasons.append(f"{_chunks(totals.absent)} no reachable copy; an offline node may have one")
@@ -356,6 +357,19 @@ def cluster_health(
             )
         )
     return state, reasons
+
+
+def _unreachable_reasons(away: Sequence[NodeId], rejected: Collection[NodeId], nodes: int) -> Iterator[str]:
+    if offline := [node for node in away if node not in rejected]:
+        text = f"{len(offline)} of {nodes} nodes cannot be reached: {_names(offline)}"
+        yield with_advice(text, START(it=it(len(offline))))
+    yield from (rejected_node_text(node) for node in away if node in rejected)
+
+
+def rejected_node_text(node: NodeId) -> str:
+    """Return the description of a member that was rejected permanently, with advice."""
+    fact = f"{node.short} is rejected, because it ran on an outdated copy of its data directory"
+    return with_advice(fact, f"unless the current data directory still exists, {REJOIN(node=node.short)}")
 
 
 def _too_few_nodes_advice(layout: Layout, away: Sequence[Member]) -> str:

@@ -20,7 +20,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 
-from dfs_core.advice import FORCE_FIRST, REJOIN, RESTORE, with_advice
+from dfs_core.advice import FORCE_FIRST, REJOIN, REJOIN_HERE, RESTORE, with_advice
 from dfs_core.model.ids import NodeId
 
 REFUSED = "refused: "  # the prefix of every reason; the refused node recognises its own refusal by it
@@ -30,6 +30,8 @@ GIVEN_UP = "a forced recovery went on without it"  # must not change: it is also
 KNOWN_LOSS = 2**62
 # REMOVED and _COPY must not change either: `is_permanent_refusal` looks for them in reasons from other releases.
 _COPY = "Its folder was copied or put back from a backup, and must not be used again"
+# Must not change: `recovery rejoin` looks for it in the reason that a data directory has recorded.
+ORIGINAL_RUNS = "another process is still running as the same node"
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,6 +128,21 @@ def is_permanent_refusal(reason: str) -> bool:
     return reason.startswith(REMOVED) or (reason.startswith(REFUSED) and _COPY in reason)
 
 
+def clone_refusal() -> str:
+    """Return the reason for permanently refusing a process whose original is running."""
+    return with_advice(f"{REFUSED}{ORIGINAL_RUNS}. {_COPY}", REJOIN_HERE(option=""))
+
+
+def reworded(reason: str) -> str:
+    """Return the reason for a refusal as users should read it.
+
+    Other releases match REMOVED and _COPY, so these are sent unchanged, although they advise to discard the directory.
+    """
+    removed = with_advice("it was removed from the cluster", REJOIN_HERE(option=""))
+    copied = "Its data directory was copied or restored from a backup"
+    return reason.replace(REMOVED.removeprefix(REFUSED), removed).replace(_COPY, copied)
+
+
 def will_not_return(error: str) -> bool:
     """Return whether a disconnected node is refused permanently, so that restarting it cannot help.
 
@@ -155,5 +172,5 @@ def _refusal_reason(node: NodeId, known: Incarnation, met: Incarnation, by_vault
         )
     else:
         return ""
-    steps = [(FORCE_FIRST if decides else REJOIN)(node=node.short)]
+    steps = [FORCE_FIRST(node=node.short), REJOIN_HERE(option="")] if decides else [REJOIN(node=node.short)]
     return with_advice(f"{REFUSED}{what}. {_COPY}", *steps, *([RESTORE()] if by_vault else []))

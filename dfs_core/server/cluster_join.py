@@ -63,12 +63,13 @@ class JoinResult:
 
 
 @dataclass(slots=True)
-class _JoinAttempt:
+class JoinAttempt:
     """Tracks whether the inviting node may have admitted this node.
 
     `may_be_admitted` is set once a request was sent and not refused, even if no response arrived.
     """
 
+    cluster: ClusterId | None = None  # if set, a node of another cluster refuses before the invitation is spent
     may_be_admitted: bool = False
 
 
@@ -101,10 +102,7 @@ def join(
     data_dir = expand_path(data_dir)
     invitation = Invitation.parse(line)
     check_zone(zone)
-    if not 0 <= away_s <= AWAY_S_MAX:
-        raise InvalidInput(
-            f"--away, the time that a node may be offline, must be at most {AWAY_S_MAX / 86400:.0f} days"
-        )
+    check_away(away_s)
     settings = {"listen": listen} if listen else {}
     if name:
         settings["name"] = check_name(name)
@@ -122,11 +120,11 @@ def join(
             directory.abort_create()
             raise
         identity = load_or_create_identity(directory)
-        request = _request(invitation, identity, config, zone, capacity or 0, int(away_s * 1000))
+        request = join_request(invitation, identity, config, zone, capacity or 0, int(away_s * 1000))
         with claim_object_storage(directory, "" if invitation.role == "operator" else config.chunks, identity.node_id):
-            attempt = _JoinAttempt()
+            attempt = JoinAttempt()
             try:
-                reached, admitted = asyncio.run(_redeem(invitation, request, config, attempt))
+                reached, admitted = asyncio.run(redeem(invitation, request, config, attempt))
             except BaseException:
                 if not attempt.may_be_admitted:  # otherwise the cluster may already know this key as a member
                     directory.abort_create()
@@ -142,9 +140,18 @@ def join(
             )
 
 
-def _request(
+def check_away(away_s: float) -> None:
+    """Raise InvalidInput unless a node may be offline for `away_s` seconds."""
+    if not 0 <= away_s <= AWAY_S_MAX:
+        raise InvalidInput(
+            f"--away, the time that a node may be offline, must be at most {AWAY_S_MAX / 86400:.0f} days"
+        )
+
+
+def join_request(
     invitation: Invitation, identity: Identity, config: NodeConfig, zone: str, capacity: int, away_ms: int
 ) -> Redeem:
+    """Build the request with which the node `identity` redeems `invitation`."""
     _, port = check_listen(config.listen)
     return Redeem(
         secret=invitation.secret,
@@ -177,6 +184,20 @@ def set_up_member(
 
     Raises RemoteProtocolError if the response `admitted` does not match the invitation.
     """
+    cluster = write_member_files(directory, identity, invitation, admitted, settings)
+    format_version = FORMAT_DELETION_HOLD if admitted.role == "vault" else FORMAT_PLAIN
+    directory.commit(Marker(cluster, identity.node_id, admitted.role, capacity, format_version))
+    away_ms = next(each.away_ms for each in admitted.members if each.node == identity.node_id.digest)
+    return JoinResult(str(identity.node_id), str(cluster), admitted.role, str(directory.path), away_ms / 1000)
+
+
+def write_member_files(
+    directory: DataDir, identity: Identity, invitation: Invitation, admitted: Admitted, settings: Mapping[str, object]
+) -> ClusterId:
+    """Write the secrets, log, member list and settings of a new member, but not its marker. Return its cluster.
+
+    Raises RemoteProtocolError if the response `admitted` does not match the invitation.
+    """
     cluster, members = _checked(admitted, identity.node_id, invitation)
     if admitted.role == "full":
         directory.write_secret("secrets", SECRETS_NAME, ClusterSecrets.decode(admitted.secrets).encode())
@@ -189,10 +210,7 @@ def set_up_member(
     else:
         save_members(directory.path, members)
         directory.replace_document(CONFIG_NAME, merged_config(directory.path, settings).encode())
-    format_version = FORMAT_DELETION_HOLD if admitted.role == "vault" else FORMAT_PLAIN
-    directory.commit(Marker(cluster, identity.node_id, admitted.role, capacity, format_version))
-    away_ms = next(each.away_ms for each in admitted.members if each.node == identity.node_id.digest)
-    return JoinResult(str(identity.node_id), str(cluster), admitted.role, str(directory.path), away_ms / 1000)
+    return cluster
 
 
 def _checked(admitted: Admitted, node: NodeId, invitation: Invitation) -> tuple[ClusterId, MembersKnown]:
@@ -217,8 +235,8 @@ def _checked(admitted: Admitted, node: NodeId, invitation: Invitation) -> tuple[
     return ClusterId(admitted.cluster), members
 
 
-async def _redeem(
-    invitation: Invitation, request: Redeem, config: NodeConfig, attempt: _JoinAttempt
+async def redeem(
+    invitation: Invitation, request: Redeem, config: NodeConfig, attempt: JoinAttempt
 ) -> tuple[str, Admitted]:
     """Send the join request to the inviting node. Return the address that worked, and the response.
 
@@ -244,15 +262,23 @@ async def _redeem(
     raise failure
 
 
-async def _redeem_at(address: str, invitation: Invitation, request: Redeem, attempt: _JoinAttempt) -> Admitted:
+async def _redeem_at(address: str, invitation: Invitation, request: Redeem, attempt: JoinAttempt) -> Admitted:
     """Send the join request to the inviting node at `address`, and return its response.
 
     Raises PeerUnreachable if the node does not respond there. It is safe to retry at another address, because a
     repeated request gets the same response.
     """
     host, port = split_host_port(address)
-    hello = Hello.of(HelloFields(), purpose="join")
-    link = await connect_tls(host, port, context=joiner_context(), expected=invitation.inviter, hello=hello)
+    hello = Hello.of(HelloFields(), cluster=attempt.cluster.digest if attempt.cluster else b"", purpose="join")
+    try:
+        link = await connect_tls(host, port, context=joiner_context(), expected=invitation.inviter, hello=hello)
+    except PeerUnreachable as error:
+        if attempt.cluster and "another cluster" in error.reason:  # the text is the same in all releases
+            raise InvalidInput(
+                f"this invitation is from another cluster; ask a node of cluster {attempt.cluster} for one. To join the"
+                " other cluster, run 'dfs-core join' with a new data directory"
+            ) from None
+        raise
     before, attempt.may_be_admitted = attempt.may_be_admitted, True
     try:
         answer = await link.call(request, timeout_s=REDEEM_TIMEOUT_S)

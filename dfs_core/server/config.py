@@ -173,6 +173,13 @@ def merged_config(data_dir: Path, values: Mapping[str, object]) -> str:
     return render_config({**_read(data_dir / CONFIG_NAME), **values})
 
 
+def chunks_setting(data_dir: Path) -> str:
+    """Return the setting `chunks` in the node.toml of another node, or "" if it is not set or cannot be read."""
+    with suppress(ConfigError):
+        return str(_read(data_dir / CONFIG_NAME).get("chunks", ""))
+    return ""
+
+
 def _toml(value: object) -> str:
     if isinstance(value, list):
         return "[" + ", ".join(_toml(item) for item in value) + "]"

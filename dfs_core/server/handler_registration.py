@@ -27,6 +27,7 @@ from dfs_core.server.members.membership import ClusterApi
 from dfs_core.server.members.operator_authorization import Operators
 from dfs_core.server.node_parts import NodeParts
 from dfs_core.server.open_data_dir import LocalState
+from dfs_core.server.recovery.chunk_import import ChunkImportApi
 from dfs_core.server.recovery.secret_and_snapshot_upkeep import PointersApi
 
 
@@ -141,6 +142,7 @@ def _cluster_handlers(parts: NodeParts, full: FullParts) -> list[object]:
             in_background=full.writer.finish_in_background,
         ),
         FolderCopiesApi(context, levels),
+        ChunkImportApi(context, parts.chunk_service.chunks),
         *(full.reservations, full.aborted_uploads, full.gc, full.recovery, full.audit, full.replica),
         *([full.alerts] if full.alerts else []),
     ]

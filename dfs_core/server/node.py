@@ -9,7 +9,9 @@ but nothing on disk depends on that: a killed node loses no data either.
 from __future__ import annotations
 
 import asyncio
+import logging
 from contextlib import AsyncExitStack
+from pathlib import Path
 from typing import Self
 
 from blake3 import blake3
@@ -18,6 +20,7 @@ from dfs_core.encoding.admin_messages import HealthFound
 from dfs_core.encoding.control_messages import FileStored, NodeStatus
 from dfs_core.errors import IntegrityError, NotAllowed
 from dfs_core.model.ids import ClusterId, NodeId, VersionId, check_key
+from dfs_core.model.incarnation import reworded
 from dfs_core.model.member import check_listen
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.files.writer import BytesSource, UploadRequest
@@ -40,9 +43,12 @@ from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.node_parts import NodeParts, build_node_parts
 from dfs_core.server.open_data_dir import open_local_state
 from dfs_core.server.peer_api import PeerApi
+from dfs_core.store.rejection_mark import mark_rejected
 from dfs_core.transport.control_socket import control_socket_path
 from dfs_core.transport.listener import ControlListener
 from dfs_core.util.forward_reference import Forward
+
+_log = logging.getLogger(__name__)
 
 MODE_DEFAULT = 0o644  # the permissions of a file that is stored from memory
 
@@ -65,7 +71,8 @@ class Node:
     async def start(self) -> None:
         """Open the data directory and listen. On return the node answers requests, but may not know a leader yet.
 
-        Raises StoreError or ConfigError, with advice in the text, after closing everything that was opened.
+        Raises StoreError or ConfigError, with advice in the text, after closing everything that was opened. Raises
+        Expelled if the cluster has rejected this node before.
         """
         try:
             host, port = check_listen(self._config.listen)
@@ -211,8 +218,16 @@ class Node:
         return await self._parts.status.status()
 
     async def expelled(self) -> str:
-        """Wait until the cluster has rejected this node permanently, and return the reason."""
-        return await self._parts.rollback_check.expelled()
+        """Wait until the cluster has rejected this node permanently, and return the reason.
+
+        The rejection is recorded in the data directory first, so that the node never starts again.
+        """
+        reason = reworded(await self._parts.rollback_check.expelled())
+        try:
+            await asyncio.to_thread(mark_rejected, self.data_dir, reason)
+        except OSError as error:
+            _log.error("cannot record in the data directory that this node is rejected: %s", error)
+        return reason
 
     def in_text(self, text: str) -> str:
         """Replace the short ids of nodes in `text` by their names."""
@@ -259,6 +274,10 @@ class Node:
     @property
     def node_id(self) -> NodeId:
         return self._parts.context.node
+
+    @property
+    def data_dir(self) -> Path:
+        return self._parts.local.data_dir.path
 
     @property
     def cluster(self) -> ClusterId:

@@ -36,6 +36,7 @@ from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.maintenance.vault_hold import VaultHold
 from dfs_core.server.members.addresses import AddressAnnouncer, AddressBook
 from dfs_core.server.members.heartbeat import Heartbeat, PeerRecords
+from dfs_core.server.members.peer_screening import PeerScreening
 from dfs_core.server.members.rollback_check import RollbackCheck
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.open_data_dir import LocalState
@@ -91,7 +92,14 @@ async def build_node_parts(
     stack.push_async_callback(rollback_check.close)
 
     later: Forward[NodeParts] = Forward("the node")
-    mesh = _build_mesh(local, environment, rollback_check, later, dispatcher)
+    screening = await asyncio.to_thread(
+        PeerScreening,
+        local.state,
+        clock,
+        links=lambda node: later.get().context.peers.links(node),
+        check=rollback_check.check_hello,
+    )
+    mesh = _build_mesh(local, environment, screening, later, dispatcher)
     stack.push_async_callback(mesh.close)
     address_book = AddressBook(await asyncio.to_thread(local.state.address_records), mesh.set_addresses)
     context = NodeContext(
@@ -227,7 +235,7 @@ async def build_node_parts(
 def _build_mesh(
     local: LocalState,
     environment: Environment,
-    rollback_check: RollbackCheck,
+    screening: PeerScreening,
     parts: Forward[NodeParts],
     dispatcher: Forward[Dispatcher],
 ) -> Mesh:
@@ -242,7 +250,8 @@ def _build_mesh(
         connected=lambda node, address: parts.get().peer_events.connected(node, address),
         lost=lambda node, reason: parts.get().peer_events.lost(node, reason),
         on_address_record=lambda node, record: parts.get().peer_events.records.on_address_record(record),
-        judge=rollback_check.check_hello,
+        judge=screening.check_hello,
+        rejection=screening.rejection,
         network=(environment.network or TlsNetwork)(local.identity),
     )
 

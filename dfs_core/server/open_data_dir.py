@@ -12,7 +12,7 @@ import os
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 
-from dfs_core.advice import REJOIN_AS_NEW_NODE, with_advice
+from dfs_core.advice import REJOIN_HERE, with_advice
 from dfs_core.crypto.identity import Identity
 from dfs_core.errors import ConfigError, InvalidInput, StoreError
 from dfs_core.replication.chunks.inventory_checksums import InventoriedStore, Inventory
@@ -40,6 +40,7 @@ from dfs_core.store.base import ChunkStore
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.node_state import NodeState
 from dfs_core.store.open import open_objects
+from dfs_core.util.format import shell_word
 
 _log = logging.getLogger(__name__)
 
@@ -126,7 +127,9 @@ def _read_identity(data_dir: DataDir) -> Identity:
         identity = Identity.from_pem(pem)
     except InvalidInput as error:
         problem = f"{data_dir.path}/identity/{IDENTITY_NAME}: {error}. Restore this file from a backup, if you have one"
-        raise StoreError(with_advice(problem, REJOIN_AS_NEW_NODE())) from None
+        raise StoreError(
+            with_advice(problem, REJOIN_HERE(option=f" --data-dir {shell_word(str(data_dir.path))}"))
+        ) from None
     if identity.node_id != data_dir.marker.node:
         raise StoreError(
             f"{data_dir.path}: the key in identity/{IDENTITY_NAME} belongs to a different node than this data"

@@ -22,11 +22,11 @@ from dfs_core.server.db_repair import DatabaseRepairs, RestartRequired, restart_
 from dfs_core.server.node import Node
 from dfs_core.server.s3_process import s3_gateway
 from dfs_core.store.durable_io import DiskReserve
+from dfs_core.store.rejection_mark import rejection_message
 from dfs_core.util.log_format import LogFormatter
 from dfs_core.util.malloc import trim_memory_when_idle, use_one_heap
 
 _log = logging.getLogger(__name__)
-EXPELLED_NOTE = "The node is stopping and must not be started again. Its data stays on the disk"
 LOG_FORMAT = "%(asctime)s %(levelname)s %(message)s"
 REPEAT_S = 600.0
 REPEATS_MAX = 1000  # how many distinct warnings are remembered
@@ -169,7 +169,7 @@ async def _run_until_stopped(node: Node, stop_requested: asyncio.Event) -> None:
                 _log.error("the node is stopping because of an error: %s", error)
                 raise error from group
         if expelled.done() and not stop_requested.is_set():
-            raise Expelled(f"the cluster has permanently rejected this node: {expelled.result()}. {EXPELLED_NOTE}")
+            raise Expelled(rejection_message(node.data_dir, expelled.result()))
     finally:
         for task in (working, waiting, expelled):
             task.cancel()

@@ -3,6 +3,7 @@
     marker        "dfsF1" | check 16 | msgpack    identifies the node and its cluster; written last
     identity/marker                               a copy of the marker, written at the first start
     unfinished    empty                           the node is still being created and has never run
+    rejected      the reason                      the cluster has rejected the node (`rejection_mark.py`)
     node.lock     process id                      locked (flock) while a process uses the directory
     identity/  secrets/                           0600, written once
     chunks/  quarantine/  tmp/                    the chunk store; tmp/ is emptied at each start
@@ -38,10 +39,11 @@ from dfs_core.advice import REJOIN_AS_NEW_NODE, with_advice
 from dfs_core.disk.io_error_classification import is_damage, read_or_empty, skip_damaged_file, translate_os_errors
 from dfs_core.disk.safe_open import check_file_type, open_file, restore_owner_access, truncate_trailing_hole
 from dfs_core.encoding.operator_file_format import OPERATOR_NAME
-from dfs_core.errors import InvalidInput, StoreError
+from dfs_core.errors import Expelled, InvalidInput, StoreError
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.member import check_role
 from dfs_core.store.durable_io import Disk
+from dfs_core.store.rejection_mark import why_rejected
 
 _log = logging.getLogger(__name__)
 
@@ -127,18 +129,21 @@ class DataDir:
         return cls(path, lock, None, disk, None if resumed else before)
 
     @classmethod
-    def open(cls, path: Path, *, disk: Disk | None = None) -> DataDir:
+    def open(cls, path: Path, *, disk: Disk | None = None, even_if_rejected: bool = False) -> DataDir:
         """Open and lock a data directory, and empty tmp/. A damaged marker is replaced by its copy.
 
         Raises StoreError if there is no marker, if both the marker and its copy are damaged, if the marker is from a
         newer dfs, or if the directory is locked by another process or otherwise unusable. The message says what to do.
-        A directory without a marker is never changed.
+        A directory without a marker is never changed. Raises Expelled if the cluster has rejected the node, unless
+        `even_if_rejected` is set.
         """
         disk, path = disk or Disk(), path.absolute()
         with translate_os_errors(path):
             marker, is_copy = _read_marker(path)
             lock = _lock(path)
             try:
+                if not even_if_rejected and (why := why_rejected(path)):
+                    raise Expelled(why)
                 for name in SUBDIRECTORIES:
                     restore_owner_access(path / name)
                 for name in _RECREATED:
@@ -171,6 +176,12 @@ class DataDir:
         self._write_locked(self._path / MARKER_NAME, marker.encode())
         with translate_os_errors(self._path):
             (self._path / UNFINISHED_NAME).unlink(missing_ok=True)  # if a crash undoes this, `open` repeats it
+        self._marker = marker
+
+    def replace_marker(self, marker: Marker) -> None:
+        """Durably replace the marker and its copy, because the directory now belongs to another node."""
+        for name in (_MARKER_COPY, MARKER_NAME):
+            self._write_locked(self._path / name, marker.encode())
         self._marker = marker
 
     def enable_deletion_hold(self) -> None:
@@ -432,8 +443,9 @@ def _check_unused(path: Path) -> None:
     except NotADirectoryError as error:
         raise StoreError(f"{path} is a file; choose a new or empty directory") from error
     if MARKER_NAME in names:
+        next_step = why_rejected(path) or "start its node with 'dfs-core node'"
         raise StoreError(
-            f"{path} is already a data directory; nothing was changed. Start its node with 'dfs-core node'"
+            f"{path} is already a data directory; nothing was changed. {next_step[0].upper()}{next_step[1:]}"
         )
     allowed = {*IGNORED_NAMES, "node.toml"} | (_OWN | _LEFTOVERS if UNFINISHED_NAME in names else {LOCK_NAME})
     foreign = sorted(names - allowed)

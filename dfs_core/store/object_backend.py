@@ -180,6 +180,11 @@ def claim(url: ObjectUrl, node: str) -> bool:
     return created
 
 
+def replace_owner(url: ObjectUrl, owner: Owner) -> None:
+    """Give a location in object storage, with its chunks, to `owner`. Raises StoreError if the service is unreachable."""
+    open_client(url).put(OWNER_NAME, _encode_owner(owner))
+
+
 def release_claim(url: ObjectUrl, node: str) -> None:
     """Give up the claim of `node` on a location in object storage, by deleting the owner file if it names `node`."""
     objects = open_client(url)

@@ -135,7 +135,9 @@ NO_MEMBER = PeerLink("unknown", -1, -1, 0, 0, "it is not a member", "")
 class Peer:
     """The mesh's state for one other member: its links, its liveness, and when to dial it."""
 
-    def __init__(self, member: Member, now: float, random: Random) -> None:
+    def __init__(
+        self, member: Member, now: float, random: Random, rejection: Callable[[NodeId], str] = lambda node: ""
+    ) -> None:
         """Start tracking `member`. Until data arrives from it, it counts as silent since `now`."""
         self.member = member
         self.node = member.node
@@ -148,6 +150,7 @@ class Peer:
         self.nudge = asyncio.Event()  # wakes the dial loop when a link opens or closes, or the addresses change
         self.dialling: asyncio.Task[None] | None = None
         self.relay_search: asyncio.Task[None] | None = None  # the task that looks for a relay
+        self._rejection = rejection
         self._liveness = Liveness(now)
         self._lost_at = now  # a new peer is expected to connect soon, as after a lost link
 
@@ -215,7 +218,8 @@ class Peer:
     def why_down(self, now: float) -> str:
         """Return a human-readable reason why the peer is down, or "" if it is up."""
         if self.link is None:
-            return self.error
+            # A rejected node exits, so the latest error would only say that nothing listens at its address.
+            return self.error if f"goodbye: {REFUSED}" in self.error else self._rejection(self.node) or self.error
         return "" if self.up(now) else f"no response for {self._liveness.silent_s(now):.0f} s"
 
     def status(self, now: float) -> PeerLink:
@@ -227,7 +231,7 @@ class Peer:
             rtt_s=-1 if link is None or link.rtt_s is None else link.rtt_s,
             sent_bytes=link.sent_bytes if link else 0,
             received_bytes=link.received_bytes if link else 0,
-            error="" if link else self.error,
+            error="" if link else self.why_down(now),
             address=link.address if link else self.address,
             banned_s=self.banned_s(now),
             via=link.via if link else None,
@@ -264,6 +268,7 @@ class Mesh:
         lost: Callable[[NodeId, str], None],
         on_address_record: Callable[[NodeId, bytes], None] | None = None,
         judge: Callable[[NodeId, Hello], str] = lambda node, hello: "",
+        rejection: Callable[[NodeId], str] = lambda node: "",
         codecs: tuple[str, ...] = CODECS,
         network: Network,
     ) -> None:
@@ -271,12 +276,13 @@ class Mesh:
 
         `connected(node, address)` and `lost(node, reason)` are called once each time a member comes up or goes down.
         `on_address_record(node, record)` receives the address record from a peer's HELLO, whose signature has not been
-        verified yet. `judge(node, hello)` returns a reason to reject a link, or "" to accept it.
+        verified yet. `judge(node, hello)` returns a reason to reject a link, or "" to accept it. `rejection(node)`
+        returns the reason if `judge` has rejected the node permanently, or "".
         """
         self._here, self._cluster, self._local_hello = here, cluster, local_hello
         self._clock, self._random = clock, random
         self._connected, self._lost, self._on_address_record = connected, lost, on_address_record
-        self._codecs, self._judge = codecs, judge
+        self._codecs, self._judge, self._rejection = codecs, judge, rejection
         self._removed: dict[NodeId, Member] = {}
         self._members: dict[NodeId, Member] = {}
         self._peers: dict[NodeId, Peer] = {}
@@ -332,7 +338,7 @@ class Mesh:
             if node in self._peers:
                 self._peers[node].member = member
             else:
-                peer = self._peers[node] = Peer(member, self._clock.now(), self._random)
+                peer = self._peers[node] = Peer(member, self._clock.now(), self._random, self._rejection)
                 peer.dialling = self._spawn(self._dial_loop(peer), f"dial {peer.node!r}")
 
     def set_authority(self, certificate: bytes) -> None:
@@ -578,6 +584,10 @@ class Mesh:
         """Return a human-readable reason why `node` is not alive, or "" if it is."""
         peer = self._peers.get(node)
         return NO_MEMBER.error if peer is None else peer.why_down(self._clock.now())
+
+    def rejected(self) -> frozenset[NodeId]:
+        """Return the disconnected members that this node has rejected permanently. Starting them cannot help."""
+        return frozenset(node for node, peer in self._peers.items() if peer.link is None and self._rejection(node))
 
     def status(self, node: NodeId) -> PeerLink:
         """Return the status of the connection to `node`."""

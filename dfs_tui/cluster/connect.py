@@ -173,7 +173,7 @@ async def dial(location: str, operator_folder: str = "") -> Client:
     Raises SourceError, with advice for the user, if no node accepts the connection.
     """
     from dfs_core.client import Client, NodeNotRunning, NotAdmitted, find_control_socket
-    from dfs_core.local import LocalCluster
+    from dfs_core.local import LocalCluster, why_rejected
 
     if location == DEMO:
         raise SourceError("not started yet; opening it starts five nodes")
@@ -200,6 +200,8 @@ async def dial(location: str, operator_folder: str = "") -> Client:
     except NodeNotRunning as error:
         if not is_path(location):
             raise SourceError(str(error)) from error
+        if is_dir and (why := await asyncio.to_thread(why_rejected, path)):
+            raise SourceError(why) from error
         what = f"no running node uses the data directory {path}" if is_dir else f"no node listens at {path}"
         raise SourceError(f"{what}; start one with 'dfs-core node --data-dir DIRECTORY'") from error
     except DfsError as error:

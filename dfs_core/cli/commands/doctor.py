@@ -48,7 +48,9 @@ from dfs_core.cli.run import OK, PARTIAL, NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable
 from dfs_core.errors import ConfigError, DfsError, NodeNotRunning
 from dfs_core.limits import RESERVE_BYTES_MIN
+from dfs_core.model.incarnation import reworded, will_not_return
 from dfs_core.paths import local_cluster_of, meant_node
+from dfs_core.store.rejection_mark import why_rejected
 from dfs_core.util.format import counted, format_duration, format_size
 
 if TYPE_CHECKING:
@@ -175,10 +177,10 @@ def _check_members(status: NodeStatus, members: list[MemberExamined] | None) -> 
     yield from _check_copies(status, members)
     yield from _check_voters(status, members)
     yield from _check_often_offline(status, members)
-    offline = [member for member in members if member.error and not member.away_s]
+    offline = [member for member in members if member.error and (not member.away_s or will_not_return(member.error))]
     for member in offline:
         usual = START(it="it") + (f"; {REPLACE(it='it')}" if status.leader else "")
-        text = f"{member.name} cannot be reached: {strip_advice(member.error)}"
+        text = f"{member.name} cannot be reached: {strip_advice(reworded(member.error))}"
         yield Finding("links", "wrong", text, advice_in(member.error) or usual)
     if not offline:
         intermittent = [member.name for member in members if member.error]
@@ -387,6 +389,8 @@ def _check_checksums(_: Path) -> Iterator[Finding]:
 def _check_services(data_dir: Path) -> Iterator[Finding]:
     from dfs_core.local.service import services_of
 
+    if why_rejected(data_dir):  # the finding about the node has the advice
+        return
     if local_cluster_of(data_dir) is not None:
         yield Finding("service", "note", "the node belongs to a local cluster", START_NODE(command="local up"))
         return

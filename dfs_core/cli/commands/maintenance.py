@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from dfs_core.advice import RESTORE_LOST
+from dfs_core.advice import IMPORT_CHUNKS, RESTORE_LOST
 from dfs_core.cli.options import KEY, PATH, WholeNumber, json_option, node_options, with_node, yes_option
 from dfs_core.cli.output import names_of, out_fields, out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
@@ -173,6 +173,7 @@ def lost(
             return await _abandon_versions(client, found, yes=yes)
         if found:
             say(RESTORE_LOST())
+            say(IMPORT_CHUNKS())
         return PARTIAL if found else OK
 
     return with_client(where, run)

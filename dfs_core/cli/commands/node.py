@@ -96,14 +96,14 @@ def init(
     )
     if as_json:
         _out_json_fields(created, "node_id", "cluster_id", "data_dir", "recovery_sheet")
-        return _run(data_dir) if start else 0
+        return run_here(data_dir) if start else 0
     out(created.recovery_sheet)
     out("")
     for line in _SHEET_INSTRUCTIONS:
         out(line)
     if start:
         say(f"node {short_id(created.node_id)} was created in {created.data_dir} and is starting")
-        return _run(data_dir)
+        return run_here(data_dir)
     say(
         f"node {short_id(created.node_id)} was created in {created.data_dir} and offers {format_size(created.capacity)}"
     )
@@ -149,11 +149,7 @@ def join(
     from dfs_core.crypto.invitation import Invitation
     from dfs_core.server.cluster_join import join as join_cluster
 
-    line = read_invitation() if invitation == "-" else invitation
-    if not line.strip():
-        raise InvalidInput(
-            "standard input contains no invitation; print one with 'dfs-core invite' on a node of the cluster"
-        )
+    line = invitation_line(invitation)
     operator = Invitation.parse(line).role == "operator"
     if operator and (start or away):
         raise InvalidInput(f"an operator invitation creates no node: leave out {'--start' if start else '--away'}")
@@ -161,7 +157,7 @@ def join(
     if not operator:
         capacity = _checked_capacity(directory, capacity, chunks)
     joined = join_cluster(
-        line.strip(), directory, listen=listen, zone=zone, capacity=capacity, chunks=chunks, name=name, away_s=away
+        line, directory, listen=listen, zone=zone, capacity=capacity, chunks=chunks, name=name, away_s=away
     )
     if away and not joined.away_s:
         say(
@@ -170,7 +166,7 @@ def join(
         )
     if as_json:
         _out_json_fields(joined, "node_id", "cluster_id", "role", "data_dir")
-        return _run(data_dir) if start else 0
+        return run_here(data_dir) if start else 0
     if operator:
         out(f"joined cluster {joined.cluster_id} as operator {short_id(joined.node_id)}")
         dir_argument = f" --operator-dir {data_dir}" if data_dir else ""
@@ -178,7 +174,7 @@ def join(
         return 0
     out(f"joined cluster {joined.cluster_id} as {joined.role} node {short_id(joined.node_id)}")
     if start:
-        return _run(data_dir)
+        return run_here(data_dir)
     say(how_to_start(data_dir))
     _print_how_to_select(data_dir)
     return 0
@@ -213,12 +209,14 @@ def node(
     control and pid. Everything else goes to standard error.
 
     If the node was removed, or its data directory was copied or restored from a backup, the other nodes reject it
-    permanently. It then reports this, keeps its data and exits with code 15. A service manager should not restart it in
-    that case ('dfs-core service' takes care of this).
+    permanently. It then reports this, keeps its data and exits with code 15, also at every later start, until you run
+    'dfs-core recovery rejoin'. A service manager should not restart it ('dfs-core service' takes care of this).
     """
     try:
         router = "on" if map_port else None
-        return _run(data_dir, listen=listen, advertise=advertise, map_port=router, bootstrap=bootstrap, metrics=metrics)
+        return run_here(
+            data_dir, listen=listen, advertise=advertise, map_port=router, bootstrap=bootstrap, metrics=metrics
+        )
     except Expelled as error:
         if not launchd:
             raise
@@ -265,6 +263,16 @@ def _feature_level_of(data_dir: Path) -> int:
         return catalog.level()
 
 
+def invitation_line(argument: str) -> str:
+    """Return the invitation that a command's argument gives: the argument itself, or standard input for '-'."""
+    line = (read_invitation() if argument == "-" else argument).strip()
+    if not line:
+        raise InvalidInput(
+            "standard input contains no invitation; print one with 'dfs-core invite' on a node of the cluster"
+        )
+    return line
+
+
 def read_invitation() -> str:
     """Read an invitation from standard input, joining its lines if it was wrapped.
 
@@ -285,7 +293,8 @@ def read_invitation() -> str:
     return text
 
 
-def _run(data_dir: Path | None, **overrides: object) -> int:
+def run_here(data_dir: Path | None, **overrides: object) -> int:
+    """Run the node in this process until it is stopped, and return the exit code."""
     from dfs_core.cli.commands.queue_uploads import resume
     from dfs_core.server.config import NodeConfig
     from dfs_core.server.process import run_node

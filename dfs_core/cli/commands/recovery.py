@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 import click
 
 from dfs_core.cli.commands.node import capacity_option, data_dir_option, how_to_start, listen_option, zone_option
+from dfs_core.cli.commands.recovery_chunks import import_chunks, rejoin
 from dfs_core.cli.commands.recovery_files import files
 from dfs_core.cli.options import (
     PATH,
@@ -128,6 +129,10 @@ recovery.add_command(force_majority)
 recovery.add_command(lift)
 
 recovery.add_command(files)
+
+recovery.add_command(rejoin)
+
+recovery.add_command(import_chunks)
 
 
 @recovery.command()

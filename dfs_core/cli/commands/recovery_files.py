@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import tempfile
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -46,7 +47,7 @@ LOOK_HERE = "<- look here"
     metavar="VAULT",
     multiple=True,
     required=True,
-    help="Data directory, bucket URL or HOST:PORT of a vault; repeat for each vault.",
+    help="Data directory, bucket URL or HOST:PORT of a vault or a full node; repeat for each one.",
 )
 @at_option
 @click.option("--to", "target", metavar="DIR", type=PATH, help="Directory to write the files to.")
@@ -60,11 +61,15 @@ def files(
     keys: tuple[str, ...],
     as_json: bool,
 ) -> int:
-    """Recover files from a vault, using only the recovery sheet.
+    """Recover files from a vault or a stopped node, using only the recovery sheet.
 
     This works while the cluster is running (for example after an attacker has purged files) and after it is lost. It
-    contacts no full node and changes nothing on the vault. SHEET is a file or the recovery code itself. If it is
-    omitted or '-', it is read from standard input.
+    needs no full node and changes nothing. SHEET is a file or the recovery code itself. If it is omitted or '-', it is
+    read from standard input.
+
+    The data directory of a full node also offers its own catalog, and those that it had before a forced recovery or
+    'recovery rejoin'. Use it for files that only that node knew. Chunks that it lacks are read from the other sources,
+    so also name a running node.
 
     Without --at, it lists the catalog snapshots on the vaults, each with its arrival time, its number of files, and the
     changes since the previous line. With --at, it shows the folders of that snapshot. With --at and --to, it writes the
@@ -110,9 +115,14 @@ async def _run(
 
     with tempfile.TemporaryDirectory(prefix="dfs-past-") as name:
         temp_dir = Path(name)
-        async with _open_vaults(sheet, names) as places:
+        async with _open_vaults(sheet, names) as (places, catalogs):
             chunks = VaultSources(places)
             snapshots = VaultSnapshots(sheet, chunks, temp_dir)
+            for catalog in catalogs:
+                try:
+                    await snapshots.add_catalog(catalog)
+                except DfsError as error:
+                    say(f"not usable: {catalog}: {error}")
             say(f"searching for snapshots in {'these vaults' if len(names) > 1 else names[0]}")
             await snapshots.find_snapshots(PeriodicProgress("snapshot", "examined"))
             if snapshots.later:
@@ -125,28 +135,35 @@ async def _run(
             snapshot, unusable = await snapshots.newest_until(int(at.timestamp() * 1000) + 999)
             for why in unusable:
                 say(f"not usable: {why}")
-            say(f"using the snapshot that reached a vault on {arrival_time(snapshot)}")
+            say(f"using {snapshot.source or f'the snapshot that reached a vault on {arrival_time(snapshot)}'}")
             return await _read_snapshot(
                 sheet, snapshots, snapshot, chunks, temp_dir, target, keys, next_command, as_json=as_json
             )
 
 
 @asynccontextmanager
-async def _open_vaults(sheet: RecoverySheet, names: Sequence[str]) -> AsyncIterator[list[VaultSource]]:
-    """Open the vaults in `names` (data directories, bucket URLs or HOST:PORT addresses), and yield them.
+async def _open_vaults(
+    sheet: RecoverySheet, names: Sequence[str]
+) -> AsyncIterator[tuple[list[VaultSource], list[Path]]]:
+    """Open the sources in `names` (data directories, bucket URLs or HOST:PORT addresses).
 
-    Raises InvalidInput if a name is none of these.
+    Yields them, and the catalogs in the data directories. Raises InvalidInput if a name is none of these.
     """
     from dfs_core.model.member import split_host_port
+    from dfs_core.server.config import chunks_setting
+    from dfs_core.server.recovery.directory_catalogs import catalogs_in
     from dfs_core.server.recovery.surviving_nodes import Survivors
     from dfs_core.server.recovery.vault_sources import DirectVaultSource
 
     places: list[VaultSource] = []
-    addresses = []
+    addresses: list[str] = []
+    catalogs: list[Path] = []
     for name in names:
         path = expand_path(name)
         if "://" in name or path.is_dir():
-            place = name if "://" in name else path
+            found = [] if "://" in name or not os.access(path, os.R_OK | os.X_OK) else catalogs_in(path)
+            catalogs += found
+            place = name if "://" in name else (found and chunks_setting(path)) or path
             places.append(await asyncio.to_thread(DirectVaultSource.open, place, sheet.cluster))
             continue
         try:
@@ -160,9 +177,9 @@ async def _open_vaults(sheet: RecoverySheet, names: Sequence[str]) -> AsyncItera
     async with AsyncExitStack() as stack:
         if addresses:
             vaults = await stack.enter_async_context(Survivors(sheet))
-            await vaults.connect_vaults_only(addresses)
+            await (vaults.connect_all_nodes if catalogs else vaults.connect_vaults_only)(addresses)
             places.append(vaults)
-        yield places
+        yield places, catalogs
 
 
 async def _list_snapshots(snapshots: VaultSnapshots, next_command: NextCommand, *, as_json: bool) -> int:
@@ -172,7 +189,8 @@ async def _list_snapshots(snapshots: VaultSnapshots, next_command: NextCommand, 
     if as_json:
         for each in found:
             changes = each.since._asdict() if each.since else {}
-            state = {"number": each.state.number, "since_ms": each.state.since_ms}
+            state: dict[str, object] = {"number": each.state.number, "since_ms": each.state.since_ms}
+            state |= {"catalog": each.state.source} if each.state.source else {}
             out(json.dumps({**state, **each.totals._asdict(), **changes, "cliff": each.is_mass_change}))
         return 0
     if not found:
@@ -180,6 +198,8 @@ async def _list_snapshots(snapshots: VaultSnapshots, next_command: NextCommand, 
     out_table(("ARRIVED", "FILES", "SIZE", "SINCE THE LINE ABOVE"), map(_row, found), right=frozenset((1, 2)))
     cliffs = [index for index, each in enumerate(found) if each.is_mass_change]
     best = found[cliffs[-1] - 1 if cliffs else -1].state
+    if catalogs := [each.state for each in found if each.state.source]:  # a replaced one has what the cluster lacks
+        best = max(reversed(catalogs), key=lambda state: _is_replaced(Path(state.source)))
     if cliffs:
         say(
             f"in a line marked '{LOOK_HERE}', many files were removed or replaced. If that was not you, use the"
@@ -190,12 +210,22 @@ async def _list_snapshots(snapshots: VaultSnapshots, next_command: NextCommand, 
     return 0
 
 
+def _is_replaced(catalog: Path) -> bool:
+    """Return whether `catalog` was set aside by a forced recovery or by `recovery rejoin`."""
+    return "given-up" in catalog.name or not (catalog.parent / "chunks").exists()
+
+
 def _row(each: SnapshotComparison) -> tuple[str, str, str, str]:
     changes = []
     if each.since is not None:
         words = (("new", each.since.added), ("changed", each.since.changed), ("removed", each.since.removed))
         changes = [f"{count:,} {word}" for word, count in words if count] or ["no change"]
-    text = ", ".join(changes) + (f"  {LOOK_HERE}" if each.is_mass_change else "")
+    notes = (
+        ", ".join(changes),
+        each.state.source and f"({printable(each.state.source)})",
+        LOOK_HERE * each.is_mass_change,
+    )
+    text = "  ".join(filter(None, notes))
     return arrival_time(each.state), f"{each.totals.files:,}", format_size(each.totals.bytes), text
 
 
@@ -270,8 +300,8 @@ def _print_next_steps(report: RetrieveReport, target: Path) -> int:
         )
     if any(not isinstance(error, FileThere) for error in report.errors):
         say(
-            "some files could not be recovered. If there are other vaults, run the command again with --from for each"
-            " vault: it downloads only the missing files"
+            "some files could not be recovered. If there are other vaults or nodes, run the command again with --from"
+            " for each one: it downloads only the missing files"
         )
     if not report.errors:
         say("next: check the files. To put them into a cluster:")

@@ -17,10 +17,11 @@ from dfs_core.cli.options import PATH, Command, json_option
 from dfs_core.cli.output import out_fields, out_json
 from dfs_core.cli.run import MEANINGS
 from dfs_core.cli.terminal import out, say
-from dfs_core.errors import DfsError, InvalidInput
-from dfs_core.local.service import SIGNALLED, ServicePlan, ServiceState, service
+from dfs_core.errors import DfsError, Expelled, InvalidInput
+from dfs_core.local.service import SIGNALLED, ServicePlan, ServiceState, data_dir_of, service
 from dfs_core.local.state import is_listening
 from dfs_core.paths import local_cluster_of, node_data_dir, own_node
+from dfs_core.store.rejection_mark import why_rejected
 from dfs_core.transport.control_socket import find_control_socket
 from dfs_core.util.format import counted, shell_word
 
@@ -114,8 +115,8 @@ def _restart_sync_service() -> bool:
 def _plan(data_dir: Path, options: tuple[str, ...], user: str, environment: Path | None) -> ServicePlan:
     """Validate the node in `data_dir` and its `options`, and return the plan for its service.
 
-    Raises InvalidInput if `data_dir` has no node or is part of a local cluster, and ConfigError if the node's settings
-    are invalid.
+    Raises InvalidInput if `data_dir` has no node or is part of a local cluster, Expelled if the cluster has rejected
+    the node, and ConfigError if the node's settings are invalid.
     """
     from dfs_core.server.config import NodeConfig
     from dfs_core.store.data_dir import MARKER_NAME
@@ -126,6 +127,8 @@ def _plan(data_dir: Path, options: tuple[str, ...], user: str, environment: Path
             f"there is no node in {data_dir}: create one with 'dfs-core init' or 'dfs-core join', or give its "
             "data directory with --data-dir"
         )
+    if why := why_rejected(data_dir):
+        raise Expelled(why)
     if local_cluster_of(data_dir) is not None:
         raise InvalidInput(
             "this node belongs to a local cluster, so it cannot run as a service: start it with 'dfs-core local up'"
@@ -193,6 +196,8 @@ def status(system: bool, unit: str, unit_dir: Path | None, as_json: bool) -> int
                 ("log", managed.logs()),
             ]
         )
+        if state.state != "active" and (data_dir := data_dir_of(managed)) and (why := why_rejected(data_dir)):
+            say(why)
     return 0 if state.state == "active" else NOT_RUNNING
 
 

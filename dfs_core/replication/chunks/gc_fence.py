@@ -278,7 +278,9 @@ class CatalogRecordSource:
         catalog that is still replaying the log may list a chunk for deletion that was uploaded again later. Raises
         StoreError if the catalog has not caught up or cannot be read.
         """
-        if not after and self.newest and not await self._caught_up():
+        if not after and not self.newest:  # a record that is applied during a query would escape the next check
+            return DeletionRecord(0, ())
+        if not after and not await self._caught_up():
             raise StoreError(
                 "no chunks are deleted until this node's catalog has caught up, since some may be in use again"
             )

@@ -41,7 +41,7 @@ from dfs_core.encoding.control_messages import EventRecorded
 from dfs_core.errors import DfsError, InvalidInput, NotFound
 from dfs_core.limits import DOWN_AFTER_S
 from dfs_core.model.alerts import AlertEvaluator, Problem, ReportedProblem
-from dfs_core.model.health import STATES
+from dfs_core.model.health import STATES, rejected_node_text
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
@@ -178,9 +178,10 @@ class Alerts:
                 name = label(node)
                 known_by = "health" if name in " ".join(seen.reasons) else ""
                 delay_s = max(out_s, member.away_ms / 1000)
-                found[f"away {node}"] = Problem(
-                    with_advice(f"{name} is offline", START(it="it")), delay_s, f"{name} is back", part_of=known_by
-                )
+                text = with_advice(f"{name} is offline", START(it="it"))
+                if node in self._peers.rejected():
+                    text = self._info.names.in_text(rejected_node_text(node))
+                found[f"away {node}"] = Problem(text, delay_s, f"{name} is back", part_of=known_by)
         reports = (*self._info.reports.values(), *filter(None, [self._info.own_report]))
         with_report = {report.node for report in reports}
         for report in reports:

@@ -170,7 +170,13 @@ class HealthSharer:
         totals = audit.totals()
         reachable = self._peers.alive() | {self._node}
         state, reasons = cluster_health(
-            totals, self._members.layout, reachable, audit.counted_nodes(), self._without_space(), self._behind()
+            totals,
+            self._members.layout,
+            reachable,
+            audit.counted_nodes(),
+            self._without_space(),
+            self._behind(),
+            self._peers.rejected(),
         )
         return HealthReport(
             state=state,

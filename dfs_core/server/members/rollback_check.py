@@ -20,13 +20,21 @@ from typing import Any, Protocol
 
 import msgspec
 
-from dfs_core.advice import MOVE_AWAY, with_advice
+from dfs_core.advice import REJOIN_HERE, with_advice
 from dfs_core.clock import Clock
 from dfs_core.crypto.identity import AddressRecord
 from dfs_core.encoding.peer_messages import MembersKnown, Met
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.model.ids import NodeId
-from dfs_core.model.incarnation import GIVEN_UP, KNOWN_LOSS, REFUSED, Incarnation, Incarnations, is_permanent_refusal
+from dfs_core.model.incarnation import (
+    GIVEN_UP,
+    KNOWN_LOSS,
+    REFUSED,
+    Incarnation,
+    Incarnations,
+    is_permanent_refusal,
+    reworded,
+)
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.members.addresses import SEQUENCES_PER_INCARNATION
@@ -133,11 +141,11 @@ class RollbackCheck:
             return f"{REFUSED}{self._split}"
         if theirs < number:
             fact = f"{REFUSED}it is of generation {theirs} of the log, and {GIVEN_UP} as generation {number}"
-            return with_advice(fact, MOVE_AWAY())
+            return with_advice(fact, REJOIN_HERE(option=""))
         if self._info.role != "full":
             return ""
         fact = f"this node is of generation {number} of the log, and {GIVEN_UP} as generation {theirs} ({node.short})"
-        self._left_behind = with_advice(fact, MOVE_AWAY())
+        self._left_behind = with_advice(fact, REJOIN_HERE(option=""))
         return f"this node has generation {number} of the log, which was abandoned in a forced recovery"
 
     def check_hello(self, node: NodeId, hello: Hello) -> str:
@@ -307,4 +315,4 @@ def _refusals(members: MemberList, mesh: Mesh) -> list[str]:
     for member in members.layout.members:
         if reason := _refusal(mesh, member.node):
             found.setdefault(reason, []).append(member.node.short)
-    return [f"{', '.join(nodes)}: this node is {REFUSED}{reason}" for reason, nodes in found.items()]
+    return [f"{', '.join(nodes)}: this node is {REFUSED}{reworded(reason)}" for reason, nodes in found.items()]

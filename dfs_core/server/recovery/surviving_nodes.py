@@ -149,6 +149,11 @@ class Survivors:
         self.found = [survivor for survivor in self.found if survivor.role == role]
         await asyncio.gather(*(survivor.link.close("not needed") for survivor in others))
 
+    async def connect_all_nodes(self, addresses: Sequence[str]) -> None:
+        """Connect as `connect_with_vaults` does, and also to the full nodes on the member list."""
+        await self.connect_with_vaults(addresses)
+        await self.connect(self.addresses_of("full"), timeout_s=UNNAMED_TIMEOUT_S)
+
     async def _connect(self, address: str, timeout_s: float) -> None:
         why = ""
         # A node that was offline during a rotation may know only an earlier recovery authority.

@@ -13,11 +13,12 @@ cannot backdate them.
 from __future__ import annotations
 
 import asyncio
+import itertools
 import shutil
 import struct
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
@@ -27,6 +28,7 @@ from dfs_core.crypto.recovery import ROOT_MARKER, RecoverySheet, number_of_root
 from dfs_core.errors import ChunkNotFound, DfsError, IntegrityError, NotFound, StoreFull
 from dfs_core.model.ids import Address
 from dfs_core.replication.workers.catalog_snapshots import Root, fetch_snapshot, open_snapshot_root
+from dfs_core.server.recovery.directory_catalogs import copy_catalog
 from dfs_core.server.recovery.vault_sources import Arrival, VaultSource
 
 NUMBERS_NEAR = 500  # how many numbers above the last known one are tried first
@@ -53,9 +55,10 @@ class VaultSnapshot:
     epoch: int
     size: int  # of its catalog
     since_ms: int  # when its root arrived; if that is unknown, when it was taken, by the clock of the node that took it
+    source: str = ""  # if it is a catalog in a data directory: its path. `since_ms` is then its newest version's time
 
     def __str__(self) -> str:
-        return f"snapshot {self.number}"
+        return self.source or f"snapshot {self.number}"
 
 
 class SnapshotComparison(NamedTuple):
@@ -90,7 +93,7 @@ class VaultSources:
         Raises ChunkNotFound if no source has it. If a source failed and so might have it, that source's error is raised
         instead.
         """
-        failed: DfsError = ChunkNotFound(str(address), "none of the given vaults has it")
+        failed: DfsError = ChunkNotFound(str(address), "none of the given vaults or nodes has it")
         for source in self._sources:
             try:
                 return await source.fetch(address, verify=verify)
@@ -117,11 +120,32 @@ class VaultSnapshots:
     def __init__(self, sheet: RecoverySheet, sources: VaultSources, work_dir: Path) -> None:
         self._sheet, self._sources, self._work_dir = sheet, sources, work_dir
         self._unpacked: OrderedDict[VaultSnapshot, Path] = OrderedDict()
+        self._copied: dict[VaultSnapshot, Path] = {}  # catalogs from data directories
         self.snapshots: list[VaultSnapshot] = []  # oldest first
         self.later = self.unopened = 0  # counts of roots from a later secret epoch, and of unreadable roots
 
+    async def add_catalog(self, source: Path) -> None:
+        """Offer the catalog `source` of a data directory like a snapshot, unless it has never had a file.
+
+        Raises a DfsError if it is damaged or cannot be copied.
+        """
+        root = Address.of(bytes(source))
+        path = self._work_dir / f"catalog-{len(self._copied)}-{root.short}.sqlite"
+        if since_ms := await asyncio.to_thread(copy_catalog, source, path):
+            self._copied[VaultSnapshot(root, 0, 0, 0, since_ms, str(source))] = path
+
+    def _list_catalogs(self) -> None:
+        """Add the catalogs of data directories to `snapshots`, each in a second of its own so that --at can select it."""
+        taken = {state.since_ms // 1000 for state in self.snapshots}
+        copied, self._copied = self._copied, {}
+        for state, path in copied.items():
+            second = next(second for second in itertools.count(state.since_ms // 1000) if second not in taken)
+            taken.add(second)
+            self._copied[replace(state, since_ms=1000 * second)] = path
+        self.snapshots += self._copied
+
     async def find_snapshots(self, progress: Callable[[int, int], None] = lambda done, roots: None) -> None:
-        """Find all snapshots that the sheet can decrypt, and list them in `snapshots`.
+        """Find all snapshots that the sheet can decrypt, and list them in `snapshots` with the added catalogs.
 
         `progress(done, roots)` is called periodically. Raises NotFound, with the likely reason, if there are none.
         """
@@ -147,6 +171,7 @@ class VaultSnapshots:
                 last = number if number < NUMBERS_MAX else last
                 since_ms = arrival.arrived_ms or content.taken_ms
                 self.snapshots.append(VaultSnapshot(arrival.root, number, epoch, content.size, since_ms))
+        self._list_catalogs()
         self.snapshots.sort(key=lambda state: (state.since_ms, state.number))
         if not self.snapshots:
             raise NotFound(self._why_none(len(arrivals)))
@@ -192,6 +217,8 @@ class VaultSnapshots:
 
     async def catalog(self, state: VaultSnapshot) -> Path:
         """Unpack a snapshot's catalog and return its path. Raises DfsError if it is incomplete or invalid."""
+        if state in self._copied:
+            return self._copied[state]
         if state in self._unpacked:
             self._unpacked.move_to_end(state)
             return self._unpacked[state]
@@ -232,7 +259,8 @@ class VaultSnapshots:
         """
         found: list[SnapshotComparison] = []
         usable = list(self.snapshots)
-        waiting = [usable[at] for at in overview_indexes(len(usable))]
+        shown = overview_indexes(len(usable))
+        waiting = [state for at, state in enumerate(usable) if at in shown or state.source]
         for reading in range(CATALOG_READS_MAX):
             if not waiting:
                 break

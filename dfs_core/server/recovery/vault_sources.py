@@ -5,15 +5,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.model.ids import Address, ClusterId
-from dfs_core.server.config import CONFIG_NAME, OBJECTS_NAME
+from dfs_core.server.config import CONFIG_NAME, OBJECTS_NAME, chunks_setting
+from dfs_core.store.chunk_salvage import CHUNK_DIRECTORIES, FoundChunk, chunks_in_directory, chunks_in_object_storage
 from dfs_core.store.data_dir import marker_of
+from dfs_core.store.object_url import ObjectUrl
 from dfs_core.store.vault_reader import BucketVaultReader, VaultReader, open_vault_reader
 
 
@@ -89,3 +91,30 @@ def check_data_dir(directory: Path, cluster: ClusterId) -> None:
             f"{directory} is not a node's data directory: it has no subdirectory 'chunks'. Is its disk mounted? The"
             " usual location is .local/share/dfs/node in the home directory of the user who runs the vault"
         )
+
+
+def chunks_to_import(
+    directory: Path, cluster: str, unreadable: Callable[[Path, OSError], None]
+) -> Iterator[FoundChunk]:
+    """Return an iterator over all chunks of a data directory, for `recovery import`. Does blocking I/O.
+
+    `unreadable` is called for each part that has to be skipped. Raises InvalidInput if `directory` is unreadable, is no
+    data directory, or belongs to another cluster than `cluster`.
+    """
+    if not os.path.isdir(directory):  # noqa: PTH112 - `Path.is_dir` raises if a parent is inaccessible
+        raise InvalidInput(f"there is no directory {directory}: mount its disk, or check the path")
+    if not os.access(directory, os.R_OK | os.X_OK):
+        raise InvalidInput(f"no permission to read {directory}: run this as the user who ran that node, or with sudo")
+    with contextlib.suppress(StoreError):  # a damaged marker does not matter
+        if (owner := str(marker_of(directory).cluster)) != cluster:
+            raise InvalidInput(f"{directory} belongs to cluster {owner}, but the node is in cluster {cluster}")
+    if url := chunks_setting(directory):
+        return chunks_in_object_storage(ObjectUrl.parse(url))
+    if (directory / OBJECTS_NAME).exists():
+        raise InvalidInput(
+            f"the chunks of {directory} are in object storage, but its {CONFIG_NAME} does not say where. Write"
+            f' chunks = "URL" into a {CONFIG_NAME} in an empty directory, and import that directory'
+        )
+    if not any((directory / name).is_dir() for name in CHUNK_DIRECTORIES):
+        raise InvalidInput(f"{directory} is not a node's data directory: it has no subdirectory 'chunks' or 'packs'")
+    return chunks_in_directory(directory, unreadable)

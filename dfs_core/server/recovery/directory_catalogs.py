@@ -1,0 +1,69 @@
+"""Read the catalogs in a full node's data directory without changing it, for `recovery files`.
+
+Besides its current catalog, a directory keeps every catalog that a forced recovery or `recovery rejoin` has replaced.
+These may list files that the cluster no longer knows.
+"""
+
+from __future__ import annotations
+
+import shutil
+from contextlib import closing, suppress
+from pathlib import Path
+
+from dfs_core.catalog.apply import Applier
+from dfs_core.catalog.log import LogStore
+from dfs_core.catalog.query import CatalogReader
+from dfs_core.catalog.untrusted_snapshot import check_untrusted, delete_catalog
+from dfs_core.disk.io_error_classification import translate_os_errors
+from dfs_core.errors import DfsError
+from dfs_core.limits import MIB
+from dfs_core.server.db_repair import CATALOG_NAME
+from dfs_core.server.recovery.rejoin import former_directories
+from dfs_core.store.rejection_mark import REJOINING_NAME
+
+_READ_BYTES = 4 * MIB
+
+
+def catalogs_in(data_dir: Path) -> list[Path]:
+    """Return the catalogs in `data_dir`, in the order in which they were in use."""
+    found = []
+    for place in (*former_directories(data_dir), data_dir / REJOINING_NAME, data_dir):
+        given_up = sorted(place.glob("catalog.given-up-*.sqlite"), key=lambda path: (len(path.name), path.name))
+        found += [path for path in (*given_up, place / CATALOG_NAME) if path.is_file()]
+    return found
+
+
+def copy_catalog(source: Path, target: Path) -> int:
+    """Copy the catalog `source` to `target`, and apply the rest of its log. Does blocking I/O.
+
+    Returns the time in milliseconds at which its newest version was stored, or 0 if it has none. Raises a DfsError if
+    the catalog is damaged or cannot be copied.
+    """
+    with translate_os_errors(source):
+        _copy_database(source, target)
+    check_untrusted(target)
+    log = target.with_name(f"{target.stem}-log.sqlite")
+    with suppress(DfsError, OSError):  # without its log, the catalog only lacks the changes of the last moments
+        _copy_database(source.with_name(source.name.replace("catalog", "log")), log)
+        _apply_rest(log, target)
+    delete_catalog(log)
+    with closing(CatalogReader(target)) as reader:
+        return reader.newest_stored_ms()
+
+
+def _copy_database(source: Path, target: Path) -> None:
+    shutil.copyfile(source, target)
+    with suppress(FileNotFoundError):
+        shutil.copyfile(f"{source}-wal", f"{target}-wal")
+
+
+def _apply_rest(log_path: Path, catalog: Path) -> None:
+    """Apply the entries that the catalog lacks. A log does not record which are committed, so all are applied."""
+    with closing(Applier(catalog)) as applier, closing(LogStore(log_path)) as log:
+        applied = applier.applied_index
+        last_index = log.load(applied=applied).last_index
+        term = log.read(applied, applied, _READ_BYTES)[0].term if applied >= log.first_index else log.before_term
+        while applier.applied_index < last_index and term == applier.applied_term:  # else the log is of another history
+            applier.apply(log.read(applier.applied_index + 1, last_index, _READ_BYTES))
+            term = applier.applied_term
+        applier.make_durable()
