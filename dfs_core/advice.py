@@ -53,8 +53,8 @@ FORCE_FIRST = Advice(
 )
 REJOIN_AS_NEW_NODE = Advice(
     "let this machine join again with an empty data directory ('dfs-core invite' on another full node, 'dfs-core join'"
-    " here), copy the old chunks into the cluster ('dfs-core recovery import OLD_DIRECTORY'), then 'dfs-core remove' the"
-    " old node. Keep the old directory until 'dfs-core health' says HEALTHY"
+    " here), copy the old chunks into the cluster ('dfs-core recovery import OLD_DIRECTORY'), then 'dfs-core remove'"
+    " the old node. Keep the old directory until 'dfs-core health' says HEALTHY"
 )
 FORCE_AGAIN = Advice("run 'dfs-core recovery force-quorum' again, then start the node")
 RESTORE_SECRETS = Advice(

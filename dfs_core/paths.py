@@ -21,7 +21,7 @@ import msgspec
 
 from dfs_core.advice import MAKE_NODE, START_NODE
 from dfs_core.errors import ConfigError, InvalidInput
-from dfs_core.store.rejection_mark import why_rejected
+from dfs_core.rejection_mark import why_rejected
 from dfs_core.util.format import shell_word
 
 CLUSTER_NAME = "cluster.json"  # describes a local cluster; `dfs_core.local` writes it to the cluster's root

@@ -127,9 +127,7 @@ def admit(context: ApplyContext, command: Admit) -> Outcome:
     member = context.rows.get(MEMBER, record.node)
     if member is not None:
         if member[_STATE] == REMOVED:
-            raise Refused(
-                "removed", "this node was removed from the cluster; 'dfs-core recovery rejoin' makes it a new member"
-            )
+            raise Refused("removed", "this node was removed from the cluster; join again with an empty data directory")
         if member[_CERTIFICATE] != record.certificate:
             why = "spent" if spent is not None else "member"
             raise Refused(why, "the joining node's id belongs to a member that has a different certificate")

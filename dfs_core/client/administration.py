@@ -368,7 +368,7 @@ class AdministrationCalls(Calls):
         return await self._call(messages.FindNeededChunks(b"".join(addresses)), messages.ChunksNeeded, protocol=11)
 
     async def import_chunks(self, chunks: Sequence[bytes]) -> None:
-        """Give the cluster these encrypted chunks, which `needed_chunks` has selected. Each has a durable copy on return.
+        """Give the cluster encrypted chunks that `needed_chunks` has selected. Each has a durable copy on return.
 
         Together they may be as large as the largest possible chunk. Raises NotEnoughCopies if no node can store one.
         """

@@ -22,6 +22,7 @@ from dfs_core.errors import IntegrityError, NotAllowed
 from dfs_core.model.ids import ClusterId, NodeId, VersionId, check_key
 from dfs_core.model.incarnation import reworded
 from dfs_core.model.member import check_listen
+from dfs_core.rejection_mark import mark_rejected
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.files.writer import BytesSource, UploadRequest
 from dfs_core.replication.log.node_context import NodeContext
@@ -43,7 +44,6 @@ from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.node_parts import NodeParts, build_node_parts
 from dfs_core.server.open_data_dir import open_local_state
 from dfs_core.server.peer_api import PeerApi
-from dfs_core.store.rejection_mark import mark_rejected
 from dfs_core.transport.control_socket import control_socket_path
 from dfs_core.transport.listener import ControlListener
 from dfs_core.util.forward_reference import Forward

@@ -16,13 +16,13 @@ from collections.abc import Callable
 
 from dfs_core.errors import DfsError, Expelled, StoreFull
 from dfs_core.limits import FULL_WAIT_S
+from dfs_core.rejection_mark import rejection_message
 from dfs_core.replication import event_bus
 from dfs_core.server.config import NodeConfig
 from dfs_core.server.db_repair import DatabaseRepairs, RestartRequired, restart_cause
 from dfs_core.server.node import Node
 from dfs_core.server.s3_process import s3_gateway
 from dfs_core.store.durable_io import DiskReserve
-from dfs_core.store.rejection_mark import rejection_message
 from dfs_core.util.log_format import LogFormatter
 from dfs_core.util.malloc import trim_memory_when_idle, use_one_heap
 

@@ -42,8 +42,8 @@ from dfs_core.encoding.operator_file_format import OPERATOR_NAME
 from dfs_core.errors import Expelled, InvalidInput, StoreError
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.member import check_role
+from dfs_core.rejection_mark import why_rejected
 from dfs_core.store.durable_io import Disk
-from dfs_core.store.rejection_mark import why_rejected
 
 _log = logging.getLogger(__name__)
 

@@ -181,7 +181,7 @@ def claim(url: ObjectUrl, node: str) -> bool:
 
 
 def replace_owner(url: ObjectUrl, owner: Owner) -> None:
-    """Give a location in object storage, with its chunks, to `owner`. Raises StoreError if the service is unreachable."""
+    """Give a location in object storage, with its chunks, to `owner`. Raises StoreError if it is unreachable."""
     open_client(url).put(OWNER_NAME, _encode_owner(owner))
 
 

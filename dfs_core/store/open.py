@@ -76,6 +76,22 @@ def claimed_objects(address: str, node: str) -> Iterator[None]:
         raise
 
 
+def check_objects_owner(address: str, node: str) -> None:
+    """Raise StoreError unless the object storage at URL `address` is reachable and belongs to `node`."""
+    url = ObjectUrl.parse(address)
+    url.check_library()
+    from dfs_core.store.object_backend import check_owner, open_client
+
+    check_owner(open_client(url), url, node)
+
+
+def take_over_objects(address: str, node: str, cluster: str) -> None:
+    """Give the object storage at URL `address`, with its chunks, to `node`. Raises StoreError if it is unreachable."""
+    from dfs_core.store.object_backend import Owner, replace_owner
+
+    replace_owner(ObjectUrl.parse(address), Owner(node, cluster))
+
+
 def _directory(place: str | Path) -> Path:
     if isinstance(place, Path):
         return place

@@ -50,7 +50,7 @@ from dfs_core.errors import ConfigError, DfsError, NodeNotRunning
 from dfs_core.limits import RESERVE_BYTES_MIN
 from dfs_core.model.incarnation import reworded, will_not_return
 from dfs_core.paths import local_cluster_of, meant_node
-from dfs_core.store.rejection_mark import why_rejected
+from dfs_core.rejection_mark import why_rejected
 from dfs_core.util.format import counted, format_duration, format_size
 
 if TYPE_CHECKING:

@@ -105,7 +105,8 @@ def _steps_after_rejoin(result: RejoinResult) -> Iterator[str]:
     if result.catalog_abandoned:
         yield (
             "the cluster went on without this node's catalog, which may list files that the cluster lacks. Get them"
-            f" now, before their chunks are deleted: 'dfs-core recovery files SHEET --from {shell_word(result.data_dir)}'"
+            " now, before their chunks are deleted:"
+            f" 'dfs-core recovery files SHEET --from {shell_word(result.data_dir)}'"
         )
 
 

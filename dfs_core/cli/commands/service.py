@@ -21,7 +21,7 @@ from dfs_core.errors import DfsError, Expelled, InvalidInput
 from dfs_core.local.service import SIGNALLED, ServicePlan, ServiceState, data_dir_of, service
 from dfs_core.local.state import is_listening
 from dfs_core.paths import local_cluster_of, node_data_dir, own_node
-from dfs_core.store.rejection_mark import why_rejected
+from dfs_core.rejection_mark import why_rejected
 from dfs_core.transport.control_socket import find_control_socket
 from dfs_core.util.format import counted, shell_word
 

@@ -17,9 +17,9 @@ from dfs_core.catalog.untrusted_snapshot import check_untrusted, delete_catalog
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import DfsError
 from dfs_core.limits import MIB
+from dfs_core.rejection_mark import REJOINING_NAME
 from dfs_core.server.db_repair import CATALOG_NAME
 from dfs_core.server.recovery.rejoin import former_directories
-from dfs_core.store.rejection_mark import REJOINING_NAME
 
 _READ_BYTES = 4 * MIB
 

@@ -29,11 +29,11 @@ from dfs_core.disk.fsync import fsync_path
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.peer_messages import Admitted, MemberRecord
 from dfs_core.errors import ConfigError, DfsError, InvalidInput, NotAllowed, RemoteProtocolError
-from dfs_core.model.ids import NodeId
 from dfs_core.model.incarnation import ORIGINAL_RUNS
 from dfs_core.model.member import check_zone
 from dfs_core.model.node_names import check_name
 from dfs_core.paths import expand_path
+from dfs_core.rejection_mark import REJOINING_NAME, rejection_reason
 from dfs_core.server.api.node_names import name_at_start
 from dfs_core.server.cluster_join import JoinAttempt, check_away, join_request, redeem, write_member_files
 from dfs_core.server.config import IDENTITY_NAME, OBJECTS_NAME, NodeConfig
@@ -42,13 +42,12 @@ from dfs_core.server.members.addresses import check_listening
 from dfs_core.server.members.heartbeat import load_members
 from dfs_core.store.data_dir import MARKER_NAME, DataDir, marker_of
 from dfs_core.store.node_state import NodeState
-from dfs_core.store.object_url import ObjectUrl
-from dfs_core.store.rejection_mark import REJOINING_NAME, rejection_reason
+from dfs_core.store.open import check_objects_owner, take_over_objects
 
 FORMER_PREFIX = "former-"  # followed by a number: a directory with the files of an earlier member
 NEXT_IDENTITY_NAME = "next.pem"  # in identity/
 _INVITATION_NAME = "invitation"  # in former-N/: the hash of the invitation with which that member was replaced
-# The files that belong to a member. The count and the index of its chunks may be outdated, and are rebuilt at the start.
+# The files that belong to a member. The count and index of its chunks may be outdated, so they are rebuilt.
 _MEMBER_FILE = re.compile(
     r"(log|catalog|state|witness|objects)\.([\w-]+\.)?(sqlite(-wal|-shm|-journal)?|end|copy|new)(\.[0-9a-f]+)?"
     r"|node\.(start|end|stamp)|snapshot\.(incoming|part)(-wal|-shm)?|chunks\.count|rejected"
@@ -163,11 +162,7 @@ def _check_object_storage(directory: DataDir, config: NodeConfig) -> None:
             )
         return
     if not (directory.path / REJOINING_NAME).exists():
-        url = ObjectUrl.parse(config.chunks)
-        url.check_library()
-        from dfs_core.store.object_backend import check_owner, open_client  # needs a library that few nodes have
-
-        check_owner(open_client(url), url, str(directory.marker.node))
+        check_objects_owner(config.chunks, str(directory.marker.node))
 
 
 def _warnings(data_dir: Path, config: NodeConfig) -> list[str]:
@@ -278,7 +273,7 @@ def replace_member(
     write_member_files(directory, identity, invitation, admitted, settings)
     former_node = marker_of(partial).node
     if chunks := settings.get("chunks"):
-        _take_over_objects(str(chunks), identity.node_id, directory)
+        take_over_objects(str(chunks), str(identity.node_id), str(marker.cluster))
     directory.replace_marker(
         replace(marker, node=identity.node_id, capacity=marker.capacity if capacity is None else capacity)
     )
@@ -290,19 +285,13 @@ def replace_member(
     return replace(_result(directory, former), former_is_member=is_member)
 
 
-def _take_over_objects(chunks: str, node: NodeId, directory: DataDir) -> None:
-    from dfs_core.store.object_backend import Owner, replace_owner  # needs a library that few nodes have
-
-    replace_owner(ObjectUrl.parse(chunks), Owner(str(node), str(directory.marker.cluster)))
-
-
 def _is_moved_aside(directory: DataDir) -> bool:
     """Return whether all files of the former member have been moved, so that any others belong to the new one."""
     return (directory.path / REJOINING_NAME / MARKER_NAME).exists()
 
 
 def _move_aside(directory: DataDir) -> None:
-    """Move the identity, the secrets and the databases to former.partial/, and then copy the marker there. Idempotent."""
+    """Move the identity, the secrets and the databases to former.partial/, then copy the marker there. Idempotent."""
     if _is_moved_aside(directory):
         return
     path, partial = directory.path, directory.path / REJOINING_NAME

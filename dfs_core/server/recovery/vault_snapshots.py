@@ -135,7 +135,7 @@ class VaultSnapshots:
             self._copied[VaultSnapshot(root, 0, 0, 0, since_ms, str(source))] = path
 
     def _list_catalogs(self) -> None:
-        """Add the catalogs of data directories to `snapshots`, each in a second of its own so that --at can select it."""
+        """Add the copied catalogs to `snapshots`, each in a second of its own so that --at can select it."""
         taken = {state.since_ms // 1000 for state in self.snapshots}
         copied, self._copied = self._copied, {}
         for state, path in copied.items():
