@@ -64,6 +64,10 @@ tests/cluster/test_multi_site.py::test_without_relays_a_site_that_the_leader_can
 tests/cluster/test_rollback.py::test_without_each_rollback_check_a_majority_loses_an_acknowledged_write
     rollback detection: records in the node's other files
     rollback detection: copied data directories
+tests/cluster/test_rejected_nodes.py::test_without_screening_a_clone_displaces_its_original
+    a new process of a node waits while the previous one is connected
+tests/cluster/test_rejected_nodes.py::test_only_the_mark_keeps_an_outdated_copy_from_displacing_a_stopped_original
+    a rejection is recorded in the data directory
 tests/cluster/test_intermittent_nodes.py::test_if_intermittent_nodes_voted_nothing_could_be_stored_while_they_are_offline
     intermittent nodes do not vote
 tests/cluster/test_intermittent_nodes.py::test_if_copies_on_intermittent_nodes_counted_the_cluster_would_be_degraded

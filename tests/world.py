@@ -12,6 +12,7 @@ import os
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, redirect_stderr, redirect_stdout
+from dataclasses import replace
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -103,6 +104,7 @@ class World:
         self.folder = ""  # the key prefix of the current test
         self._stack, self._node_stacks = AsyncExitStack(), dict[NodeId, AsyncExitStack]()
         self._stores: dict[str, MemoryChunkStore] = {}  # by name of the data directory
+        self.on_disk: set[str] = set()  # names of the data directories that get a real chunk store
         self.folders: dict[NodeId, str] = {}  # names of the data directories below `place`
 
     @classmethod
@@ -125,7 +127,9 @@ class World:
         async def opened(place: Path, *, capacity_bytes: int | None, durability: Durability) -> ChunkStore:
             return store
 
-        environment = Environment(open_store=opened, local_requests=self._with_faults)
+        environment = Environment(local_requests=self._with_faults)
+        if name not in self.on_disk:
+            environment = replace(environment, open_store=opened)
         node_stack = await self._stack.enter_async_context(AsyncExitStack())
         node = await node_stack.enter_async_context(Node(NodeConfig.load(self.place / name), environment))
         self._node_stacks[node.node_id], self.nodes[node.node_id] = node_stack, node
@@ -169,11 +173,14 @@ class World:
         finally:
             await link.close()
 
-    async def join(self, role: str = "vault") -> Node:
-        """Add a node to the cluster and wait until it is connected to the first node. It stops with this world."""
+    async def join(self, role: str = "vault", **options: Any) -> Node:
+        """Add a node to the cluster and wait until it is connected to the first node. It stops with this world.
+
+        `options` are passed to `cluster_join.join`.
+        """
         name = f"n{len(self.chunks) + 1}"
         invitation = await self.node.invite(role, 600.0)
-        await asyncio.to_thread(join, invitation, self.place / name, listen="127.0.0.1:0", capacity=GIB)
+        await asyncio.to_thread(join, invitation, self.place / name, listen="127.0.0.1:0", capacity=GIB, **options)
         node = await self._start(name)
         await until(lambda: node.node_id in self.node.full.context.peers.alive())
         return node

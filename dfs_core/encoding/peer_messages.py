@@ -408,6 +408,7 @@ class Redeem(Message, frozen=True, tag="redeem"):
     level: int = 0
     name: bytes = b""
     away_ms: int = 0  # as in MemberRecord
+    cluster: bytes = b""  # if set, the only cluster that the node may join, because it has chunks of that one
     reply = Admitted
     senders = JOINER
 

@@ -69,7 +69,6 @@ class JoinAttempt:
     `may_be_admitted` is set once a request was sent and not refused, even if no response arrived.
     """
 
-    cluster: ClusterId | None = None  # if set, a node of another cluster refuses before the invitation is spent
     may_be_admitted: bool = False
 
 
@@ -269,16 +268,8 @@ async def _redeem_at(address: str, invitation: Invitation, request: Redeem, atte
     repeated request gets the same response.
     """
     host, port = split_host_port(address)
-    hello = Hello.of(HelloFields(), cluster=attempt.cluster.digest if attempt.cluster else b"", purpose="join")
-    try:
-        link = await connect_tls(host, port, context=joiner_context(), expected=invitation.inviter, hello=hello)
-    except PeerUnreachable as error:
-        if attempt.cluster and "another cluster" in error.reason:  # the text is the same in all releases
-            raise InvalidInput(
-                f"this invitation is from another cluster; ask a node of cluster {attempt.cluster} for one. To join the"
-                " other cluster, run 'dfs-core join' with a new data directory"
-            ) from None
-        raise
+    hello = Hello.of(HelloFields(), purpose="join")
+    link = await connect_tls(host, port, context=joiner_context(), expected=invitation.inviter, hello=hello)
     before, attempt.may_be_admitted = attempt.may_be_admitted, True
     try:
         answer = await link.call(request, timeout_s=REDEEM_TIMEOUT_S)

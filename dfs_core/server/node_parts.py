@@ -96,6 +96,7 @@ async def build_node_parts(
         PeerScreening,
         local.state,
         clock,
+        started_at=clock.now(),
         links=lambda node: later.get().context.peers.links(node),
         check=rollback_check.check_hello,
     )

@@ -94,25 +94,6 @@ def test_a_node_with_a_rolled_back_disk_is_refused_and_does_not_vote(tmp_path, m
     run_scenario(1, tmp_path / "nodes", scenario)
 
 
-def test_of_two_processes_with_one_identity_only_the_later_incarnation_keeps_its_links(tmp_path):
-    async def scenario(cluster: SimCluster) -> None:
-        first, second, original = cluster.nodes
-        await copied_while_stopped(cluster, original, tmp_path / "copy")
-        await cluster.stop(original)
-        await cluster.start(original)
-        await cluster.until(lambda: alive(first, original) and alive(second, original), "the node is back again", 20.0)
-        clone = cluster.clone(original, tmp_path / "copy", 9)
-        for why in ("was seen before", "another process has run"):  # each start increments the incarnation
-            await cluster.start(clone)
-            await refused_by(cluster, clone, [], why)
-            assert alive(first, original) and alive(second, original)
-            await cluster.stop(clone)
-        await cluster.start(clone)  # now it has the later incarnation
-        await cluster.until(lambda: not alive(original, first), "the original has lost its links", 20.0)
-
-    run_scenario(3, tmp_path / "nodes", scenario)
-
-
 async def commits_after_rollback(
     cluster: SimCluster, copy: Path, names: Sequence[str], *, running: bool = False
 ) -> bool:

@@ -34,6 +34,7 @@ from dfs_core.server.config import CONFIG_NAME, IDENTITY_NAME, NodeConfig
 from dfs_core.server.db_repair import DatabaseRepairs, restart_cause
 from dfs_core.server.node import Node
 from dfs_core.server.node_dependencies import Environment
+from dfs_core.server.recovery.rejoin import next_identity, replace_member
 from dfs_core.store import blocking_io
 from dfs_core.store.base import Buffer, ChunkStore, Durability, Usage
 from dfs_core.store.blocking_io import finish_in_thread
@@ -91,6 +92,11 @@ class Newcomer:
         with DataDir.create(path) as data_dir:
             data_dir.write_secret("identity", IDENTITY_NAME, self.identity.to_pem())
             set_up_member(data_dir, self.identity, self._invitation, self._welcome, settings, capacity=CAPACITY_BYTES)
+
+    def replace_member_in(self, directory: DataDir) -> None:
+        """Replace the member in an existing data directory, from the inviter's response."""
+        settings = {"bootstrap": self._invitation.addresses}
+        replace_member(directory, self.identity, self._invitation, self._welcome, settings)
 
 
 _WALL_AT_START = 1_700_000_000.0
@@ -324,6 +330,17 @@ class SimCluster:
         newcomer.create_data_dir(data_dir)
         node = self._new_node(newcomer.number, data_dir, newcomer.identity.node_id, newcomer.role)
         self.nodes.append(node)
+        await self.start(node)
+
+    async def rejoin(self, node: SimNode, inviter: SimNode) -> None:
+        """Make the stopped `node` a new member that keeps its chunks, as `recovery rejoin` does, and start it."""
+        with _damage_as_node_died():
+            newcomer = Newcomer(inviter, self.random, node.number, node.role, hold=self._hold, away_ms=0)
+        with DataDir.open(node.data_dir, even_if_rejected=True) as directory:
+            newcomer.identity = next_identity(directory, self.random.randbytes)
+            await self.ask(inviter, newcomer.request_admission(inviter.ready))
+            newcomer.replace_member_in(directory)
+        node.node_id = newcomer.identity.node_id
         await self.start(node)
 
     def clone(self, node: SimNode, data_dir: Path, number: int) -> SimNode:

@@ -192,6 +192,11 @@ class Admission:
         issued = _InvitationTerms.decode(text) if text is not None else None
         if issued is None or (issued.asked_by is not None and not self._is_listed(issued.asked_by)):
             raise NotAllowed(with_advice("this invitation is invalid or has expired", GET_NEW_INVITATION()))
+        if request.cluster not in (b"", self._cluster.digest):
+            raise NotAllowed(
+                "this invitation is from another cluster than the data directory: ask a node of the directory's cluster"
+                " for one, or run 'dfs-core join' with a new data directory"
+            )
         checked_role = _node_role(issued.role)
         try:
             node = verify_redeem_proof(

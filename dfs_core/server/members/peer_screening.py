@@ -47,15 +47,17 @@ class PeerScreening:
         state: NodeState,
         clock: Clock,
         *,
+        started_at: float,
         links: Callable[[NodeId], Sequence[Link]],
         check: Callable[[NodeId, Hello], str],
     ) -> None:
         """Load the saved rejections. Does blocking I/O.
 
-        `links(node)` returns the links to a peer, and `check` is `RollbackCheck.check_hello`.
+        `started_at` is the time of this node's start by `clock`. `links(node)` returns the links to a peer, and `check`
+        is `RollbackCheck.check_hello`.
         """
         self._state, self._clock, self._links, self._check = state, clock, links, check
-        self._started_at = clock.now()
+        self._started_at = started_at
         self._appeared_at: dict[tuple[NodeId, bytes], float] = {}  # of each newcomer, by node and nonce
         self._clones: set[tuple[NodeId, bytes]] = set()
         self._rejected = msgspec.msgpack.decode(state.get(REJECTED_PEERS_NAME) or b"\x80", type=dict[bytes, str])

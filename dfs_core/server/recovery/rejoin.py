@@ -23,12 +23,14 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+import msgspec
+
 from dfs_core.crypto.identity import SEED_BYTES, Identity
 from dfs_core.crypto.invitation import Invitation
 from dfs_core.disk.fsync import fsync_path
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.peer_messages import Admitted, MemberRecord
-from dfs_core.errors import ConfigError, DfsError, InvalidInput, NotAllowed, RemoteProtocolError
+from dfs_core.errors import ConfigError, DfsError, InvalidInput, NotAllowed
 from dfs_core.model.incarnation import ORIGINAL_RUNS
 from dfs_core.model.member import check_zone
 from dfs_core.model.node_names import check_name
@@ -84,8 +86,8 @@ def rejoin(
     Arguments that are not given keep the values of the former member. If the step may harm a working member, `agree`
     receives the warnings and returns whether to continue.
 
-    Raises InvalidInput if the user declines, or if the invitation is for another cluster or role. Otherwise raises the
-    same errors as `cluster_join.join`.
+    Raises InvalidInput if the user declines, or if the invitation is for another role, and NotAllowed if it is from
+    another cluster. Otherwise raises the same errors as `cluster_join.join`.
     """
     invitation = Invitation.parse(line)
     check_zone(zone)
@@ -215,7 +217,8 @@ def _get_admitted(
     def attempt() -> tuple[Identity, str, Admitted]:
         identity = next_identity(directory)
         request = join_request(invitation, identity, config, zone, capacity, away_ms)
-        return identity, *asyncio.run(redeem(invitation, request, config, JoinAttempt(directory.marker.cluster)))
+        request = msgspec.structs.replace(request, cluster=directory.marker.cluster.digest)
+        return identity, *asyncio.run(redeem(invitation, request, config, JoinAttempt()))
 
     try:
         return attempt()
@@ -257,12 +260,15 @@ def replace_member(
 ) -> RejoinResult:
     """Replace the member in `directory` by `identity` (from `next_identity`), which the cluster has admitted.
 
-    `settings` are added to node.toml. Raises RemoteProtocolError if `admitted` does not match the invitation or the
-    directory's cluster, and OSError or StoreError if the disk fails.
+    `settings` are added to node.toml. Raises NotAllowed if `admitted` is from another cluster, RemoteProtocolError if
+    it does not match the invitation, and OSError or StoreError if the disk fails.
     """
     path, marker = directory.path, directory.marker
-    if admitted.cluster != marker.cluster.digest:
-        raise RemoteProtocolError(f"the inviting node is not in the cluster of {path}; ask for another invitation")
+    if admitted.cluster != marker.cluster.digest:  # older releases do not check this before they admit the node
+        raise NotAllowed(
+            f"this invitation is from another cluster than {path}, whose node is unchanged. In that other cluster, run"
+            f" 'dfs-core remove {identity.node_id.short}'"
+        )
     partial = path / REJOINING_NAME
     _move_aside(directory)
     if directory.has_secret("identity", NEXT_IDENTITY_NAME):
