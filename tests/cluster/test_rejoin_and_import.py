@@ -158,7 +158,7 @@ async def test_import_needs_only_the_chunks_and_verifies_them(own_world, in_buck
     file.write_bytes(data.replace(intact, intact[:-1] + bytes([intact[-1] ^ 1])))
     before = content_of(place)
     code, output = await world.run("recovery", "import", str(directory), "--json")
-    print(output);counts = json.loads(output)
+    counts = json.loads(output.splitlines()[-1])
     assert (code, counts["damaged"], len(counts["lost"])) == (1, 1, 1)
     assert counts["imported"] == counts["found"] - 1 and content_of(place) == before
     (place / "quarantine").mkdir(exist_ok=True)
