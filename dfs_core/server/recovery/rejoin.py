@@ -117,7 +117,8 @@ def rejoin(
             key: value for key, value in (("listen", listen), ("name", config.name), ("chunks", config.chunks)) if value
         }
         result = replace_member(directory, identity, invitation, admitted, settings, capacity=capacity)
-        return replace(result, catalog_abandoned=result.role == "full" and former.generation != admitted.generation)
+        abandoned = former.generation != admitted.generation or any(Path(result.former_dir).glob("catalog.given-up-*"))
+        return replace(result, catalog_abandoned=result.role == "full" and abandoned)
 
 
 def former_directories(data_dir: Path) -> list[Path]:
