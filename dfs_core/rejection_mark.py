@@ -15,7 +15,7 @@ from pathlib import Path
 
 from dfs_core.advice import FORCE_FIRST, REJOIN_AGAIN, REJOIN_HERE, advice_in, strip_advice, with_advice
 from dfs_core.disk import fsync
-from dfs_core.disk.safe_open import open_file, read_small
+from dfs_core.disk.damage_tolerant_open import open_file, read_small
 from dfs_core.util.format import shell_word
 
 REJECTED_NAME = "rejected"

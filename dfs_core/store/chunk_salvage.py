@@ -106,7 +106,7 @@ def _read(path: Path, size: int, at: int) -> bytes:
 
 @contextmanager
 def _opened(path: Path) -> Iterator[int]:
-    """Open a file for reading. Unlike `safe_open.open_file`, this never repairs its permissions."""
+    """Open a file for reading. Unlike `damage_tolerant_open.open_file`, this never repairs its permissions."""
     file = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     try:
         yield file
