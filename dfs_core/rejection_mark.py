@@ -45,9 +45,9 @@ def rejection_reason(data_dir: Path) -> str:
     return "".join(filter(str.isprintable, text)) or "the reason is in its log"
 
 
-def why_rejected(data_dir: Path) -> str:
+def why_rejected(data_dir: Path | str) -> str:
     """Return why the node in `data_dir` must not be started and what to do instead, or "" if it may be started."""
-    option = f" --data-dir {shell_word(str(data_dir))}"
+    data_dir, option = Path(data_dir), f" --data-dir {shell_word(str(data_dir))}"
     if os.path.lexists(data_dir / REJOINING_NAME):
         return with_advice("this node was interrupted while it rejoined the cluster", REJOIN_AGAIN(option=option))
     reason = rejection_reason(data_dir)

@@ -348,15 +348,16 @@ class AdministrationCalls(Calls):
         assert isinstance(reply, messages.FileMended)
         return reply
 
-    async def needed_chunks(self, addresses: Sequence[bytes]) -> messages.ChunksNeeded:
+    async def needed_chunks(self, addresses: bytes | Sequence[bytes]) -> messages.ChunksNeeded:
         """Return for up to 1,024 chunk addresses whether the cluster refers to the chunk, and lacks copies of it."""
-        return await self._call(messages.FindNeededChunks(b"".join(addresses)), messages.ChunksNeeded)
+        return await self._call(messages.FindNeededChunks(b"".join(as_list(addresses, bytes))), messages.ChunksNeeded)
 
-    async def import_chunks(self, chunks: Sequence[bytes]) -> None:
+    async def import_chunks(self, chunks: bytes | Sequence[bytes]) -> None:
         """Give the cluster encrypted chunks that `needed_chunks` has selected. Each has a durable copy on return.
 
         Together they may be as large as the largest possible chunk. Raises NotEnoughCopies if no node can store one.
         """
+        chunks = as_list(chunks, bytes)
         link, request = await self._open_link(), messages.ImportChunks([len(chunk) for chunk in chunks])
         with label_link_errors(link):
             async with await link.open(request, timeout_s=REQUEST_TIMEOUT_S) as exchange:

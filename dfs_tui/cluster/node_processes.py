@@ -32,7 +32,7 @@ _STATES = {
 
 def _rejections(nodes: Iterable[CoreNode]) -> dict[str, str]:
     """Return for each stopped node, by name, why the cluster has rejected it, or "". Does blocking I/O."""
-    return {node.name: why_rejected(Path(node.data_dir)) for node in nodes if node.pid is None}
+    return {node.name: why_rejected(node.data_dir) for node in nodes if node.pid is None}
 
 
 class Supervisor:

@@ -120,6 +120,7 @@ def test_no_lock_file_is_tracked():
 MAY_USE_PRIVATE_NAMES = {
     "tests/cluster/test_raft_ablation.py": "it disables rules of Raft",
     "tests/cluster/test_raft_scenarios.py": "it disables rules of Raft",
+    "tests/cluster/test_rejected_nodes.py": "it disables the screening of clones",
     "tests/unit/catalog/test_damage.py": "it disables safeguards of the databases",
     "tests/unit/crypto/test_seal.py": "it removes the associated data from a seal",
     "tests/unit/store/test_packs_crash.py": "it disables safeguards of the packs",

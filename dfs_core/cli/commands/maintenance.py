@@ -172,8 +172,8 @@ def lost(
         if give_up and found:
             return await _abandon_versions(client, found, yes=yes)
         if found:
-            say(RESTORE_LOST())
             say(IMPORT_CHUNKS())
+            say(RESTORE_LOST())
         return PARTIAL if found else OK
 
     return with_client(where, run)

@@ -123,7 +123,7 @@ async def _run(
                     await snapshots.add_catalog(catalog)
                 except DfsError as error:
                     say(f"not usable: {catalog}: {error}")
-            say(f"searching for snapshots in {'these vaults' if len(names) > 1 else names[0]}")
+            say(f"searching for snapshots in {'these sources' if len(names) > 1 else names[0]}")
             await snapshots.find_snapshots(PeriodicProgress("snapshot", "examined"))
             if snapshots.later:
                 say(
