@@ -145,7 +145,7 @@ def test_a_forced_survivor_keeps_acknowledged_data_and_refuses_the_old_side(tmp_
         await cluster.start(third)
         for node in (second, third):
             await until_alarm(node, "a forced recovery went on without it as generation 1")
-            await until_alarm(node, "'dfs-core join' with an empty one")
+            await until_alarm(node, "'dfs-core recovery rejoin INVITATION'")
             assert "a forced recovery went on without it" in await node.ready.expelled()  # its process then exits
             assert not {survivor.node_id, vault.node_id} & node.ready.context.peers.alive()
         for node in (survivor, vault):

@@ -19,6 +19,7 @@ from dfs_core.errors import DfsError
 from dfs_core.limits import MIB
 from dfs_core.rejection_mark import REJOINING_NAME
 from dfs_core.server.db_repair import CATALOG_NAME
+from dfs_core.server.members.abandoned_log import GIVEN_UP_CATALOGS
 from dfs_core.server.recovery.rejoin import former_directories
 
 _READ_BYTES = 4 * MIB
@@ -28,7 +29,7 @@ def catalogs_in(data_dir: Path) -> list[Path]:
     """Return the catalogs in `data_dir`, in the order in which they were in use."""
     found = []
     for place in (*former_directories(data_dir), data_dir / REJOINING_NAME, data_dir):
-        given_up = sorted(place.glob("catalog.given-up-*.sqlite"), key=lambda path: (len(path.name), path.name))
+        given_up = sorted(place.glob(GIVEN_UP_CATALOGS), key=lambda path: (len(path.name), path.name))
         found += [path for path in (*given_up, place / CATALOG_NAME) if path.is_file()]
     return found
 

@@ -40,6 +40,7 @@ from dfs_core.server.api.node_names import name_at_start
 from dfs_core.server.cluster_join import JoinAttempt, check_away, join_request, redeem, write_member_files
 from dfs_core.server.config import IDENTITY_NAME, OBJECTS_NAME, NodeConfig
 from dfs_core.server.db_repair import STATE_NAME
+from dfs_core.server.members.abandoned_log import GIVEN_UP_CATALOGS
 from dfs_core.server.members.addresses import check_listening
 from dfs_core.server.members.heartbeat import load_members
 from dfs_core.store.data_dir import MARKER_NAME, DataDir, marker_of
@@ -117,7 +118,7 @@ def rejoin(
             key: value for key, value in (("listen", listen), ("name", config.name), ("chunks", config.chunks)) if value
         }
         result = replace_member(directory, identity, invitation, admitted, settings, capacity=capacity)
-        abandoned = former.generation != admitted.generation or any(Path(result.former_dir).glob("catalog.given-up-*"))
+        abandoned = former.generation != admitted.generation or any(Path(result.former_dir).glob(GIVEN_UP_CATALOGS))
         return replace(result, catalog_abandoned=result.role == "full" and abandoned)
 
 
