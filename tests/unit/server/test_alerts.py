@@ -94,7 +94,9 @@ class Cluster:
                 members=SimpleNamespace(
                     member=lambda each: SimpleNamespace(is_node=each not in self.removed, away_ms=0)
                 ),
-                peers=SimpleNamespace(alive=lambda: self.alive(node), silences=lambda: self.silent, call=self.call),
+                peers=SimpleNamespace(
+                    alive=lambda: self.alive(node), silences=lambda: self.silent, rejected=frozenset, call=self.call
+                ),
                 events=Heard(),
                 clock=clock,
             ),
