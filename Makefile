@@ -13,7 +13,7 @@ PYTEST = $(BIN)/python -m pytest -n $(PYTEST_WORKERS) --dist loadgroup --max-wor
 # Without .pyc files, every node and command recompiles the whole program, which doubles a node's startup time.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help build run test quick check lint docs process moving simulate months ablation mutants thrash bench screenshots wheel clean
+.PHONY: help build run test quick check lint docs process moving simulate recoveries months ablation mutants thrash bench screenshots wheel clean
 
 help:
 	@echo "make run          start three local nodes and open the dashboard"
@@ -24,6 +24,7 @@ help:
 	@echo "make moving       test importing and verifying buckets from real MinIO, Garage and SeaweedFS servers"
 	@echo "make simulate     simulate SEEDS=1000 clusters in virtual time: crashes, network cuts, data loss, bad disks;"
 	@echo "                  with LOG=seeds.txt, an interrupted run resumes where it stopped"
+	@echo "make recoveries   simulate emergencies and their documented recovery on SEEDS=1000 clusters; also takes LOG"
 	@echo "make months       simulate three machines that sync a folder for a month, SEEDS=1000 times"
 	@echo "make thrash       kill, pause, disconnect and fill up five real nodes for SECONDS=300"
 	@echo "make ablation     disable each safeguard in turn, and find a simulation seed that fails without it"
@@ -120,6 +121,9 @@ moving: $(INSTALLED_TEST)
 SEEDS ?= 1000
 simulate: $(INSTALLED_TEST)
 	$(BIN)/python -m tests.simulation.seeds 1-$(SEEDS) $(if $(LOG),--log $(LOG))
+
+recoveries: $(INSTALLED_TEST)
+	$(BIN)/python -m tests.simulation.seeds 1-$(SEEDS) --recovery $(if $(LOG),--log $(LOG))
 
 months: $(INSTALLED_TEST)
 	$(BIN)/python -m tests.support.synced_month 1-$(SEEDS)

@@ -80,7 +80,7 @@ class Newcomer:
             proof=proof,
             zone="",
             capacity=CAPACITY_BYTES,
-            addresses=[_address(self.number)],
+            addresses=[address_of(self.number)],
             level=FEATURE_LEVEL,
             away_ms=self._away_ms,
         )
@@ -90,7 +90,7 @@ class Newcomer:
 
     def create_data_dir(self, path: Path) -> None:
         """Create the data directory at `path` from the inviter's response."""
-        settings = {"listen": _address(self.number), "bootstrap": self._invitation.addresses, "hold": self._hold}
+        settings = {"listen": address_of(self.number), "bootstrap": self._invitation.addresses, "hold": self._hold}
         with DataDir.create(path) as data_dir:
             data_dir.write_secret("identity", IDENTITY_NAME, self.identity.to_pem())
             set_up_member(data_dir, self.identity, self._invitation, self._welcome, settings, capacity=CAPACITY_BYTES)
@@ -279,7 +279,7 @@ class SimCluster:
         data_dir = self._directory / "n1"
         created = init(
             data_dir,
-            listen=_address(1),
+            listen=address_of(1),
             capacity=CAPACITY_BYTES,
             copies=self.copies,
             chunk_bytes=self._chunk_bytes,
@@ -351,7 +351,7 @@ class SimCluster:
         `data_dir` must be a copy of the data directory of `node`.
         """
         config = data_dir / CONFIG_NAME
-        config.write_text(config.read_text().replace(_address(node.number), _address(number)))
+        config.write_text(config.read_text().replace(address_of(node.number), address_of(number)))
         copy = self._new_node(number, data_dir, node.node_id, node.role)
         self.nodes.append(copy)
         return copy
@@ -368,16 +368,20 @@ class SimCluster:
         self._spawn(node, self._run_process(node, started), f"node {node.number}")
         await started
 
-    async def force_quorum(self, node: SimNode, destroyed: Sequence[SimNode], *, last_voter: bool = False) -> Plan:
-        """Run the steps of `recovery force-quorum --yes` on the stopped `node`, and return the plan."""
+    async def force_quorum(self, node: SimNode, destroyed: Sequence[SimNode], *, last_voter: bool = False):
+        """Run the steps of `recovery force-quorum --yes` on the stopped `node`.
 
-        async def command() -> Plan:
+        Returns the plan, or None if the call only finished an interrupted one.
+        """
+
+        async def command() -> Plan | None:
             environment, names = self._environment(node), [str(each.node_id)[:12] for each in destroyed]
             with DataDir.open(node.data_dir) as directory:
-                assert not force_quorum.finish_interrupted(directory)
+                if force_quorum.finish_interrupted(directory):
+                    return None
                 plan = await force_quorum.make_plan(directory, names, environment, last_voter=last_voter)
                 force_quorum.begin_generation(node.data_dir, plan, environment.token)
-            assert not await force_quorum.await_voters(node.data_dir, plan, environment)
+            assert not await force_quorum.await_voters(node.data_dir, plan, environment), "a voter has not rejoined"
             return plan
 
         node.starts += not node.running
@@ -434,7 +438,7 @@ class SimCluster:
                 node.without_catalog = instance
             if not started.done():
                 started.set_result(None)
-            await instance.run()
+            await self._serve(node, instance)
         except (BaseExceptionGroup, FileDamaged) as error:
             cause = restart_cause(error)
             if cause is None:
@@ -444,6 +448,9 @@ class SimCluster:
             await instance.stop()
             return cause
         return None
+
+    async def _serve(self, node: SimNode, instance: Node) -> None:
+        await instance.run()
 
     async def kill(self, node: SimNode, *, silently: bool) -> None:
         """Kill the node's process. With `silently`, the whole machine fails, so that peers see no connection reset."""
@@ -546,7 +553,7 @@ def _damage_as_node_died() -> Iterator[None]:
         raise NodeDied(str(error)) from error
 
 
-def _address(number: int) -> str:
+def address_of(number: int) -> str:
     return f"10.0.0.{number}:7420"
 
 

@@ -2,6 +2,7 @@
 
     python -m tests.simulation.seeds 7                          run one seed and print its trace and statistics
     python -m tests.simulation.seeds 1-20000 --log seeds.txt    run the seeds that `seeds.txt` does not list yet
+    python -m tests.simulation.seeds 1-2000 --recovery          simulate emergencies and their recovery instead
 
 The exit code is 1 if a seed fails.
 """
@@ -22,6 +23,7 @@ from pathlib import Path
 
 from dfs_core.errors import DfsError
 from tests.simulation.attacks import attack
+from tests.simulation.emergencies import simulate_recovery
 from tests.simulation.simulation import simulate
 
 _FAILURES = (AssertionError, DfsError, ExceptionGroup, RuntimeError, LookupError, TypeError, ValueError, OSError)
@@ -39,14 +41,14 @@ class SeedResult:
     details: str = ""
 
 
-def try_seed(seed: int, fault_phase_s: float | None = None, *, with_attacker: bool = False) -> SeedResult:
-    """Run one seed and return a failure instead of raising it. `with_attacker` runs `attacks.attack` instead."""
+def try_seed(seed: int, fault_phase_s: float | None = None, *, kind: str = "faults") -> SeedResult:
+    """Run one seed and return a failure instead of raising it. `kind` is "faults", "attack" or "recovery"."""
     began = time.process_time()
     try:
-        if with_attacker:
+        if kind == "attack":
             trace = attack(seed)
             return SeedResult(seed, "", time.process_time() - began, trace[:16])
-        stats, trace = simulate(seed, fault_phase_s=fault_phase_s)
+        stats, trace = simulate_recovery(seed) if kind == "recovery" else simulate(seed, fault_phase_s=fault_phase_s)
     except _FAILURES:
         return SeedResult(seed, traceback.format_exc(), time.process_time() - began)
     return SeedResult(seed, "", time.process_time() - began, f"{trace[:16]} {stats}")
@@ -59,14 +61,14 @@ def _init_worker() -> None:
 
 
 def run_in_processes(
-    seeds: Iterable[int], *, fault_phase_s: float | None, cores: int, with_attacker: bool = False
+    seeds: Iterable[int], *, fault_phase_s: float | None, cores: int, kind: str = "faults"
 ) -> Iterator[SeedResult]:
     """Run `seeds` in `cores` processes and yield the results in order of completion."""
     # Spawn instead of fork: a seed must give the same run in every process.
     context = multiprocessing.get_context("spawn")
     with context.Pool(cores, initializer=_init_worker, maxtasksperchild=_SEEDS_PER_PROCESS) as pool:
         yield from pool.imap_unordered(
-            partial(try_seed, fault_phase_s=fault_phase_s, with_attacker=with_attacker), seeds
+            partial(try_seed, fault_phase_s=fault_phase_s, kind=kind), seeds
         )
 
 
@@ -122,13 +124,15 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.simulation.seeds")
     parser.add_argument("seeds", help="a seed, or a range such as 1-20000")
     parser.add_argument("--storm", type=float, metavar="SECONDS", help="duration of the faults, in virtual time")
-    parser.add_argument("--attack", action="store_true", help="simulate an attacker's requests instead of faults")
+    for kind, what in (("attack", "an attacker's requests"), ("recovery", "emergencies and their recovery")):
+        parser.add_argument(f"--{kind}", dest="kind", action="store_const", const=kind, help=f"simulate {what}")
+    parser.set_defaults(kind="faults")
     parser.add_argument("--cores", type=int, default=os.cpu_count() or 1)
     parser.add_argument("--log", type=Path, metavar="FILE", help="record results here and skip recorded seeds")
     arguments = parser.parse_args()
     first, _, last = arguments.seeds.partition("-")
     results = partial(
-        run_in_processes, fault_phase_s=arguments.storm, cores=arguments.cores, with_attacker=arguments.attack
+        run_in_processes, fault_phase_s=arguments.storm, cores=arguments.cores, kind=arguments.kind
     )
     return bool(run(range(int(first), int(last or first) + 1), results, arguments.log))
 

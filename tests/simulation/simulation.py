@@ -44,7 +44,7 @@ from tests.simulation.faults import FaultInjector
 WITHIN_S = 180.0
 
 
-class _SurvivingChunks:
+class SurvivingChunks:
     """A chunk source that reads directly from the chunk stores of the surviving nodes."""
 
     def __init__(self, stores: Sequence[Mapping[Address, bytes]]) -> None:
@@ -102,7 +102,7 @@ async def restore_with_sheet(sheet, newest_first, survivors):
 
     Only the chunks of `survivors` are read, so the nodes need not be running.
     """
-    source = _SurvivingChunks([node.store.chunks for node in survivors])
+    source = SurvivingChunks([node.store.chunks for node in survivors])
     with tempfile.TemporaryDirectory(prefix="dfs-disaster-") as name:
         folder = Path(name)
         await rescue_catalog(sheet, newest_first, source, folder / "spare", folder / "catalog.sqlite")

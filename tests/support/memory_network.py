@@ -20,6 +20,7 @@ from dfs_core.errors import DfsError, PeerUnreachable
 from dfs_core.limits import HELLO_TIMEOUT_S
 from dfs_core.model.ids import NodeId
 from dfs_core.transport.exchange import Exchange
+from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import Link
 from dfs_core.transport.listener import LinkCallbacks
 from dfs_core.transport.relay import run_both_directions
@@ -331,6 +332,24 @@ class MemoryDoor:
         door.accept(self.node, there, their_wire)
         link = _link(wire, callbacks, peer=door.node, role=found, address=address, dialled=True)
         await link.greet(here, timeout_s=HELLO_TIMEOUT_S, judge=lambda theirs: callbacks.judge(door.node, theirs))
+        return link
+
+    async def connect_locally(self) -> Link:
+        """Return a client's link to the node that listens here, with the rights of its control socket."""
+        hello, client = Hello.of(HelloFields(), purpose="control"), NodeId(bytes(NodeId.size))
+        here, there = Pipe(self._network, client, self.node), Pipe(self._network, self.node, client, self.context)
+        wire, their_wire = Wire(), Wire()
+        Pipe.join(here, wire, there, their_wire)
+        self._network.pipes.update({here: None, there: None})
+        ends = {"address": "control socket", "peer": None, "role": "local", "notified": None}
+
+        async def serve() -> None:
+            served = Link(their_wire, hello, dialled=False, handler=self._callbacks.handler, **ends)
+            await served.greet(there, timeout_s=HELLO_TIMEOUT_S)
+
+        self._spawn(serve())
+        link = Link(wire, hello, dialled=True, handler=None, **ends)
+        await link.greet(here, timeout_s=HELLO_TIMEOUT_S)
         return link
 
     async def dial_through(self, tunnel, callbacks, *, expected, role):

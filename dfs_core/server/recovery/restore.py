@@ -21,7 +21,7 @@ import asyncio
 import logging
 import secrets as random_bytes
 import tempfile
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -268,8 +268,8 @@ def restore(
         try:
             check_listening(config.listen)
             answer = asyncio.run(
-                _install_snapshot(
-                    sheet, addresses, _RestoreRequest(at_ms, ignores_full_nodes, progress), directory.path
+                restore_catalog(
+                    sheet, addresses, RestoreRequest(at_ms, ignores_full_nodes, progress), directory.path
                 )
             )
             if not isinstance(answer, ClusterAlive) and not agree(answer.snapshot):
@@ -280,24 +280,41 @@ def restore(
         if isinstance(answer, ClusterAlive):
             directory.abort_create()
             return answer
-        found = answer.snapshot
-        identity = load_or_create_identity(directory, token)
-        directory.write_secret("secrets", SECRETS_NAME, sheet.secrets.encode())
-        _, port = check_listen(config.listen)
-        me = MemberRecord(
-            node=identity.node_id.digest,
-            certificate=identity.certificate,
-            role="full",
-            zone=zone,
-            capacity=capacity,
-            state="joined",
-            addresses=list(own_addresses(config.listen, port, config.advertise)) if port else [],
-        )
-        _write_new_log(directory.path, sheet, me, answer, token)
         bootstrap = tuple(dict.fromkeys((*config.bootstrap, *addresses)))
-        directory.replace_document(CONFIG_NAME, render_config({**own, "bootstrap": bootstrap}).encode())
-        directory.commit(Marker(sheet.cluster, identity.node_id, "full", me.capacity))
-    return RestoreResult(str(identity.node_id), str(sheet.cluster), str(data_dir), found)
+        node = create_restored_node(
+            directory, sheet, answer, config, {**own, "bootstrap": bootstrap}, zone=zone, capacity=capacity, token=token
+        )
+    return RestoreResult(str(node), str(sheet.cluster), str(data_dir), answer.snapshot)
+
+
+def create_restored_node(
+    directory: DataDir,
+    sheet: RecoverySheet,
+    installed: InstalledSnapshot,
+    config: NodeConfig,
+    settings: Mapping[str, object],
+    *,
+    zone: str,
+    capacity: int,
+    token: Callable[[int], bytes],
+) -> NodeId:
+    """Complete the data directory after `restore_catalog`, and return the node's id. `settings` go into node.toml."""
+    identity = load_or_create_identity(directory, token)
+    directory.write_secret("secrets", SECRETS_NAME, sheet.secrets.encode())
+    _, port = check_listen(config.listen)
+    me = MemberRecord(
+        node=identity.node_id.digest,
+        certificate=identity.certificate,
+        role="full",
+        zone=zone,
+        capacity=capacity,
+        state="joined",
+        addresses=list(own_addresses(config.listen, port, config.advertise)) if port else [],
+    )
+    _write_new_log(directory.path, sheet, me, installed, token)
+    directory.replace_document(CONFIG_NAME, render_config(settings).encode())
+    directory.commit(Marker(sheet.cluster, identity.node_id, "full", me.capacity))
+    return identity.node_id
 
 
 def restore_secrets(sheet: RecoverySheet, data_dir: Path) -> bool:
@@ -341,14 +358,16 @@ def is_data_dir(data_dir: Path) -> bool:
 SMALL_CATALOG_BYTES = 32 << 20  # catalogs up to this size are cheap enough to fetch several and compare them
 
 
-class _RestoreRequest(NamedTuple):
+class RestoreRequest(NamedTuple):
+    """The arguments of `restore` that select the snapshot."""
+
     at_ms: int | None
     ignores_full_nodes: bool
     progress: Callable[[int, int], None]
 
 
 @dataclass(frozen=True, slots=True)
-class _InstalledSnapshot:
+class InstalledSnapshot:
     """The snapshot that a restore has installed, and the position above which the new log must start.
 
     `index`, `term` and `generation` are the highest values found in the snapshot or on any surviving node.
@@ -361,9 +380,9 @@ class _InstalledSnapshot:
     is_chosen: bool  # the user picked this snapshot, and so discards the later ones
 
 
-async def _install_snapshot(
-    sheet: RecoverySheet, addresses: Sequence[str], request: _RestoreRequest, directory: Path
-) -> _InstalledSnapshot | ClusterAlive:
+async def restore_catalog(
+    sheet: RecoverySheet, addresses: Sequence[str], request: RestoreRequest, directory: Path
+) -> InstalledSnapshot | ClusterAlive:
     """Contact the surviving nodes and install the requested snapshot as the catalog.
 
     Returns ClusterAlive instead if a full node responds, unless the request ignores full nodes.
@@ -398,11 +417,11 @@ async def _install_snapshot(
         finally:
             await asyncio.to_thread(reader.close)
         index = max(survivors.revision, rescued.snapshot.index)
-        return _InstalledSnapshot(found, index, rescued.snapshot.term, survivors.generation, request.at_ms is not None)
+        return InstalledSnapshot(found, index, rescued.snapshot.term, survivors.generation, request.at_ms is not None)
 
 
 async def _snapshots_until(
-    sheet: RecoverySheet, vaults: Survivors, request: _RestoreRequest, directory: Path
+    sheet: RecoverySheet, vaults: Survivors, request: RestoreRequest, directory: Path
 ) -> Sequence[Candidate]:
     """Return the snapshots that existed at the requested time, newest first. Raises NotFound if there are none."""
     snapshots = VaultSnapshots(sheet, VaultSources([vaults]), directory)
@@ -415,7 +434,7 @@ async def _snapshots_until(
 
 
 async def _before_removal(
-    sheet: RecoverySheet, vaults: Survivors, restored: Candidate, request: _RestoreRequest, directory: Path
+    sheet: RecoverySheet, vaults: Survivors, restored: Candidate, request: RestoreRequest, directory: Path
 ) -> tuple[Candidate | None, int]:
     """Find the last snapshot before a mass removal, and return it with the number of files removed since.
 
@@ -475,7 +494,7 @@ def _write_new_log(
     path: Path,
     sheet: RecoverySheet,
     me: MemberRecord,
-    found: _InstalledSnapshot,
+    found: InstalledSnapshot,
     token: Callable[[int], bytes],
 ) -> None:
     """Start a new log after the snapshot. Its first entries make this node the only voter and remove the lost nodes."""

@@ -1,0 +1,139 @@
+"""A simulated cluster on which the recovery commands can run. Any step of them that needs a socket is replaced."""
+
+import asyncio
+import shutil
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
+from unittest.mock import patch
+
+from dfs_core.catalog.query import CatalogReader
+from dfs_core.catalog.untrusted_snapshot import delete_catalog
+from dfs_core.cli.commands import recovery_chunks
+from dfs_core.client import Client
+from dfs_core.crypto.recovery import RecoverySheet
+from dfs_core.errors import ChunkNotFound
+from dfs_core.model.ids import NodeId
+from dfs_core.replication.files.reader import FileReader
+from dfs_core.server.config import NodeConfig
+from dfs_core.server.node import Node
+from dfs_core.server.recovery import restore, secret_and_snapshot_upkeep, surviving_nodes
+from dfs_core.server.recovery.directory_catalogs import catalogs_in, copy_catalog
+from dfs_core.store.chunk_salvage import FoundChunk
+from dfs_core.store.data_dir import DataDir
+from dfs_core.transport.listener import LinkCallbacks
+from tests.simulation.cluster import CAPACITY_BYTES, NodeDied, SimCluster, SimNode, address_of
+from tests.simulation.simulation import SurvivingChunks
+from tests.support.memory_network import MemoryDoor
+
+
+class RecoveryCluster(SimCluster):
+    """A `SimCluster` that notices rejected nodes, and has the commands that need a client or the recovery sheet."""
+
+    def __init__(self, *arguments, **options) -> None:
+        super().__init__(*arguments, **options)
+        self.rejected: list[SimNode] = []  # the caller stops them, as their process would exit
+
+    async def _serve(self, node: SimNode, instance: Node) -> None:
+        async def notice_rejection() -> None:
+            await instance.expelled()
+            self.rejected.append(node)
+
+        async with asyncio.TaskGroup() as group:
+            group.create_task(notice_rejection())
+            if instance.has_catalog:
+                group.create_task(instance.full.recovery.introducer.run())
+            await instance.run()
+
+    @contextmanager
+    def sheet_connections(self) -> Iterator[None]:
+        """Route the connections that authenticate with the recovery sheet through the simulated network."""
+
+        async def connect(host, port, *, hello, expected, role, **_):
+            callbacks = LinkCallbacks(role, lambda: hello, None, None)
+            door = MemoryDoor(self.network, NodeId(hello.node))
+            return await door.dial(f"{host}:{port}", callbacks, expected=expected, role=role)
+
+        with ExitStack() as stack:
+            for module in (surviving_nodes, secret_and_snapshot_upkeep):
+                stack.enter_context(patch.object(module, "connect_tls", connect))
+                stack.enter_context(patch.object(module, "recovery_context", lambda _: None))
+            yield
+
+    async def command(self, node: SimNode, use: Callable[[Client], Awaitable]):
+        """Call `use` with a client of `node`, and return the result. Raises NodeDied if the node is not ready."""
+
+        async def run():
+            door = self.network.doors.get(address_of(node.number))
+            if door is None:
+                raise NodeDied(f"node {node.number} is restarting")
+            async with Client(await door.connect_locally(), door.connect_locally) as client:
+                return await use(client)
+
+        return await self.ask(node, run())
+
+    async def import_chunks(self, source: SimNode, node: SimNode) -> None:
+        """Run `recovery import` on `node`, with the chunks of the stopped `source`."""
+        chunks = [FoundChunk(address, lambda data=data: data) for address, data in source.store.chunks.items()]
+        if chunks:
+            counts = recovery_chunks.ImportCounts()
+            await self.command(node, lambda client: recovery_chunks._import_batch(client, chunks, counts))
+
+    async def restore(self, sheet: RecoverySheet, vaults: Sequence[SimNode]) -> SimNode:
+        """Run the steps of `recovery restore --yes` on a new machine, and return its stopped node."""
+        self._last_number += 1
+        number, addresses = self._last_number, tuple(address_of(vault.number) for vault in vaults)
+        path, settings = self._directory / f"n{number}", {"listen": address_of(number), "bootstrap": addresses}
+        with DataDir.create(path) as directory:
+            request = restore.RestoreRequest(None, False, lambda *_: None)
+            installed = await restore.restore_catalog(sheet, addresses, request, path)
+            node_id = restore.create_restored_node(
+                directory,
+                sheet,
+                installed,
+                NodeConfig.load(path, {"listen": address_of(number)}),
+                settings,
+                zone="",
+                capacity=CAPACITY_BYTES,
+                token=self.random.randbytes,
+            )
+        self.nodes.append(self._new_node(number, path, node_id))
+        return self.nodes[-1]
+
+    async def files_in_directory(self, node: SimNode, sheet: RecoverySheet, keys: Sequence[str]) -> dict[str, bytes]:
+        """Return those of `keys` that `recovery files` can read from the directory of `node` and the running nodes."""
+        chunks = SurvivingChunks([each.store.chunks for each in self.nodes if each.running or each is node])
+        found, copy = {}, self._directory / "catalog copy.sqlite"
+        for path in catalogs_in(node.data_dir):
+            copy_catalog(path, copy)
+            with closing(CatalogReader(copy)) as catalog:
+                reader = FileReader(cluster=sheet.cluster, secrets=lambda: sheet.secrets, chunks=chunks, catalog=catalog)
+                for version in filter(None, map(catalog.current, keys)):
+                    try:
+                        parts = reader.stream(await reader.open(version), 0, None)
+                        found[version.key] = b"".join([bytes(part) async for part in parts])
+                    except ChunkNotFound:
+                        continue
+            delete_catalog(copy)
+        return found
+
+    def back_up(self, node: SimNode) -> Callable[[], None]:
+        """Copy the data directory and the chunks of `node`. Return a function that puts the copy in their place."""
+        backup, chunks = self._directory / f"backup {node.number}", dict(node.store.chunks)
+        shutil.copytree(node.data_dir, backup)
+
+        def put_back() -> None:
+            shutil.rmtree(node.data_dir)
+            backup.rename(node.data_dir)
+            for address in set(node.store.chunks) - chunks.keys():
+                del node.store.chunks[address]
+            node.store.chunks.update({key: data for key, data in chunks.items() if key not in node.store.chunks})
+
+        return put_back
+
+    def copy_machine(self, node: SimNode) -> SimNode:
+        """Add a stopped machine with a copy of the data directory and the chunks of `node`."""
+        self._last_number += 1
+        path = shutil.copytree(node.data_dir, self._directory / f"n{self._last_number}")
+        copy = self.clone(node, path, self._last_number)
+        copy.store.chunks.update(node.store.chunks)
+        return copy
