@@ -116,14 +116,18 @@ def difference(before: Path, after: Path) -> Difference:
     return Difference(files - common, common - int(same), earlier_files - common)
 
 
-def count_lost_files(abandoned: Path, current: Path, first_lost: int) -> int:
+def count_lost_files(abandoned: Path, current: Path, first_lost: int | None) -> int:
     """Count the files in the catalog of an abandoned log that the catalog `current` never had. Does blocking I/O.
 
     Versions numbered below `first_lost` are common to both, so one that `current` lacks was deleted on purpose. After a
-    rollback, the common part ends earlier, at the first number that the catalogs use for different versions.
+    rollback, the common part ends earlier, at the first number that the catalogs use for different versions. If
+    `first_lost` is None, `current` has skipped no numbers, and the first one that it has not used yet applies.
     """
     with _opened(abandoned) as connection:
         connection.execute("ATTACH ? AS later", (f"{current.absolute().as_uri()}?mode=ro",))
+        if first_lost is None:
+            query = "SELECT coalesce(max(value), 0) + 1 FROM later.counter WHERE name = 'version'"
+            (first_lost,) = connection.execute(query).fetchone()
         (diverged,) = connection.execute(
             "SELECT coalesce(min(number), ?) FROM main.version AS old JOIN later.version AS new USING (number)"
             " WHERE old.version_id <> new.version_id",

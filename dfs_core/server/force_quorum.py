@@ -25,9 +25,10 @@ from pathlib import Path
 import msgspec
 
 from dfs_core.catalog.apply import Applier
+from dfs_core.catalog.given_up import free_number, keep_copy
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.query import CatalogReader
-from dfs_core.catalog.snapshot import begin_log, first_free_index, move_catalog, snapshot_place, write_snapshot
+from dfs_core.catalog.snapshot import GAP, begin_log, first_free_index, move_catalog, snapshot_place, write_snapshot
 from dfs_core.catalog.untrusted_snapshot import delete_catalog
 from dfs_core.db.connection import fsync_directory
 from dfs_core.encoding.commands import (
@@ -51,7 +52,7 @@ from dfs_core.server.api.node_names import NameRegistry, saved_names
 from dfs_core.server.config import NodeConfig
 from dfs_core.server.db_repair import CATALOG_NAME, LOG_NAME, NEXT_LOG_NAME, STATE_NAME
 from dfs_core.server.db_upgrade import upgrade_databases
-from dfs_core.server.members.abandoned_log import apply_whole_log, free_number, given_up_path, move_aside
+from dfs_core.server.members.abandoned_log import apply_whole_log, forget_rejoin, move_aside, newest_generation
 from dfs_core.server.members.heartbeat import save_members
 from dfs_core.server.node import Node
 from dfs_core.server.node_dependencies import Environment
@@ -84,6 +85,7 @@ class Plan:
     source: NodeId | None = None  # the survivor whose catalog is used, if it is ahead of this node
     unreadable: tuple[UnreadableFile, ...] = ()
     named: Callable[[str], str] = str  # replaces node ids in a text with names
+    missed: int = 0  # generations that came after the kept catalog and were lost in turn
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +103,8 @@ class _OldLog:
     applied: int
     term: int
     voters: frozenset[NodeId]
-    is_whole: bool
+    is_whole: bool  # it is a voter's log, and has lost no entries
+    generation: int  # the newest one that this node has heard of
 
 
 def force_quorum(
@@ -143,7 +146,8 @@ async def make_plan(
     """Survey the other nodes, prepare the new catalog in tmp/, and return the plan. Changes neither log nor catalog.
 
     `destroyed` must identify every other voter that does not respond, by name, id or id prefix. `last_voter` lets this
-    node continue even if its log has lost entries. `progress(done, chunks)` is called while chunks are located.
+    node continue even if it is no voter or its log has lost entries. `progress(done, chunks)` is called while chunks
+    are located.
 
     Raises InvalidInput if a voter is not accounted for, if no force is needed, or if the log has lost entries.
     """
@@ -166,7 +170,8 @@ async def make_plan(
                 await survey.wait_for_nodes(named)
             lost = tuple(sorted(node for node in named if not layout.has_role(node, "vault")))
             unreadable = await survey.unreadable_files(catalog, lost, progress)
-            generation = catalog.generation().number + 1
+            kept = catalog.generation().number
+            generation = max(kept, log.generation, survey.generation) + 1
         reports = dict(survey.reports)
     survivors = tuple(each.node for each in layout.members if each.holds_secrets and each.node not in {me, *named})
     voters = {*log.voters, *map(NodeId, snapshot_place(path / _NEXT_CATALOG).configuration.voters)}
@@ -185,6 +190,7 @@ async def make_plan(
         source=source,
         unreadable=unreadable,
         named=names.in_text,
+        missed=generation - kept - 1,
     )
 
 
@@ -195,6 +201,7 @@ def _read_log(data_dir: Path, node: NodeId, last_voter: bool) -> _OldLog:
     with closing(LogStore(data_dir / LOG_NAME)) as log:
         with closing(NodeState(data_dir / STATE_NAME)) as state:
             is_whole = log.is_whole() and not StartCounter(node, state, data_dir).why_rolled_back(log)
+            generation = newest_generation(state)
         if not is_whole and not last_voter:
             raise InvalidInput(
                 "this node's log lacks entries because it was damaged or restored from a backup, so acknowledged files"
@@ -204,14 +211,15 @@ def _read_log(data_dir: Path, node: NodeId, last_voter: bool) -> _OldLog:
             applied = applier.applied_index
         loaded = log.load(applied=applied)
         voters = frozenset(map(NodeId, loaded.configurations[-1][1].voters))
-        if node not in voters:
+        if node not in voters and not last_voter:
             raise InvalidInput(
-                "this node is not a voter and may lack the newest log entries: run this on a surviving voter"
+                "this node is not a voter and may lack the newest log entries: run this on a surviving voter. If there"
+                " is none, add --last-voter"
             )
         write_snapshot(data_dir / CATALOG_NAME, data_dir / _NEXT_CATALOG)
         with closing(Applier(data_dir / _NEXT_CATALOG)) as applier:
             apply_whole_log(log, applier)
-    return _OldLog(applied, loaded.hard_state.term, voters, is_whole)
+    return _OldLog(applied, loaded.hard_state.term, voters, is_whole and node in voters, generation)
 
 
 def _destroyed_node(name: str, layout: Layout, voters: Collection[NodeId], me: NodeId, names: NameRegistry) -> NodeId:
@@ -297,7 +305,7 @@ def _can_rejoin(version: str) -> bool:
 
 def begin_generation(data_dir: Path, plan: Plan, token: Callable[[int], bytes]) -> None:
     """Start the new log with the catalog that `make_plan` has prepared. The data directory must still be locked."""
-    base_index, me = first_free_index(plan.index), plan.node.digest
+    base_index, me = first_free_index(plan.index) + plan.missed * GAP, plan.node.digest
     generation = BeginGeneration(token(16), plan.generation, token(16))
     commands: list[AnyCommand] = [
         generation,
@@ -311,9 +319,7 @@ def begin_generation(data_dir: Path, plan: Plan, token: Callable[[int], bytes]) 
     begin_log(data_dir / NEXT_LOG_NAME, index=base_index, term=plan.term, founder=me, entries=entries)
     move_catalog(prepared, base_index, me, generation)
     if plan.source is not None:  # after a rollback, each of the two catalogs may have files that the other lacks
-        copy = prepared.with_name(CATALOG_NAME)
-        write_snapshot(catalog, copy)
-        copy.rename(given_up_path(catalog, free_number(data_dir)))
+        keep_copy(catalog)
     with closing(Applier(catalog)) as applier:
         applier.install(prepared)
     delete_catalog(prepared)
@@ -361,6 +367,8 @@ def _switch_to_next_log(data_dir: Path) -> None:
         generation=generation.number,
         generation_id=generation.generation_id,
     )
+    with closing(NodeState(data_dir / STATE_NAME)) as state:
+        forget_rejoin(state)
     save_members(data_dir, members)
     try:
         move_aside(old, free_number(data_dir))

@@ -34,6 +34,7 @@ from dfs_core.server.full_node_parts import FullParts, build_full_parts
 from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.maintenance.vault_hold import VaultHold
+from dfs_core.server.members.abandoned_log import RejoinRenewal, is_rejoining, record_start
 from dfs_core.server.members.addresses import AddressAnnouncer, AddressBook
 from dfs_core.server.members.heartbeat import Heartbeat, PeerRecords
 from dfs_core.server.members.peer_screening import PeerScreening
@@ -153,7 +154,7 @@ async def build_node_parts(
         )
         stack.push_async_callback(full.writer.close)
     elif isinstance(opened, CatalogMissing):
-        role = renewal = CatalogRenewal(
+        role = renewal = (RejoinRenewal if is_rejoining(local.state) else CatalogRenewal)(
             context, data_dir, opened, partial(_rescue_catalog, local, pointers, chunk_service)
         )
     else:
@@ -268,6 +269,10 @@ def _open_replica(
     """
     if local.keyring is None:
         return None
+    if is_rejoining(local.state):
+        full_nodes = [member.node for member in context.members.layout.members if member.holds_secrets]
+        record_start(local.data_dir.path, local.start_counter, full_nodes)
+        return CatalogMissing(1, 0)
     try:
         return LogReplica(
             context,

@@ -33,6 +33,7 @@ from dfs_core.server.config import (
 )
 from dfs_core.server.db_upgrade import upgrade_databases
 from dfs_core.server.maintenance.vault_hold import with_hold
+from dfs_core.server.members.abandoned_log import finish_rejoin
 from dfs_core.server.members.heartbeat import load_members
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.recovery.keyring import Keyring
@@ -80,6 +81,7 @@ async def open_local_state(config: NodeConfig, environment: Environment, stack: 
     start_counter = await asyncio.to_thread(StartCounter, identity.node_id, state, data_dir.path)
     stack.push_async_callback(asyncio.to_thread, start_counter.close)
     boot = await asyncio.to_thread(start_counter.count)
+    await asyncio.to_thread(finish_rejoin, data_dir.path, state)
     invitations = TimedInvitations(state, environment.clock)
 
     inventory = Inventory(environment.token(16))

@@ -32,6 +32,7 @@ from dfs_core.server.members.addresses import AddressBook
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.open_data_dir import open_backend, read_identity
 from dfs_core.server.recovery.restore import LostVersion, lost_versions
+from dfs_core.server.recovery.surviving_nodes import GENERATIONS_MAX
 from dfs_core.store.base import ChunkStore
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.node_state import NodeState
@@ -70,6 +71,7 @@ class QuorumSurvey:
         self._node = directory.marker.node
         self.reports: dict[NodeId, NodeReport] = {}  # of the nodes that have responded
         self.lacking_entries: set[NodeId] = set()  # nodes that know that their log is incomplete
+        self.generation = known.generation  # the newest one that a node has announced
         self._forced: set[NodeId] = set()
         hello = HelloFields(generation=known.generation, generation_id=known.generation_id, version=__version__)
         self.mesh = Mesh(
@@ -97,6 +99,8 @@ class QuorumSurvey:
         self.mesh.set_members(members)
 
     def _check_hello(self, node: NodeId, hello: Hello) -> str:
+        if hello.generation < GENERATIONS_MAX:
+            self.generation = max(self.generation, hello.generation)
         ours = self._known.generation, self._known.generation_id
         if node in self._full and hello.generation >= ours[0] and (hello.generation, hello.generation_id) != ours:
             self._forced.add(node)

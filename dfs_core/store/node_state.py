@@ -58,7 +58,8 @@ class _Backup(msgspec.Struct):
 
 
 def _needs_backup(document: str) -> bool:
-    return document in ("members", "name", "recovery", "fence", "witness") or document.startswith("worker ")
+    names = ("members", "name", "recovery", "fence", "witness", "rejoin")
+    return document in names or document.startswith("worker ")
 
 
 _STARTED = "started"  # the document that holds the last incarnation of a release that writes page checksums

@@ -26,6 +26,7 @@ from dfs_core.errors import FileDamaged
 from dfs_core.limits import CHUNK_BYTES_MIN, GIB, LOG_KEPT_BYTES
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import FEATURE_LEVEL
+from dfs_core.model.raft_types import RaftSettings
 from dfs_core.replication.chunks.transfer_limits import WindowSizes
 from dfs_core.replication.log.member_admission import WITNESS
 from dfs_core.server import force_quorum
@@ -229,6 +230,8 @@ class SimCluster:
     Construct it inside a running `VirtualLoop`, then call `found`.
     """
 
+    raft = RaftSettings()
+
     def __init__(
         self,
         seed,
@@ -400,6 +403,7 @@ class SimCluster:
             clock=node.clock,
             random=random,
             token=random.randbytes,
+            raft=self.raft,
             network=lambda identity: MemoryDoor(self.network, identity.node_id),
             open_store=open_store,
             local_clients=False,

@@ -41,6 +41,7 @@ class Owner:
         self.steps: list[str] = []
         self.readable: set[str] = set()
         self._recoverable: set[str] = set()
+        self._fetched: set[str] = set()
         self._contents: dict[str, bytes] = {}
         self._chunks: dict[str, set[Address]] = {}
         self._numbers: set[int] = set()
@@ -96,7 +97,7 @@ class Owner:
         async def follow() -> bool:
             leader = self.leader.ready
             for node in self.cluster.nodes:
-                if not node.running or await self._is_told_to_rejoin(node):
+                if not node.running or self._is_told_to_rejoin(node):
                     continue
                 if node.node_id not in {leader.node_id, *leader.context.peers.alive()}:
                     return False
@@ -108,17 +109,17 @@ class Owner:
 
         await self.retry(follow, "all nodes follow the leader")
 
-    async def _is_told_to_rejoin(self, node: SimNode) -> bool:
+    def _is_told_to_rejoin(self, node: SimNode) -> bool:
         """Return whether `node` keeps running, but has another history or is refused by a vault after a restore."""
         if node.is_vault or node is self.leader:
             return False
         if node.ready.full.consensus.has_other_history:
-            return await self.alarm(node, "Two histories")
+            return self._has_alarm(node, "Two histories")
         is_older = node.ready.context.members.known.generation < self.leader.ready.context.members.known.generation
-        return is_older and await self.alarm(node, "'dfs-core recovery rejoin INVITATION'")
+        return is_older and self._has_alarm(node, "'dfs-core recovery rejoin INVITATION'")
 
-    async def alarm(self, node: SimNode, text: str) -> bool:
-        return any(text in alarm for alarm in (await self.cluster.ask(node, node.ready.status())).alarms)
+    def _has_alarm(self, node: SimNode, text: str) -> bool:
+        return any(text in alarm for alarm in node.ready._parts.status.alarms())
 
     # -- files
 
@@ -180,7 +181,7 @@ class Owner:
 
     async def check(self, *, only_on: Sequence[SimNode] = ()) -> None:
         """Check that no readable file has been lost, and add those that have become readable."""
-        missing = set(self.readable)
+        missing = self.readable - self._fetched
 
         async def attempt() -> bool:
             missing.difference_update(await self._read(missing, only_on or self.serving))
@@ -302,13 +303,13 @@ class Owner:
         await self.check()
 
     async def fetch_back(self, node: SimNode) -> None:
-        """Store the files again that only the catalogs in the directory of `node` list."""
+        """Get the files that only the catalogs in the directory of `node` list. `finish` stores them again."""
         await self.until_all_follow()
         missing = [key for key in self._contents if not self._lists(self.leader, key)]
         for key, content in (await self.cluster.files_in_directory(node, self.sheet, missing)).items():
             assert content == self._contents[key], f"{key} has the wrong content"
             self.note("recovery files", node)
-            await self._store(key)
+            self._fetched.add(key)
 
     async def rejoin(self, node: SimNode, *, is_clone: bool = False) -> None:
         """Let a stopped node rejoin, and remove its former self."""
@@ -335,7 +336,7 @@ class Owner:
         """Do what the nodes ask for: rejoin those that were rejected or have another history, and fetch files back."""
         await self.until_all_follow()
         for node in self.serving:
-            if await self._is_told_to_rejoin(node):
+            if self._is_told_to_rejoin(node):
                 self.note("is told to rejoin", node)
                 await self.cluster.stop(node)
                 self.cluster.rejected.append(node)
@@ -345,12 +346,15 @@ class Owner:
             await self.rejoin(self.cluster.rejected[0])
         await self.pause(0.5)  # a node that has just rejoined is counting its files
         for node in self.serving:
-            if await self.alarm(node, f"--from {node.data_dir}"):
+            if self._has_alarm(node, f"--from {node.data_dir}"):
                 await self.fetch_back(node)
 
     async def finish(self) -> None:
         """Check that everything that could be recovered is readable through the leader, and lift the GC pause."""
         await self.follow_alarms()
+        for key in sorted(self._fetched):
+            await self._store(key)
+        self._fetched.clear()
         self.readable |= self._recoverable
         await self.until_all_follow()
         await self.check(only_on=[self.leader])

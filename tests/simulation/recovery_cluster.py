@@ -13,6 +13,7 @@ from dfs_core.client import Client
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.errors import ChunkNotFound
 from dfs_core.model.ids import NodeId
+from dfs_core.model.raft_types import RaftSettings
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.server.config import NodeConfig
 from dfs_core.server.node import Node
@@ -28,6 +29,8 @@ from tests.support.memory_network import MemoryDoor
 
 class RecoveryCluster(SimCluster):
     """A `SimCluster` that notices rejected nodes, and has the commands that need a client or the recovery sheet."""
+
+    raft = RaftSettings(heartbeat_s=0.375)  # heartbeats would otherwise take a third of the CPU time
 
     def __init__(self, *arguments, **options) -> None:
         super().__init__(*arguments, **options)
@@ -106,7 +109,9 @@ class RecoveryCluster(SimCluster):
         for path in catalogs_in(node.data_dir):
             copy_catalog(path, copy)
             with closing(CatalogReader(copy)) as catalog:
-                reader = FileReader(cluster=sheet.cluster, secrets=lambda: sheet.secrets, chunks=chunks, catalog=catalog)
+                reader = FileReader(
+                    cluster=sheet.cluster, secrets=lambda: sheet.secrets, chunks=chunks, catalog=catalog
+                )
                 for version in filter(None, map(catalog.current, keys)):
                     try:
                         parts = reader.stream(await reader.open(version), 0, None)

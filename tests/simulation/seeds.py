@@ -67,9 +67,7 @@ def run_in_processes(
     # Spawn instead of fork: a seed must give the same run in every process.
     context = multiprocessing.get_context("spawn")
     with context.Pool(cores, initializer=_init_worker, maxtasksperchild=_SEEDS_PER_PROCESS) as pool:
-        yield from pool.imap_unordered(
-            partial(try_seed, fault_phase_s=fault_phase_s, kind=kind), seeds
-        )
+        yield from pool.imap_unordered(partial(try_seed, fault_phase_s=fault_phase_s, kind=kind), seeds)
 
 
 def run(seeds, results, log=None):
@@ -131,9 +129,7 @@ def main() -> int:
     parser.add_argument("--log", type=Path, metavar="FILE", help="record results here and skip recorded seeds")
     arguments = parser.parse_args()
     first, _, last = arguments.seeds.partition("-")
-    results = partial(
-        run_in_processes, fault_phase_s=arguments.storm, cores=arguments.cores, kind=arguments.kind
-    )
+    results = partial(run_in_processes, fault_phase_s=arguments.storm, cores=arguments.cores, kind=arguments.kind)
     return bool(run(range(int(first), int(last or first) + 1), results, arguments.log))
 
 

@@ -20,6 +20,7 @@ from pathlib import Path
 from blake3 import blake3
 
 from dfs_core.catalog.apply import Applier
+from dfs_core.catalog.given_up import keep_if_other_history
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.snapshot import check_snapshot, snapshot_place, write_snapshot
 from dfs_core.clock import Clock
@@ -258,7 +259,7 @@ class SnapshotFetcher:
     def install(self, place: SnapshotPlace) -> None:
         """Replace the catalog with the accepted snapshot, and restart the log after `place`. Does blocking I/O."""
         incoming = self._data_dir / INCOMING_NAME
-        self._applier.install(incoming)
+        _replace_catalog(self._applier, incoming)
         self._log.install(place)
         incoming.unlink()
         _log.info("installed a catalog snapshot that covers the log up to index %d", place.index)
@@ -299,8 +300,14 @@ def install_incoming(data_dir: Path, applier: Applier) -> SnapshotPlace | None:
         incoming.unlink()
         return None
     if place.index > applier.applied_index:
-        applier.install(incoming)
+        _replace_catalog(applier, incoming)
     return place
+
+
+def _replace_catalog(applier: Applier, incoming: Path) -> None:
+    if applier.applied_index:
+        keep_if_other_history(incoming.with_name("catalog.sqlite"), incoming)
+    applier.install(incoming)
 
 
 def _resume(part: Path) -> tuple[bytes, int]:

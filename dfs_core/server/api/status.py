@@ -188,6 +188,10 @@ class StatusSource:
             return self._consensus.configuration.voters
         return [voter.digest for voter in self._witnessed()]
 
+    def alarms(self) -> list[str]:
+        """Return the problems of all parts of this node."""
+        return [text for alarm in self._alarms for text in alarm()]
+
     async def report(self) -> NodeReport:
         """Build the report that this node sends to its peers every second."""
         info, consensus = self._info, self._consensus
@@ -313,7 +317,7 @@ class StatusSource:
             repair=health.report.repair,
             vaults=health.report.vaults,
             health_age_s=health.age_s,
-            alarms=[named(text) for alarm in self._alarms for text in alarm()],
+            alarms=[named(text) for text in self.alarms()],
             repair_bytes_s=self._agreed.repair_bytes_s,
             folders=info.folders[:FOLDERS_MAX],
             held=HeldHere(info.hold_s, usage.held_chunks, usage.held_bytes),

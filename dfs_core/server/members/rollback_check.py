@@ -38,7 +38,7 @@ from dfs_core.model.incarnation import (
 )
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.api.status import NodeInfo
-from dfs_core.server.members.abandoned_log import LogAbandoned
+from dfs_core.server.members.abandoned_log import LogAbandoned, is_rejoining
 from dfs_core.server.members.addresses import SEQUENCES_PER_INCARNATION
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.hello import Hello
@@ -111,6 +111,7 @@ class RollbackCheck:
         self._saved_at = -SAVE_PERIOD_S
         self._split = ""  # why two logs exist
         self._abandoned: LogAbandoned | None = None  # set once this node must rejoin a later generation
+        self._is_rejoining = is_rejoining(state)
         members.listen(self._members_changed)
         self._clone = ""  # why another process seems to run with this node's identity
         self._refusals: list[str] = []
@@ -150,12 +151,15 @@ class RollbackCheck:
             return f"{REFUSED}{split}"
         if theirs < number:
             fact = f"{REFUSED}it is of generation {theirs} of the log, and {GIVEN_UP} as generation {number}"
+            if member.listed and self._is_rejoining:  # two nodes without the catalog would wait for each other
+                return f"this node is still fetching the catalog of generation {number} of the log"
             if member.listed:
                 return with_advice(f"{fact}. {STILL_MEMBER} {number} ({id_.hex()})", AWAIT_REJOIN())
             return with_advice(fact, REJOIN_HERE(option=""))
         if self._info.role != "full" or not member.listed:  # the mesh refuses a removed node
             return ""
-        self._abandon_log(node, theirs, hello.generation_id)  # that node dials only its members
+        if hello.term:  # otherwise that node has no catalog to supply
+            self._abandon_log(node, theirs, hello.generation_id)  # that node dials only its members
         return f"this node has generation {number} of the log, which was abandoned in a forced recovery"
 
     def _abandon_log(self, peer: NodeId, generation: int, generation_id: bytes) -> None:

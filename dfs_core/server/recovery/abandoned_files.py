@@ -3,6 +3,8 @@
 A node that was offline during the recovery may know files that the new generation lacks. It counts them after it has
 rejoined, and sends the number in its report. Every full node then shows the alarm and pauses garbage collection, which
 would take the chunks of these files for orphans. The counts are saved, and only `recovery lift` resets them.
+
+The same applies to a node that was ahead of rolled-back voters, and whose catalog their snapshot has replaced.
 """
 
 from __future__ import annotations
@@ -15,9 +17,8 @@ from pathlib import Path
 import msgspec
 
 from dfs_core.advice import RECOVER_FILES, with_advice
+from dfs_core.catalog.given_up import GIVEN_UP_CATALOGS, files_only_in
 from dfs_core.catalog.query import CatalogReader
-from dfs_core.catalog.snapshot import first_free_index
-from dfs_core.catalog.untrusted_snapshot import count_lost_files
 from dfs_core.encoding.admin_messages import LiftForcedHold
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import StoreError
@@ -25,7 +26,6 @@ from dfs_core.limits import REQUEST_TIMEOUT_S
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.db_repair import CATALOG_NAME
-from dfs_core.server.members.abandoned_log import GIVEN_UP_CATALOGS
 from dfs_core.store.node_state import NodeState
 from dfs_core.util.format import counted, shell_word
 
@@ -42,15 +42,27 @@ class AbandonedFiles:
         self._context, self._state, self._data_dir = context, state, data_dir
         self._counts = msgspec.msgpack.decode(state.get(DOCUMENT) or b"\x80", type=dict[str, int])  # by file name
         self._dismissed: dict[NodeId, NodeReport] = {}  # each node's last report before `recovery lift`
-        self._uncounted = [path for path in sorted(data_dir.glob(GIVEN_UP_CATALOGS)) if path.name not in self._counts]
+        self._catalog_replaced = asyncio.Event()
 
     def count(self) -> int:
         """Return the number of such files on this node."""
         return sum(self._counts.values())
 
+    def reload_soon(self) -> None:
+        """Look for a new given-up catalog, because a snapshot has replaced the current one."""
+        self._catalog_replaced.set()
+
     async def run(self) -> None:
+        """Count the files at the start and after each replacement of the catalog, until cancelled."""
+        while True:
+            await self._count_new_catalogs()
+            await self._catalog_replaced.wait()
+            self._catalog_replaced.clear()
+
+    async def _count_new_catalogs(self) -> None:
         """Compare each catalog that was newly moved aside with the current one, and save the result."""
-        for path in self._uncounted:
+        paths = await asyncio.to_thread(lambda: sorted(self._data_dir.glob(GIVEN_UP_CATALOGS)))
+        for path in [path for path in paths if path.name not in self._counts]:
             try:
                 files = await asyncio.to_thread(self._compare, path)
             except StoreError as error:
@@ -64,14 +76,11 @@ class AbandonedFiles:
             _log.error("%s", self._alarm(self._context.node, self.count()))
 
     def _compare(self, path: Path) -> int | None:
-        """Count the lost files in the catalog at `path`. Returns None unless it belongs to an earlier generation."""
-        catalog = self._context.catalog
+        """Count the lost files in the catalog at `path`. Returns None unless the current catalog is a later one."""
         with closing(CatalogReader(path)) as old:
-            if catalog.applied()[0] < first_free_index(old.applied()[0]):
+            if self._context.catalog.applied()[0] <= old.applied()[0]:
                 return None
-            known = {each.last for each in old.counts().lost}
-        firsts = [each.first for each in catalog.counts().lost if each.last not in known]
-        return count_lost_files(path, self._data_dir / CATALOG_NAME, min(firsts, default=0))
+        return files_only_in(path, self._data_dir / CATALOG_NAME)
 
     def _reported(self) -> dict[NodeId, int]:
         """Return the number of such files on each other full node that has some."""
@@ -90,8 +99,8 @@ class AbandonedFiles:
     def _alarm(self, node: NodeId, files: int) -> str:
         folder = shell_word(str(self._data_dir)) if node == self._context.node else "DATA_DIR"
         fact = (
-            f"{node.short} knows {counted(files, 'file')} that the cluster lost in the forced recovery, so garbage"
-            " collection is paused"
+            f"{node.short} knows {counted(files, 'file')} that the cluster lost in a forced recovery or a rollback,"
+            " so garbage collection is paused"
         )
         return with_advice(fact, RECOVER_FILES(node=node.short, folder=folder))
 

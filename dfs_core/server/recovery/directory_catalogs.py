@@ -11,6 +11,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from dfs_core.catalog.apply import Applier
+from dfs_core.catalog.given_up import GIVEN_UP_CATALOGS
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.catalog.untrusted_snapshot import check_untrusted, delete_catalog
@@ -19,7 +20,6 @@ from dfs_core.errors import DfsError
 from dfs_core.limits import MIB
 from dfs_core.rejection_mark import REJOINING_NAME
 from dfs_core.server.db_repair import CATALOG_NAME
-from dfs_core.server.members.abandoned_log import GIVEN_UP_CATALOGS
 from dfs_core.server.recovery.rejoin import former_directories
 
 _READ_BYTES = 4 * MIB

@@ -25,6 +25,7 @@ from pathlib import Path
 
 import msgspec
 
+from dfs_core.catalog.given_up import GIVEN_UP_CATALOGS
 from dfs_core.crypto.identity import SEED_BYTES, Identity
 from dfs_core.crypto.invitation import Invitation
 from dfs_core.disk.fsync import fsync_path
@@ -40,7 +41,6 @@ from dfs_core.server.api.node_names import name_at_start
 from dfs_core.server.cluster_join import JoinAttempt, check_away, join_request, redeem, write_member_files
 from dfs_core.server.config import IDENTITY_NAME, OBJECTS_NAME, NodeConfig
 from dfs_core.server.db_repair import STATE_NAME
-from dfs_core.server.members.abandoned_log import GIVEN_UP_CATALOGS
 from dfs_core.server.members.addresses import check_listening
 from dfs_core.server.members.heartbeat import load_members
 from dfs_core.store.data_dir import MARKER_NAME, DataDir, marker_of

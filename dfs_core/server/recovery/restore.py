@@ -268,9 +268,7 @@ def restore(
         try:
             check_listening(config.listen)
             answer = asyncio.run(
-                restore_catalog(
-                    sheet, addresses, RestoreRequest(at_ms, ignores_full_nodes, progress), directory.path
-                )
+                restore_catalog(sheet, addresses, RestoreRequest(at_ms, ignores_full_nodes, progress), directory.path)
             )
             if not isinstance(answer, ClusterAlive) and not agree(answer.snapshot):
                 raise InvalidInput("not confirmed: nothing was restored")

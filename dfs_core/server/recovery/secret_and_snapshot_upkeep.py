@@ -267,6 +267,7 @@ class RecoveryService:
     def reload_soon(self) -> None:
         """Schedule a refresh after a snapshot has replaced the catalog."""
         self._changed.set()
+        self.abandoned_files.reload_soon()
 
     def tasks(self) -> list[Coroutine[Any, Any, None]]:
         """Return the coroutines that run as long as the node does."""

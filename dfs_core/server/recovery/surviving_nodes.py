@@ -55,7 +55,7 @@ INVITATION_S = 3600.0
 _REVISION_MAX = 2**62
 
 
-_GENERATIONS_MAX = 10_000  # implausibly many, since each generation is started manually
+GENERATIONS_MAX = 10_000  # implausibly many, since each generation is started manually
 
 
 _NOBODY = "nobody"  # the role given to the other side, which permits no requests
@@ -222,7 +222,7 @@ class Survivors:
     def generation(self) -> int:
         """The latest log generation that the nodes report. Implausibly high values are ignored as forged."""
         known = [each.known.generation for each in self.found] + [pointer.generation for pointer in self.pointers()]
-        return max((number for number in known if number < _GENERATIONS_MAX), default=0)
+        return max((number for number in known if number < GENERATIONS_MAX), default=0)
 
     @property
     def full_nodes(self) -> list[Survivor]:
