@@ -22,6 +22,7 @@ from dataclasses import dataclass, replace
 
 from dfs_core.advice import FORCE_FIRST, REJOIN, REJOIN_HERE, RESTORE, with_advice
 from dfs_core.model.ids import NodeId
+from dfs_core.model.raft_types import TERMS_SKIPPED
 
 REFUSED = "refused: "  # the prefix of every reason; the refused node recognises its own refusal by it
 REMOVED = f"{REFUSED}it was removed from the cluster, and its id never returns; 'dfs-core join' into an empty folder"
@@ -89,6 +90,8 @@ class Incarnations:
         `node`, so that `node` cannot simply be removed.
         """
         known = self._known.get(node)
+        if known is not None and _has_noticed_loss(known, met):
+            known = replace(known, log_end=0)  # its log may stay shorter than before, also after further restarts
         reason = "" if known is None else _refusal_reason(node, known, met, by_vault, needed_for_majority)
         if reason:
             return reason
@@ -149,6 +152,14 @@ def will_not_return(error: str) -> bool:
     `error` is its connection error, as `dfs-core peers` shows it.
     """
     return is_permanent_refusal(REFUSED + error.partition(REFUSED)[2])
+
+
+def _has_noticed_loss(known: Incarnation, met: Incarnation) -> bool:
+    """Return whether the node has noticed a loss of log entries since its `known` run, and has dealt with it.
+
+    It says so only until its log is complete again, but the terms that were skipped for the loss remain visible.
+    """
+    return met.log_end == KNOWN_LOSS or met.term - known.term > TERMS_SKIPPED // 2
 
 
 def _refusal_reason(node: NodeId, known: Incarnation, met: Incarnation, by_vault: bool, decides: bool) -> str:

@@ -13,7 +13,7 @@ from tests.simulation.cluster import SimNode, run_seed
 from tests.simulation.procedures import SIZES, Owner
 from tests.simulation.recovery_cluster import RecoveryCluster
 
-SETTINGS = {"grace_ms": 3_000}
+SETTINGS = {"grace_ms": 2_000}
 
 
 def random_cluster(seed: int, folder: Path, random: Random) -> RecoveryCluster:
@@ -53,13 +53,13 @@ class Emergencies:
 
     async def strike(self) -> None:
         """Cause a random emergency that is possible in this cluster, and recover from it."""
-        possible = [self.roll_back] * 2
+        possible = [self.roll_back] * 5 + [self.change_addresses]
         if len(self._running) > 1:
-            possible += [self.lose_machines] * 4 + [self.remove_by_mistake]
+            possible += [self.lose_machines] * 8 + [self.remove_by_mistake, self.retire_machine] * 2
         if len(self._owner.serving) > 1:
-            possible += [self.start_clone]
+            possible += [self.start_clone] * 2
         if self._storing_vaults():
-            possible += [self.lose_all_full_nodes] * 3
+            possible += [self.lose_all_full_nodes] * 6 + [self.purge_by_mistake] * 2
         await self._random.choice(possible)()
         await self._owner.finish()
 
@@ -152,24 +152,62 @@ class Emergencies:
                 await owner.store_new()
             await owner.pause(1.2)
             await self._kill("roll back", nodes)
-        others = [node for node in self._running if len(cluster.full_nodes) > 1 and node.node_id in self._voters()]
-        dead = self._random.sample(others, 1) if others and self._chance(0.3) else []
-        if not any(not node.is_vault and node not in dead for node in (*nodes, *self._running)):
-            dead = []
+        voters = {voter for node in owner.serving for voter in node.ready.voters}
+        others = [node for node in self._running if node.node_id in voters]
+        is_last = len(owner.serving) == 1 and all(node.is_vault for node in nodes)
+        dead = self._random.sample(others, 1) if others and not is_last and self._chance(0.3) else []
+        offline = [node for node in owner.serving if node.node_id not in voters and self._chance(0.5)]
         await self._kill("die", dead)
+        await self._kill("offline", offline)
         for node, put_back in zip(nodes, backups, strict=True):
             put_back()
             await cluster.start(node)
-        owner.readable = set()
-        await owner.assess_damage(dead)
+        await owner.assess_damage([*dead, *offline])
         await owner.maybe_crash()
         await owner.regain_majority()
         await owner.follow_alarms()
         await owner.check()
+        if offline:  # the log grows and may be compacted in the meantime
+            for _ in range(6):
+                await owner.store_new(SIZES[0])
+            await owner.pause(1.5)
+        for node in offline:
+            await self._bring_back(node)
         await self._replace(dead, dict.fromkeys(dead, "disk"))
 
-    def _voters(self):
-        return {voter for node in self._owner.serving for voter in node.ready.voters}
+    async def change_addresses(self) -> None:
+        """All machines are switched off, and start with new addresses and one `bootstrap` line."""
+        nodes = self._running
+        await self._kill("new addresses", nodes)
+        self._cluster.renumber(nodes, self._random.choice(nodes))
+        for node in self._random.sample(nodes, len(nodes)):
+            await self._cluster.start(node)
+        await self._owner.maybe_crash()
+
+    async def retire_machine(self) -> None:
+        """A machine is replaced: it is drained first, or it is stolen and the secrets are rotated afterwards."""
+        owner = self._owner
+        node = self._random.choice([node for node in self._running if node is not owner.leader])
+        await owner.replace_machine(node.role)
+        if self._chance(0.5) and node.stored:
+            await owner.drain(node)
+            await owner.remove(node.node_id)
+            await self._kill("retired", [node])
+        else:
+            await owner.remove_running(node)
+            await self._kill("stolen", [node])
+            await owner.assess_damage()
+            await owner.rotate()
+        self._cluster.nodes.remove(node)
+        if node in self._cluster.rejected:
+            self._cluster.rejected.remove(node)
+
+    async def purge_by_mistake(self) -> None:
+        """A file is purged and collected, and comes back from the deletion hold of the vaults."""
+        key = await self._owner.store_new(SIZES[-1])
+        vaults = await self._snapshot_on_vaults()
+        await self._owner.purge(key)
+        await self._owner.fetch_from_vaults(key, vaults)
 
     async def start_clone(self) -> None:
         """A copy of a running node's data directory is started by mistake, and then becomes a node of its own."""
@@ -191,11 +229,7 @@ class Emergencies:
         """A running node is removed with --force, although it may have the last copies of files."""
         owner, leader = self._owner, self._owner.leader
         node = self._random.choice([node for node in self._running if node is not leader])
-        owner.note("remove --force", node)
-        await owner.retry(
-            lambda: self._cluster.command(leader, lambda client: client.remove_member(str(node.node_id), force=True)),
-            "the node is removed",
-        )
+        await owner.remove_running(node)
         await owner.until(lambda: not node.running, "the removed node exits")
         await owner.assess_damage([node])
 
@@ -203,8 +237,8 @@ class Emergencies:
         storing = {each.node for each in self._owner.leader.ready.full.catalog.layout().storing()}
         return [node for node in self._running if node.is_vault and node.node_id in storing]
 
-    async def lose_all_full_nodes(self) -> None:
-        """The cluster is restored from its vaults. Full nodes that were only unreachable return afterwards."""
+    async def _snapshot_on_vaults(self) -> list[SimNode]:
+        """Wait until the vaults could restore all files, and return the vaults."""
         owner, cluster, vaults = self._owner, self._cluster, self._storing_vaults()
 
         async def snapshot() -> bool:
@@ -215,6 +249,11 @@ class Emergencies:
         await owner.until(lambda: owner.leader.ready.full.catalog.layout().vault_copies, "copies belong on vaults")
         await owner.retry(snapshot, "the vaults have a snapshot")
         await owner.until(lambda: owner.is_on(vaults), "the vaults have all files")
+        return vaults
+
+    async def lose_all_full_nodes(self) -> None:
+        """The cluster is restored from its vaults. Full nodes that were only unreachable return afterwards."""
+        owner, cluster, vaults = self._owner, self._cluster, await self._snapshot_on_vaults()
         in_snapshot = set(owner.readable)
         await owner.store_new()
         full = owner.serving
@@ -243,7 +282,7 @@ async def _run(seed: int, folder: Path) -> list[str]:
             await owner.pause(1.5)
             for _ in range(random.choice((1, 1, 2))):
                 await Emergencies(owner, random).strike()
-            await owner.collect_garbage()
+            await owner.purge(await owner.store_new(SIZES[1]))
     except Exception as error:
         error.add_note(f"after: {', '.join(owner.steps)}")
         for node in cluster.nodes:

@@ -14,13 +14,14 @@ from contextlib import contextmanager, suppress
 from random import Random
 from unittest.mock import patch
 
+from dfs_core.client import Client, MemberChange
+from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.errors import DfsError, InvalidInput, Refused
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.server import force_quorum
 from dfs_core.server.recovery import rejoin
 from tests.simulation.cluster import NodeDied, SimNode
 from tests.simulation.recovery_cluster import RecoveryCluster
-from tests.simulation.simulation import sheet_of
 
 WITHIN_S = 60.0
 ELECTION_S = 15.0  # after this time without a leader, the owner gives up on the missing voters
@@ -33,11 +34,16 @@ class PowerCut(Exception):
     """A command was interrupted."""
 
 
+def _sheet_on(node: SimNode) -> RecoverySheet:
+    return RecoverySheet(node.ready.cluster, node.ready.full.recovery.keyring.secrets)
+
+
 class Owner:
     """Stores files, carries out the recovery procedures, and raises AssertionError if one of them loses a file."""
 
     def __init__(self, cluster: RecoveryCluster, random: Random) -> None:
-        self.cluster, self._random, self.sheet = cluster, random, sheet_of(cluster)
+        self.cluster, self._random = cluster, random
+        self.sheet = _sheet_on(cluster.nodes[0])
         self.steps: list[str] = []
         self.readable: set[str] = set()
         self._recoverable: set[str] = set()
@@ -296,6 +302,33 @@ class Owner:
         await self.maybe_crash()
         await self.check()
 
+    async def _command(self, use: Callable[[Client], Awaitable], what: str):
+        return await self.retry(lambda: self.cluster.command(self.leader, use), what)
+
+    async def remove_running(self, node: SimNode) -> None:
+        self.note("remove --force", node)
+        await self._command(lambda client: client.remove_member(str(node.node_id), force=True), "the node is removed")
+
+    async def drain(self, node: SimNode) -> None:
+        self.note("drain", node)
+        change = MemberChange(str(node.node_id), state="draining")
+        await self._command(lambda client: client.change_layout(change), "the node is draining")
+        await self.maybe_crash()
+        needed = set().union(*(self._chunks[key] for key in self.readable))
+        await self.until(lambda: not needed & node.stored.keys(), "the node is empty")
+
+    async def rotate(self) -> None:
+        self.note("rotate")
+        await self._command(lambda client: client.rotate_secret(), "the secrets are rotated")
+        await self.maybe_crash()
+        await self.until_all_follow()
+        self.sheet = _sheet_on(self.leader)
+
+    async def fetch_from_vaults(self, key: str, vaults: Sequence[SimNode]) -> None:
+        self.note("recovery files", *vaults)
+        assert await self.cluster.file_on_vaults(vaults, self.sheet, key) == self._contents[key], f"{key} is lost"
+        self._fetched.add(key)
+
     async def import_chunks(self, source: SimNode) -> None:
         await self.retry(lambda: self.cluster.import_chunks(source, self.leader), "the chunks are imported")
         self.note("import", source)
@@ -305,7 +338,7 @@ class Owner:
     async def fetch_back(self, node: SimNode) -> None:
         """Get the files that only the catalogs in the directory of `node` list. `finish` stores them again."""
         await self.until_all_follow()
-        missing = [key for key in self._contents if not self._lists(self.leader, key)]
+        missing = [key for key in self._chunks if not self._lists(self.leader, key)]
         for key, content in (await self.cluster.files_in_directory(node, self.sheet, missing)).items():
             assert content == self._contents[key], f"{key} has the wrong content"
             self.note("recovery files", node)
@@ -367,14 +400,12 @@ class Owner:
 
         await self.retry(lift, "the GC pause is lifted")
 
-    async def collect_garbage(self) -> None:
-        """Purge a new file and wait until garbage collection has deleted it, along with every older orphan."""
-        key = await self.store_new(SIZES[1])
+    async def purge(self, key: str) -> None:
+        """Purge a file, and wait until garbage collection has deleted its chunks and every older orphan."""
+        self.note("purge")
         self.readable.remove(key)
         garbage = self._chunks.pop(key)
-        await self.retry(
-            lambda: self.cluster.command(self.leader, lambda client: client.remove(key, purge=True)), "a file is purged"
-        )
+        await self._command(lambda client: client.remove(key, purge=True), "a file is purged")
         running = [node for node in self.cluster.nodes if node.running]
         await self.until(lambda: not any(garbage & node.stored.keys() for node in running), "garbage is deleted")
         await self.pause(1.5)

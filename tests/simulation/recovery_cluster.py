@@ -3,7 +3,9 @@
 import asyncio
 import shutil
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from unittest.mock import patch
 
 from dfs_core.catalog.query import CatalogReader
@@ -14,11 +16,12 @@ from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.errors import ChunkNotFound
 from dfs_core.model.ids import NodeId
 from dfs_core.model.raft_types import RaftSettings
-from dfs_core.replication.files.reader import FileReader
-from dfs_core.server.config import NodeConfig
+from dfs_core.replication.files.reader import ChunkSource, FileReader
+from dfs_core.server.config import CONFIG_NAME, NodeConfig, render_config
 from dfs_core.server.node import Node
 from dfs_core.server.recovery import restore, secret_and_snapshot_upkeep, surviving_nodes
 from dfs_core.server.recovery.directory_catalogs import catalogs_in, copy_catalog
+from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources
 from dfs_core.store.chunk_salvage import FoundChunk
 from dfs_core.store.data_dir import DataDir
 from dfs_core.transport.listener import LinkCallbacks
@@ -108,18 +111,33 @@ class RecoveryCluster(SimCluster):
         found, copy = {}, self._directory / "catalog copy.sqlite"
         for path in catalogs_in(node.data_dir):
             copy_catalog(path, copy)
-            with closing(CatalogReader(copy)) as catalog:
-                reader = FileReader(
-                    cluster=sheet.cluster, secrets=lambda: sheet.secrets, chunks=chunks, catalog=catalog
-                )
-                for version in filter(None, map(catalog.current, keys)):
-                    try:
-                        parts = reader.stream(await reader.open(version), 0, None)
-                        found[version.key] = b"".join([bytes(part) async for part in parts])
-                    except ChunkNotFound:
-                        continue
+            found |= await _read_files(copy, sheet, chunks, keys)
             delete_catalog(copy)
         return found
+
+    async def file_on_vaults(self, vaults: Sequence[SimNode], sheet: RecoverySheet, key: str) -> bytes | None:
+        """Return the file `key` from the newest snapshot on `vaults` that lists it, as `recovery files` reads it."""
+        async with surviving_nodes.Survivors(sheet) as survivors:
+            await survivors.connect_vaults_only([address_of(vault.number) for vault in vaults])
+            with TemporaryDirectory(dir=self._directory) as folder:
+                snapshots = VaultSnapshots(sheet, VaultSources([survivors]), Path(folder))
+                await snapshots.find_snapshots()
+                for snapshot in reversed(snapshots.snapshots):
+                    if found := await _read_files(await snapshots.catalog(snapshot), sheet, survivors, [key]):
+                        return found[key]
+        return None
+
+    def renumber(self, nodes: Sequence[SimNode], chosen: SimNode) -> None:
+        """Give the stopped `nodes` new addresses, and set `bootstrap` to the new address of `chosen`."""
+        for node in nodes:
+            self._last_number += 1
+            node.number = self._last_number
+        for node in nodes:
+            settings = {
+                "listen": address_of(node.number),
+                "bootstrap": (address_of(chosen.number),) * (node is not chosen),
+            }
+            (node.data_dir / CONFIG_NAME).write_text(render_config(settings))
 
     def back_up(self, node: SimNode) -> Callable[[], None]:
         """Copy the data directory and the chunks of `node`. Return a function that puts the copy in their place."""
@@ -142,3 +160,15 @@ class RecoveryCluster(SimCluster):
         copy = self.clone(node, path, self._last_number)
         copy.store.chunks.update(node.store.chunks)
         return copy
+
+
+async def _read_files(path: Path, sheet: RecoverySheet, chunks: ChunkSource, keys: Sequence[str]) -> dict[str, bytes]:
+    """Return those of `keys` that the catalog at `path` lists and whose chunks all exist."""
+    found = {}
+    with closing(CatalogReader(path)) as catalog:
+        reader = FileReader(cluster=sheet.cluster, secrets=lambda: sheet.secrets, chunks=chunks, catalog=catalog)
+        for version in filter(None, map(catalog.current, keys)):
+            with suppress(ChunkNotFound):
+                parts = reader.stream(await reader.open(version), 0, None)
+                found[version.key] = b"".join([bytes(part) async for part in parts])
+    return found
