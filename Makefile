@@ -134,6 +134,7 @@ thrash: $(INSTALLED_TEST)
 
 ablation: $(INSTALLED_TEST)
 	$(BIN)/python -m tests.ablations --search
+	$(BIN)/python -m tests.simulation.recovery_ablations
 
 mutants: $(INSTALLED_TEST)
 	$(BIN)/python -m tests.mutants $(ONLY)

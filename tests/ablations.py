@@ -73,6 +73,18 @@ tests/cluster/test_forced_quorum_survivors.py::test_without_each_rule_a_forced_q
     forced quorum: the catalog of a survivor that is ahead is used
 tests/cluster/test_forced_quorum_survivors.py::test_a_surviving_voter_forms_no_majority_with_lost_voters_that_return
     forced quorum: surviving voters abandon the old log before the command ends
+tests/cluster/test_forced_quorum_survivors.py::test_without_postponing_its_rejoin_a_survivor_has_no_catalog
+    forced quorum: a survivor goes back to its old catalog if no node can supply the new one
+tests/cluster/test_forced_quorum_survivors.py::test_a_forced_quorum_skips_a_lost_generation_that_only_a_vault_knows
+    forced quorum: the new generation is above every one that a node announces
+tests/cluster/test_lost_entries.py::test_a_restored_voter_is_not_rejected_when_it_restarts_with_a_log_that_is_still_shorter
+    lost entries: peers forget how far the log of a restored node had reached
+tests/cluster/test_lost_entries.py::test_a_node_that_was_ahead_keeps_its_catalog_when_a_snapshot_replaces_it
+    lost entries: a catalog of another history is kept when a snapshot replaces it
+tests/unit/replication/test_gc_fence.py::test_a_new_member_gets_no_deletion_record_that_is_applied_during_its_first_query
+    a new member does not query deletion records while it knows none
+tests/cluster/test_disaster.py::test_a_replacement_that_joins_at_once_does_not_make_a_dead_learner_a_voter
+    a learner is promoted only after it has acknowledged the newest member list
 tests/unit/replication/test_rollback_detection.py::test_without_each_rule_of_the_stamp_a_restore_goes_unnoticed
     rollback detection: the stamp describes its own inode and birth time
     rollback detection: the stamp is replaced before a write is acknowledged

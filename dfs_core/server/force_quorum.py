@@ -171,7 +171,7 @@ async def make_plan(
             lost = tuple(sorted(node for node in named if not layout.has_role(node, "vault")))
             unreadable = await survey.unreadable_files(catalog, lost, progress)
             kept = catalog.generation().number
-            generation = max(kept, log.generation, survey.generation) + 1
+            generation = max(kept, log.generation, survey.newest_generation()) + 1
         reports = dict(survey.reports)
     survivors = tuple(each.node for each in layout.members if each.holds_secrets and each.node not in {me, *named})
     voters = {*log.voters, *map(NodeId, snapshot_place(path / _NEXT_CATALOG).configuration.voters)}

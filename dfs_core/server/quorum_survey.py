@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from dataclasses import dataclass
@@ -71,7 +72,6 @@ class QuorumSurvey:
         self._node = directory.marker.node
         self.reports: dict[NodeId, NodeReport] = {}  # of the nodes that have responded
         self.lacking_entries: set[NodeId] = set()  # nodes that know that their log is incomplete
-        self.generation = known.generation  # the newest one that a node has announced
         self._forced: set[NodeId] = set()
         hello = HelloFields(generation=known.generation, generation_id=known.generation_id, version=__version__)
         self.mesh = Mesh(
@@ -99,8 +99,6 @@ class QuorumSurvey:
         self.mesh.set_members(members)
 
     def _check_hello(self, node: NodeId, hello: Hello) -> str:
-        if hello.generation < GENERATIONS_MAX:
-            self.generation = max(self.generation, hello.generation)
         ours = self._known.generation, self._known.generation_id
         if node in self._full and hello.generation >= ours[0] and (hello.generation, hello.generation_id) != ours:
             self._forced.add(node)
@@ -120,6 +118,11 @@ class QuorumSurvey:
         """Return the full nodes that already run a log from another forced recovery."""
         refusing = {node for node in self._full if GIVEN_UP in self.mesh.why_down(node)}
         return sorted(self._forced | refusing)
+
+    def newest_generation(self) -> int:
+        """Return the newest generation with which a vault refuses this node, or 0 if none does."""
+        found = (re.search(rf"{GIVEN_UP} as generation (\d{{1,9}})", self.mesh.why_down(node)) for node in self.others)
+        return max((int(each[1]) for each in found if each and int(each[1]) < GENERATIONS_MAX), default=0)
 
     async def wait_for_nodes(self, destroyed: Collection[NodeId]) -> None:
         """Wait until all nodes have sent a report, or their time is up. The `destroyed` nodes get less time."""

@@ -11,6 +11,7 @@ from dfs_core.catalog.log import LogStore
 from dfs_core.encoding.commands import Condemn, SetMember, SetPresence, SetSetting
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES
+from dfs_core.replication.log.voters import VoterManager
 from dfs_core.server.force_quorum import NEXT_LOG_NAME, force_quorum
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.simulation.scenarios import run_scenario
@@ -331,3 +332,19 @@ def test_a_single_voter_rebuilds_its_catalog_from_a_stored_snapshot(tmp_path, la
             assert await cluster.ask(node, node.ready.retrieve(key)) == content
 
     run_scenario(5, tmp_path, work, nodes=1, intermittent=laptops)
+
+
+@pytest.mark.parametrize("has_rule", [True, False], ids=["with the rule", "without it"])
+def test_a_replacement_that_joins_at_once_does_not_make_a_dead_learner_a_voter(tmp_path, monkeypatch, has_rule):
+    async def work(cluster: SimCluster) -> None:
+        first, _, *dead = cluster.nodes
+        await asyncio.sleep(1.0)
+        for node in dead:
+            await cluster.kill(node, silently=True)
+        await cluster.join()
+        await asyncio.sleep(3.0)
+        assert await cluster.ask(first, first.ready.full.consensus.catch_up()) == has_rule
+
+    if not has_rule:
+        monkeypatch.setattr(VoterManager, "_outdated_learners", lambda _: set())
+    run_scenario(1, tmp_path, work, nodes=4)

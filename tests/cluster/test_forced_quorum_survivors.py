@@ -11,7 +11,7 @@ from dfs_core.catalog.query import CatalogReader
 from dfs_core.encoding.commands import Remove
 from dfs_core.errors import DfsError, InvalidInput
 from dfs_core.model.raft_types import NOOP, LogEntry
-from dfs_core.server import force_quorum
+from dfs_core.server import force_quorum, quorum_survey
 from dfs_core.server.members import abandoned_log
 from dfs_core.server.quorum_survey import QuorumSurvey
 from tests.simulation.cluster import SimCluster, SimNode
@@ -248,3 +248,61 @@ def test_survivors_accept_a_last_voter_whose_disk_was_rolled_back_and_it_loses_n
         assert await readable(cluster, left) == {*FILES, *LATE}
 
     run_scenario(6, tmp_path, scenario, nodes=2, intermittent=1)
+
+
+async def forced_node_dies(cluster: SimCluster, has_fetched: bool) -> None:
+    """The forced node dies while the laptop fetches its catalog, or after that. A vault has followed it."""
+    (left, dead), (laptop,) = await filled(cluster)
+    vault = next(node for node in cluster.nodes if node.is_vault)
+    await kill(cluster, left, dead, laptop)
+    await cluster.force_quorum(left, [dead])
+    await cluster.start(left)
+    await cluster.until(lambda: vault.ready.context.members.known.generation == 1, "the vault follows", 20.0)
+    await cluster.start(laptop)
+    while laptop.instance is not None:
+        await asyncio.sleep(0.001)
+    if has_fetched:
+        await rejoined(cluster, left, laptop)
+    await kill(cluster, left)
+    await cluster.until(lambda: laptop.instance is not None, "the survivor has a catalog", 20.0)
+    assert {version.key for version in laptop.ready.full.catalog.list()} == set(FILES)
+    await kill(cluster, laptop)
+    destroyed = [left] if has_fetched else [left, dead]
+    with pytest.raises(InvalidInput, match="add --last-voter"):
+        await cluster.force_quorum(laptop, destroyed)
+    await cluster.force_quorum(laptop, destroyed, last_voter=True)
+    await cluster.start(laptop)
+    await cluster.until(lambda: vault.ready.context.members.known.generation == 2, "the vault follows again", 20.0)
+    await rejoined(cluster, laptop, generation=2)
+    await store(cluster, laptop, LATE)
+    assert await readable(cluster, laptop) == {*FILES, *LATE}
+
+
+WITH_LAPTOP_AND_VAULT = {"nodes": 2, "intermittent": 1, "vaults": 1}
+
+
+@pytest.mark.parametrize("has_fetched", [False, True])
+def test_a_survivor_keeps_its_files_and_can_be_forced_if_the_forced_node_dies(tmp_path, has_fetched):
+    run_scenario(7, tmp_path, lambda cluster: forced_node_dies(cluster, has_fetched), **WITH_LAPTOP_AND_VAULT)
+
+
+def test_without_postponing_its_rejoin_a_survivor_has_no_catalog(tmp_path, monkeypatch):
+    monkeypatch.setattr(abandoned_log, "SOURCE_WAIT_S", float("inf"))
+    with pytest.raises(AssertionError, match="the survivor has a catalog"):
+        run_scenario(7, tmp_path, lambda cluster: forced_node_dies(cluster, False), **WITH_LAPTOP_AND_VAULT)
+
+
+@pytest.mark.parametrize("skips", [True, False], ids=["with the rule", "without it"])
+def test_a_forced_quorum_skips_a_lost_generation_that_only_a_vault_knows(tmp_path, monkeypatch, skips):
+    async def scenario(cluster: SimCluster) -> None:
+        first, second, vault = cluster.nodes
+        await kill(cluster, first, second)
+        await cluster.force_quorum(first, [second])
+        await cluster.start(first)
+        await cluster.until(lambda: vault.ready.context.members.known.generation == 1, "the vault follows", 20.0)
+        await kill(cluster, first)
+        assert (await cluster.force_quorum(second, [first])).generation == 1 + skips
+
+    if not skips:
+        monkeypatch.setattr(quorum_survey, "GENERATIONS_MAX", 0)
+    run_scenario(8, tmp_path, scenario, nodes=2, vaults=1)

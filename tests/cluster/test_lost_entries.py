@@ -9,14 +9,15 @@ import pytest
 
 from dfs_core.encoding.commands import SetMember
 from dfs_core.errors import NoMajority
-from dfs_core.model import raft
-from dfs_core.replication.log import lost_member_lists
+from dfs_core.model import incarnation, raft
+from dfs_core.replication.log import lost_member_lists, snapshots
 from dfs_core.replication.log.number_skip import NumberSkip
 from dfs_core.replication.workers.catalog_snapshots import SnapshotWorker
 from dfs_core.server.api import status
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.simulation.rollback import restore_files
 from tests.simulation.scenarios import run_scenario
+from tests.simulation.scenarios import store as store_keys
 
 from .test_disaster import alarms
 
@@ -167,3 +168,49 @@ def test_every_node_names_the_awaited_voter_and_the_way_out(tmp_path, restored, 
         assert f"force-quorum {options}' there" in str(refused.value)
 
     run_scenario(1, tmp_path, scenario, **options)
+
+
+@pytest.mark.parametrize("has_rule", [True, False], ids=["with the rule", "without it"])
+def test_a_restored_voter_is_not_rejected_when_it_restarts_with_a_log_that_is_still_shorter(
+    tmp_path, monkeypatch, has_rule
+):
+    if not has_rule:
+        monkeypatch.setattr(incarnation, "_has_noticed_loss", lambda *_: False)
+
+    async def scenario(cluster: SimCluster) -> None:
+        one, vault = cluster.nodes
+        back_up([one])
+        await store_keys(cluster, one, 0, 20)
+        await asyncio.sleep(2.0)
+        await cluster.kill(one, silently=False)
+        restore_files(one.data_dir, backup_of(one), [""])
+        for _ in range(2):
+            await cluster.kill(one, silently=False)
+            await cluster.start(one)
+            await asyncio.sleep(4.0)
+        assert (vault.node_id in one.ready.context.peers.alive()) == has_rule
+
+    run_scenario(1, tmp_path, scenario, nodes=1, vaults=1, copies=1)
+
+
+@pytest.mark.parametrize("has_rule", [True, False], ids=["with the rule", "without it"])
+def test_a_node_that_was_ahead_keeps_its_catalog_when_a_snapshot_replaces_it(tmp_path, monkeypatch, has_rule):
+    """The restored voter has compacted the entries that contradict the laptop's."""
+    if not has_rule:
+        monkeypatch.setattr(snapshots, "keep_if_other_history", lambda *_: None)
+
+    async def scenario(cluster: SimCluster) -> None:
+        one, laptop = cluster.nodes
+        back_up([one])
+        await store(cluster, laptop, "lost")
+        await restore(cluster, [one], [laptop])
+        await store(cluster, one, "new")
+        await store_keys(cluster, one, 0, 20)
+        await cluster.until(lambda: one.ready.full.log.first_index > 15, "the log is compacted", 60.0)
+        await cluster.start(laptop)
+        await cluster.until(lambda: laptop.ready.full.catalog.current("new"), "the laptop follows", 30.0)
+        await asyncio.sleep(2.0)
+        assert ("knows 1 file that the cluster lost" in await alarms(one)) == has_rule
+        assert (laptop.data_dir / "catalog.given-up-1.sqlite").exists() == has_rule
+
+    run_scenario(1, tmp_path, scenario, nodes=1, intermittent=1, copies=1, log_kept_bytes=500)

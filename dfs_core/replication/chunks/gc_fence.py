@@ -278,13 +278,17 @@ class CatalogRecordSource:
         catalog that is still replaying the log may list a chunk for deletion that was uploaded again later. Raises
         StoreError if the catalog has not caught up or cannot be read.
         """
-        if not after and not self.newest:  # a record that is applied during a query would escape the next check
+        if self._has_no_record_yet(after):
             return DeletionRecord(0, ())
-        if not after and not await self._caught_up():
+        if not after and self.newest and not await self._caught_up():
             raise StoreError(
                 "no chunks are deleted until this node's catalog has caught up, since some may be in use again"
             )
         return await asyncio.to_thread(self._catalog.next_deletion_record, after)
+
+    def _has_no_record_yet(self, after: int) -> bool:
+        """Return whether to skip the query, which could find a record that is applied while the log is replayed."""
+        return not after and not self.newest
 
     async def condemned(self, addresses: Sequence[Address]) -> dict[bytes, int]:
         """Return the chunks in `addresses` that are marked for deletion, each with the log index at which it was

@@ -188,7 +188,7 @@ class VoterManager:
         if any(match_indexes.get(voter, last) < self._members.revision for voter in full):
             # A witness could not bring a voter up to date that does not know of it yet.
             ready -= {node.digest for node in layout.witnesses}
-        ready -= self._outdated_witnesses()
+        ready -= self._outdated_witnesses() | self._outdated_learners()
         members, current = list(layout.members), self._consensus.configuration
         if self._consensus.needs_successor:
             wanted = with_successor(current, members, ready)
@@ -202,6 +202,14 @@ class VoterManager:
             return
         names = ", ".join(NodeId(voter).short for voter in wanted.voters)
         _log.info("changing the Raft voters to %s; %d more nodes follow without voting", names, len(wanted.learners))
+
+    def _outdated_learners(self) -> set[bytes]:
+        """Return the learners that have not acknowledged the newest member list, and so must not become voters.
+
+        Such a node may have died just before the change that would promote it. Its vote could then cost the majority.
+        """
+        voters, revision = self._consensus.configuration.voters, self._members.revision
+        return {each.node for each in self._consensus.followers() if each.match_index < revision}.difference(voters)
 
     def _outdated_witnesses(self) -> set[bytes]:
         """Return the witnesses that do not know all current full nodes yet, and so must not become voters.

@@ -228,3 +228,21 @@ async def test_a_full_node_reads_deletion_records_from_its_catalog(files):
     has_caught_up.return_value = True
     assert await source.next_record(0) == DeletionRecord(index, (TEA_ADDRESS,))
     assert await source.condemned([Address(TEA_ADDRESS), Address(MILK_ADDRESS)]) == {TEA_ADDRESS: index}
+
+
+@pytest.mark.parametrize("has_rule", [True, False], ids=["with the rule", "without it"])
+async def test_a_new_member_gets_no_deletion_record_that_is_applied_during_its_first_query(
+    files, monkeypatch, has_rule
+):
+    """It has rejoined with chunks and replays the log, in which they may be deleted and then stored again."""
+    source = CatalogRecordSource(files.applier, files.catalog, AsyncMock(return_value=False))
+    query = files.catalog.next_deletion_record
+
+    def query_after_replay(after: int) -> DeletionRecord:
+        files.condemn(Address(TEA_ADDRESS))
+        return query(after)
+
+    monkeypatch.setattr(files.catalog, "next_deletion_record", query_after_replay)
+    if not has_rule:
+        monkeypatch.setattr(CatalogRecordSource, "_has_no_record_yet", lambda *_: False)
+    assert (await source.next_record(0)).addresses == (() if has_rule else (TEA_ADDRESS,))

@@ -1,0 +1,74 @@
+"""Check that the recovery simulation notices the absence of each recovery rule that it can reach.
+
+    python -m tests.simulation.recovery_ablations [NAME...]    print the first seed that fails without each rule
+
+`make ablation` runs this. The seeds are not recorded, because each rule also has a scripted test (`tests/ablations.py`).
+The exit code is 1 if no seed exposes a rule.
+"""
+
+import asyncio
+import logging
+import sys
+from unittest.mock import patch
+
+from dfs_core.model import incarnation, raft
+from dfs_core.replication.log import snapshots
+from dfs_core.replication.log.number_skip import NumberSkip
+from dfs_core.replication.log.rollback_detection import StartCounter
+from dfs_core.replication.log.voters import VoterManager
+from dfs_core.server import force_quorum
+from dfs_core.server.members import abandoned_log
+from dfs_core.server.members.peer_screening import PeerScreening
+from dfs_core.server.quorum_survey import QuorumSurvey
+from dfs_core.server.recovery.abandoned_files import AbandonedFiles
+from dfs_core.server.recovery.chunk_import import ChunkImportApi
+from tests.simulation.seeds import try_seed
+
+SEARCH_SEEDS = 600
+
+
+def _nothing(*_: object) -> None:
+    return None
+
+
+# Each rule has the owner of a function, the name of that function, and a replacement that omits the rule.
+ABLATIONS = {
+    "survivors rejoin": (abandoned_log.LogAbandoned, "prepare", _nothing),
+    "a rejoin without a source is postponed": (abandoned_log, "SOURCE_WAIT_S", float("inf")),
+    "the catalog of a survivor that is ahead is used": (QuorumSurvey, "most_advanced", _nothing),
+    "the own catalog is kept if another is used": (force_quorum, "keep_copy", _nothing),
+    "files in given-up catalogs raise an alarm": (AbandonedFiles, "count", lambda _: 0),
+    "a catalog of another history is kept": (snapshots, "keep_if_other_history", _nothing),
+    "a contradicting log raises an alarm": (raft.Raft, "has_other_history", False),
+    "a clone waits for its original": (PeerScreening, "_refuse_newcomer", lambda *_: ""),
+    "a copied directory is detected": (StartCounter, "_was_copied", lambda _: False),
+    "version numbers jump after a loss": (raft.Raft, "_majority_is_incomplete", lambda _: False),
+    "the levels of offline members are saved": (NumberSkip, "run", lambda _: asyncio.sleep(0)),
+    "a log may stay shorter after a noticed loss": (incarnation, "_has_noticed_loss", lambda *_: False),
+    "a learner that has just died is not promoted": (VoterManager, "_outdated_learners", lambda _: set()),
+    "an import supplies missing chunks": (ChunkImportApi, "_under_replicated", lambda *_: asyncio.sleep(0, set())),
+}
+
+
+def first_failure(name: str) -> str:
+    """Return the first seed that fails only without the rule `name`, with its error, or "" if there is none."""
+    for seed in range(1, SEARCH_SEEDS + 1):
+        with patch.object(*ABLATIONS[name]):
+            error = try_seed(seed, kind="recovery").error
+        if error and not try_seed(seed, kind="recovery").error:
+            return f"seed {seed}: {[line for line in error.splitlines() if 'Error' in line][-1].strip()}"
+    return ""
+
+
+def main() -> int:
+    logging.disable()
+    unexposed = 0
+    for name in sys.argv[1:] or ABLATIONS:
+        failure = first_failure(name)
+        unexposed += not failure
+        print(f"recovery: {name}: {failure or 'no seed exposes it'}", flush=True)
+    return int(unexposed > 0)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
