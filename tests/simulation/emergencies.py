@@ -189,7 +189,10 @@ class Emergencies:
         owner = self._owner
         node = self._random.choice([node for node in self._running if node is not owner.leader])
         await owner.replace_machine(node.role)
-        if self._chance(0.5) and node.stored:
+        await owner.until_all_follow()
+        layout = owner.leader.ready.full.catalog.layout()
+        can_drain = sum(each.role == node.role for each in layout.storing()) > layout.copies
+        if can_drain and self._chance(0.7):
             await owner.drain(node)
             await owner.remove(node.node_id)
             await self._kill("retired", [node])

@@ -2,7 +2,7 @@
 
     python -m tests.simulation.recovery_ablations [NAME...]    print the first seed that fails without each rule
 
-`make ablation` runs this. The seeds are not recorded, because each rule also has a scripted test (`tests/ablations.py`).
+`make ablation` runs this. No seeds are recorded, because each rule also has a scripted test (`tests/ablations.py`).
 The exit code is 1 if no seed exposes a rule.
 """
 
