@@ -81,6 +81,8 @@ tests/cluster/test_lost_entries.py::test_a_restored_voter_is_not_rejected_when_i
     lost entries: peers forget how far the log of a restored node had reached
 tests/cluster/test_lost_entries.py::test_a_node_that_was_ahead_keeps_its_catalog_when_a_snapshot_replaces_it
     lost entries: a catalog of another history is kept when a snapshot replaces it
+tests/cluster/test_lost_entries.py::test_a_node_that_was_ahead_keeps_its_catalog_when_it_is_outvoted
+    lost entries: an intact catalog is kept when it is rebuilt because its digest differs
 tests/unit/replication/test_gc_fence.py::test_a_new_member_gets_no_deletion_record_that_is_applied_during_its_first_query
     a new member does not query deletion records while it knows none
 tests/cluster/test_disaster.py::test_a_replacement_that_joins_at_once_does_not_make_a_dead_learner_a_voter

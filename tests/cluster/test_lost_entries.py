@@ -14,6 +14,7 @@ from dfs_core.replication.log import lost_member_lists, snapshots
 from dfs_core.replication.log.number_skip import NumberSkip
 from dfs_core.replication.workers.catalog_snapshots import SnapshotWorker
 from dfs_core.server.api import status
+from dfs_core.server.maintenance.catalog_check import CatalogComparison
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.simulation.rollback import restore_files
 from tests.simulation.scenarios import run_scenario
@@ -214,3 +215,26 @@ def test_a_node_that_was_ahead_keeps_its_catalog_when_a_snapshot_replaces_it(tmp
         assert (laptop.data_dir / "catalog.given-up-1.sqlite").exists() == has_rule
 
     run_scenario(1, tmp_path, scenario, nodes=1, intermittent=1, copies=1, log_kept_bytes=500)
+
+
+@pytest.mark.parametrize("has_rule", [True, False], ids=["with the rule", "without it"])
+def test_a_node_that_was_ahead_keeps_its_catalog_when_it_is_outvoted(tmp_path, monkeypatch, has_rule):
+    """Both histories have the same length, so the laptop sees only that its digest differs from the two others."""
+    if not has_rule:
+        monkeypatch.setattr(CatalogComparison, "_keep_if_intact", lambda _: None)
+
+    async def scenario(cluster: SimCluster) -> None:
+        one, two, laptop = cluster.nodes
+        back_up([one, two])
+        await store_keys(cluster, laptop, 100, 5)
+        length = laptop.ready.full.consensus.applied_index
+        await asyncio.sleep(1.5)
+        await restore(cluster, [one, two], [laptop])
+        await store(cluster, one, "new")
+        await store_keys(cluster, one, 0, length - one.ready.full.consensus.applied_index)
+        await cluster.start(laptop)
+        await cluster.until(lambda: laptop.ready.full.catalog.current("new"), "the laptop follows", 30.0)
+        await asyncio.sleep(3.0)
+        assert ("knows 5 files that the cluster lost" in await alarms(one)) == has_rule
+
+    run_scenario(1, tmp_path, scenario, nodes=2, intermittent=1, copies=2)

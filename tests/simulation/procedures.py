@@ -288,7 +288,7 @@ class Owner:
         """Remove a member that is gone. Use --force only if the cluster says that it cannot be avoided."""
 
         async def attempt() -> None:
-            node = self.leader
+            node = self._other_than(node_id)
             try:
                 await self.cluster.command(node, lambda client: client.remove_member(str(node_id)))
             except Refused as error:
@@ -302,12 +302,24 @@ class Owner:
         await self.maybe_crash()
         await self.check()
 
+    def _other_than(self, node_id: NodeId) -> SimNode:
+        """Return a node on which `node_id` can be removed, preferably the leader."""
+        for node in (self.leader, *self.serving):
+            if node.node_id != node_id:
+                return node
+        raise NodeDied("no other full node is ready")
+
     async def _command(self, use: Callable[[Client], Awaitable], what: str):
         return await self.retry(lambda: self.cluster.command(self.leader, use), what)
 
     async def remove_running(self, node: SimNode) -> None:
         self.note("remove --force", node)
-        await self._command(lambda client: client.remove_member(str(node.node_id), force=True), "the node is removed")
+
+        async def attempt() -> None:
+            other = self._other_than(node.node_id)
+            await self.cluster.command(other, lambda client: client.remove_member(str(node.node_id), force=True))
+
+        await self.retry(attempt, "the node is removed")
 
     async def drain(self, node: SimNode) -> None:
         self.note("drain", node)

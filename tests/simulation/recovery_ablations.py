@@ -17,6 +17,7 @@ from dfs_core.replication.log.number_skip import NumberSkip
 from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.replication.log.voters import VoterManager
 from dfs_core.server import force_quorum
+from dfs_core.server.maintenance.catalog_check import CatalogComparison
 from dfs_core.server.members import abandoned_log
 from dfs_core.server.members.peer_screening import PeerScreening
 from dfs_core.server.quorum_survey import QuorumSurvey
@@ -39,6 +40,7 @@ ABLATIONS = {
     "the own catalog is kept if another is used": (force_quorum, "keep_copy", _nothing),
     "files in given-up catalogs raise an alarm": (AbandonedFiles, "count", lambda _: 0),
     "a catalog of another history is kept": (snapshots, "keep_if_other_history", _nothing),
+    "a catalog that is outvoted is kept": (CatalogComparison, "_keep_if_intact", _nothing),
     "a contradicting log raises an alarm": (raft.Raft, "has_other_history", False),
     "a clone waits for its original": (PeerScreening, "_refuse_newcomer", lambda *_: ""),
     "a copied directory is detected": (StartCounter, "_was_copied", lambda _: False),

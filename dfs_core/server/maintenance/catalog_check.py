@@ -4,6 +4,7 @@ The same log entries produce the same rows, and so the same digest. Nodes report
 differs from most others at some log index, its catalog is damaged or it has applied an entry wrongly, so it rebuilds
 the catalog. In a tie, each node reads all its rows, and the one whose rows do not match its digest is damaged. Every
 node also reads all its rows at startup, because page checksums miss a disk that returns an older page or only zeros.
+An intact catalog is copied before it is rebuilt, so that `recovery/abandoned_files.py` finds files that only it lists.
 
 If a rebuilt catalog still differs, the logs themselves have diverged. This happens when a node's disk is restored from
 an image, and the node then helps to elect a leader while all nodes with the newer entries are offline. The alarm
@@ -23,6 +24,7 @@ import msgspec
 
 from dfs_core.advice import SEE_TWO_HISTORIES, with_advice
 from dfs_core.catalog.apply import Applier
+from dfs_core.catalog.given_up import keep_copy
 from dfs_core.db.connection import record_damage
 from dfs_core.encoding.peer_messages import CatalogDigest
 from dfs_core.errors import FileDamaged, StoreError, StoreFull
@@ -113,7 +115,7 @@ class CatalogComparison:
             others = max(count for digest, count in votes.items() if digest != own)
             alike = votes[own] + 1  # including this node
             if others > alike:
-                self._rebuild(index, [node for node, digest in digests.items() if digest != own])
+                await self._rebuild(index, [node for node, digest in digests.items() if digest != own])
             if (
                 others == alike
                 and index > self._checked
@@ -122,10 +124,11 @@ class CatalogComparison:
                 self._checked, self._checked_at = index, self._context.clock.now()
                 await self._check(index, [node for node, digest in digests.items() if digest != own])
 
-    def _rebuild(self, index: int, others: list[NodeId]) -> None:
+    async def _rebuild(self, index: int, others: list[NodeId]) -> None:
         now = self._context.clock.now()
         if now - _rebuilt_at.get(self._path, float("-inf")) >= REBUILD_INTERVAL_S:
             _rebuilt_at[self._path] = now
+            await asyncio.to_thread(self._keep_if_intact)
             raise record_damage(
                 self._path,
                 f"this node's catalog differs from those of {len(others)} other nodes after log entry {index}",
@@ -136,6 +139,14 @@ class CatalogComparison:
             index,
             f"the catalogs of this node and {names} differ, even after this node's was rebuilt: {_DIVERGED_LOGS}",
         )
+
+    def _keep_if_intact(self) -> None:
+        """Keep a copy of the catalog unless it is damaged: it may belong to another history, and list other files."""
+        try:
+            self._context.catalog.check()
+            keep_copy(self._path)
+        except StoreError as error:
+            _log.warning("the catalog that is about to be rebuilt is kept only in quarantine/: %s", error)
 
     def _peer_digests(self) -> dict[int, dict[NodeId, bytes]]:
         digests: dict[int, dict[NodeId, bytes]] = {}

@@ -25,7 +25,7 @@ from dfs_core.errors import StoreError
 from dfs_core.limits import REQUEST_TIMEOUT_S
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.db_repair import CATALOG_NAME
+from dfs_core.server.db_repair import CATALOG_NAME, RETRY_S
 from dfs_core.store.node_state import NodeState
 from dfs_core.util.format import counted, shell_word
 
@@ -64,21 +64,21 @@ class AbandonedFiles:
         paths = await asyncio.to_thread(lambda: sorted(self._data_dir.glob(GIVEN_UP_CATALOGS)))
         for path in [path for path in paths if path.name not in self._counts]:
             try:
-                files = await asyncio.to_thread(self._compare, path)
+                while (files := await asyncio.to_thread(self._compare, path)) is None:
+                    await self._context.clock.sleep(RETRY_S)
             except StoreError as error:
                 _log.warning("cannot check whether %s lists files that the cluster has lost: %s", path, error)
                 continue
-            if files is not None:
-                self._counts[path.name] = files
-                with suppress(StoreError):  # the next start counts again
-                    await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(self._counts))
+            self._counts[path.name] = files
+            with suppress(StoreError):  # the next start counts again
+                await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(self._counts))
         if self.count():
             _log.error("%s", self._alarm(self._context.node, self.count()))
 
     def _compare(self, path: Path) -> int | None:
-        """Count the lost files in the catalog at `path`. Returns None unless the current catalog is a later one."""
+        """Count the lost files in the catalog at `path`. Returns None while the current one has not caught up."""
         with closing(CatalogReader(path)) as old:
-            if self._context.catalog.applied()[0] <= old.applied()[0]:
+            if self._context.catalog.applied()[0] < old.applied()[0]:
                 return None
         return files_only_in(path, self._data_dir / CATALOG_NAME)
 
