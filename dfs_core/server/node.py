@@ -218,6 +218,10 @@ class Node:
         """Return the status of this node, and of the cluster as this node sees it."""
         return await self._parts.status.status()
 
+    def alarms(self) -> list[str]:
+        """Return the alarms of this node, with ids instead of names. This is much cheaper than `status`."""
+        return self._parts.status.alarms()
+
     async def expelled(self) -> str:
         """Wait until the cluster has rejected this node permanently, and return the reason.
 

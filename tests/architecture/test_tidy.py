@@ -118,12 +118,16 @@ def test_no_lock_file_is_tracked():
 
 
 MAY_USE_PRIVATE_NAMES = {
+    "tests/cluster/test_disaster.py": "it disables a rule for promoting learners",
     "tests/cluster/test_lost_entries.py": "it disables rules that keep numbers unique",
     "tests/cluster/test_raft_ablation.py": "it disables rules of Raft",
     "tests/cluster/test_raft_scenarios.py": "it disables rules of Raft",
     "tests/cluster/test_rejected_nodes.py": "it disables the screening of clones",
+    "tests/simulation/procedures.py": "it interrupts recovery commands between their steps",
+    "tests/simulation/recovery_ablations.py": "it disables the rules of recovery",
     "tests/unit/catalog/test_damage.py": "it disables safeguards of the databases",
     "tests/unit/crypto/test_seal.py": "it removes the associated data from a seal",
+    "tests/unit/replication/test_gc_fence.py": "it disables the guard of a new member's first query",
     "tests/unit/store/test_packs_crash.py": "it disables safeguards of the packs",
 }
 # Private names that a file defines: with `def` or `class`, at module level, or as an attribute of `self`.

@@ -289,7 +289,7 @@ async def _run(seed: int, folder: Path) -> list[str]:
     except Exception as error:
         error.add_note(f"after: {', '.join(owner.steps)}")
         for node in cluster.nodes:
-            alarms = node.instance._parts.status.alarms() if node.instance else "not ready" * node.running
+            alarms = node.instance.alarms() if node.instance else "not ready" * node.running
             error.add_note(f"node {node.number} ({node.role} {node.node_id.short}): {alarms}")
         raise
     finally:

@@ -125,7 +125,7 @@ class Owner:
         return is_older and self._has_alarm(node, "'dfs-core recovery rejoin INVITATION'")
 
     def _has_alarm(self, node: SimNode, text: str) -> bool:
-        return any(text in alarm for alarm in node.ready._parts.status.alarms())
+        return any(text in alarm for alarm in node.ready.alarms())
 
     # -- files
 

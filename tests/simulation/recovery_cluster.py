@@ -82,7 +82,7 @@ class RecoveryCluster(SimCluster):
         chunks = [FoundChunk(address, lambda data=data: data) for address, data in source.store.chunks.items()]
         if chunks:
             counts = recovery_chunks.ImportCounts()
-            await self.command(node, lambda client: recovery_chunks._import_batch(client, chunks, counts))
+            await self.command(node, lambda client: recovery_chunks.import_batch(client, chunks, counts))
 
     async def restore(self, sheet: RecoverySheet, vaults: Sequence[SimNode]) -> SimNode:
         """Run the steps of `recovery restore --yes` on a new machine, and return its stopped node."""

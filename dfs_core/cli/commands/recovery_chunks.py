@@ -147,7 +147,7 @@ async def import_chunks(client: Client, directory: Path, as_json: bool) -> int:
     chunks = await asyncio.to_thread(chunks_to_import, directory, (await client.status()).cluster, skip)
     try:
         while batch := await asyncio.to_thread(lambda: list(islice(chunks, ASK_CHUNKS_MAX))):
-            await _import_batch(client, batch, counts)
+            await import_batch(client, batch, counts)
             line.show(f"{counted(counts.found, 'chunk')} found, {counts.imported:,} imported")
     finally:
         line.remove()
@@ -163,7 +163,7 @@ async def import_chunks(client: Client, directory: Path, as_json: bool) -> int:
     return PARTIAL if lost_files or counts.unreadable_paths else OK
 
 
-async def _import_batch(client: Client, batch: Sequence[FoundChunk], counts: ImportCounts) -> None:
+async def import_batch(client: Client, batch: Sequence[FoundChunk], counts: ImportCounts) -> None:
     """Send those chunks of `batch` that the cluster needs, and add all of them to `counts`."""
     answer = await client.needed_chunks([chunk.address.digest for chunk in batch])
     counts.found += len(batch)
