@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from dataclasses import dataclass
@@ -32,6 +33,7 @@ from dfs_core.server.members.addresses import AddressBook
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.open_data_dir import open_backend, read_identity
 from dfs_core.server.recovery.restore import LostVersion, lost_versions
+from dfs_core.server.recovery.surviving_nodes import GENERATIONS_MAX
 from dfs_core.store.base import ChunkStore
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.node_state import NodeState
@@ -116,6 +118,11 @@ class QuorumSurvey:
         """Return the full nodes that already run a log from another forced recovery."""
         refusing = {node for node in self._full if GIVEN_UP in self.mesh.why_down(node)}
         return sorted(self._forced | refusing)
+
+    def newest_generation(self) -> int:
+        """Return the newest generation with which a vault refuses this node, or 0 if none does."""
+        found = (re.search(rf"{GIVEN_UP} as generation (\d{{1,9}})", self.mesh.why_down(node)) for node in self.others)
+        return max((int(each[1]) for each in found if each and int(each[1]) < GENERATIONS_MAX), default=0)
 
     async def wait_for_nodes(self, destroyed: Collection[NodeId]) -> None:
         """Wait until all nodes have sent a report, or their time is up. The `destroyed` nodes get less time."""
