@@ -86,7 +86,10 @@ RETRY_SOON = Advice("try again in a moment")
 SEE_HEALTH_ITEMS = Advice("'dfs-core health --items' lists the files")
 SEE_STATUS = Advice("go to that node: 'dfs-core status' there says why")
 FIND_DISK = Advice("reconnect any disk that you removed; 'dfs-core lost' lists the files")
-IMPORT_CHUNKS = Advice("if you have the data directory of a former node, run 'dfs-core recovery import DIR'")
+IMPORT_CHUNKS = Advice(
+    "if you have the data directory of a former or rejected node, or the original of one that was copied, run"
+    " 'dfs-core recovery import DIR'"
+)
 RESTORE_LOST = Advice(
     "reconnect any disk that you removed, or store an intact original again ('dfs-core store'); 'dfs-core lost KEY"
     " --version N --from FILE' repairs an older version from a local copy; if you have no copy, 'dfs-core lost"

@@ -326,6 +326,7 @@ class ListKeys(ClientRequest, frozen=True, tag="list_keys"):
     names: bool = False
     at_ms: int = 0
     patient: bool = False
+    senders = CLIENTS | RECOVERY
     reply = KeyPage
     right = "read"
     field_protocols = {"at_ms": 3}

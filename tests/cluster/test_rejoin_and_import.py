@@ -13,6 +13,7 @@ from unittest.mock import patch
 
 import pytest
 
+from dfs_core.encoding.admin_messages import MemberChange
 from dfs_core.errors import Expelled
 from dfs_core.limits import GIB
 from dfs_core.model.ids import Address
@@ -195,3 +196,82 @@ async def test_files_that_only_a_former_catalog_lists_are_read_with_chunks_from_
     code, output = await world.run(*shlex.split(output.splitlines()[-1])[1:])
     assert code == 0 and Path("back/large").read_bytes() == FILES["large"], output
     assert content_of(directory) == before
+
+
+@pytest.mark.parametrize("names_node", [True, False], ids=["named node", "local node"])
+async def test_the_printed_commands_store_every_missing_file_and_undo_no_change(own_world, monkeypatch, names_node):
+    world = own_world
+    monkeypatch.chdir(world.place)
+    Path("sheet.txt").write_text(world.founded.recovery_sheet)
+    lost = {".hidden": b"h", "-dash": b"-", "d/.dfsignore": b"x\n", "d/x": b"x", "older": b"second"}
+    for name, files in (("backup", dict.fromkeys(("older", "same", "gone"), b"1")), ("old", lost | {"edited": b"old"})):
+        for key, data in files.items():
+            await world.node.store(key, data)
+        async with world.stopped():
+            shutil.copytree("n1", name, ignore=shutil.ignore_patterns("*.sock"))
+    _, listing = await world.run("recovery", "files", "sheet.txt", "--from", "old")
+    words = shlex.split(listing.splitlines()[-1])[1:-1]  # without the directory for --to
+    async with world.stopped():
+        code, output = await world.run(*words, "all")
+        assert code == 0 and "no running cluster" in output and "dfs-core store" not in output, output
+        shutil.rmtree("n1")
+        Path("backup").rename("n1")
+    await world.node.store("edited", b"after the recovery")
+    assert (await world.run("rm", "gone"))[0] == 0
+    assert "do not store all" in (await world.run(*words, "all"))[1]
+    source = ["--from", str(world.node.ready_line["listen"])] * names_node
+    code, output = await world.run(*words, "back", *source, folder="old" * names_node)
+    assert code == 0 and re.findall("removed it since: (.*)", output) == ["edited", "gone"], output
+    _, directory, _, _, *command = shlex.split(output.splitlines()[-1])
+    monkeypatch.chdir(directory)
+    visible = [f"./{path}" for path in Path().glob("[!.]*")]  # as a shell expands ./*
+    code, output = await world.run(*(each for word in command for each in (visible if word == "./*" else [word])))
+    assert code == 0, output
+    keys = [entry.key for entry in (await (await world.client_of(world.node)).page_keys()).entries]
+    expected = lost | {"same": b"1", "edited": b"after the recovery"}
+    assert {key: await world.node.retrieve(key) for key in keys} == expected
+
+
+async def test_a_rejoined_node_reports_lost_files_and_lift_then_needs_confirmation(own_world, monkeypatch):
+    """Takes over a second, because nodes connect and exchange reports."""
+    monkeypatch.setattr("dfs_core.server.quorum_survey.SURVIVOR_WAIT_S", 0.0)
+    monkeypatch.setattr("dfs_core.server.recovery.abandoned_files.RETRY_S", 0.1)
+    world = own_world
+    other = await world.join("full")
+    await until(lambda: other.full.consensus.leader is not None)
+    shutil.copytree(world.place / "n1", world.place / "backup", ignore=shutil.ignore_patterns("*.sock"))
+    await (await world.client_of(other)).store("late", b"late")
+    async with world.stopped():
+        await world.stop(other)
+        shutil.rmtree(world.place / "n1")
+        (world.place / "backup").rename(world.place / "n1")
+        force = ("recovery", "force-quorum", "--destroyed", str(other.node_id), "--last-voter")
+        assert (await world.run(*force, folder="n1"))[0] == 0
+    code, output = await world.run("recovery", "rejoin", await world.node.invite("full", 600), "--yes", folder="n2")
+    assert code == 0 and "recovery files" not in output, output
+    await world.start("n2")
+    alarms = world.node.full.recovery.abandoned_files.alarms
+    await until(lambda: "knows 1 file" in "".join(alarms()))
+    code, output = await world.run("recovery", "lift", given="no terminal")
+    assert code == 2 and "--yes" in output and alarms(), output
+    assert (await world.run("recovery", "lift", "--yes", given="no terminal"))[0] == 0
+
+
+async def test_lost_and_remove_tell_where_the_chunks_of_a_rejoining_node_are(own_world):
+    """Takes over a second, because nodes connect and count their copies."""
+    world = own_world
+    world.on_disk.add("n2")
+    await world.client.change_setting("copies", 1)
+    await world.client.set_worker("snapshot", "pause")
+    old = await world.join("vault")
+    await world.client.store("large", FILES["large"])
+    await world.stop(old)
+    await answer_when(lambda: world.run("lost"), lambda ended: "offline or rejected" in ended[1])
+    assert (await world.run("recovery", "rejoin", await world.node.invite("vault", 600), "--yes", folder="n2"))[0] == 0
+    new = await world.start("n2")
+    await until(lambda: new.node_id in world.node.context.peers.alive())
+    removal = [MemberChange(str(old.node_id), state="removed")]
+    preview = await answer_when(
+        lambda: world.client.preview_layout(removal), lambda found: not (found.lost_unknown or found.lost_files)
+    )
+    assert preview.lost_chunks == 0

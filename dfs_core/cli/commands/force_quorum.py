@@ -131,26 +131,32 @@ async def lift(client: Client, yes: bool) -> None:
 
     First check that all files are present ('dfs-core ls', 'status'). Unreferenced chunks may belong to files that only
     the lost nodes knew about, and they are deleted after this command. If a surviving node knows such files or is
-    offline, the command says so, and on a terminal it asks for confirmation.
+    offline, the command says so, and on a terminal it asks for confirmation. If such files are known, it needs --yes
+    without a terminal.
     """
-    warnings = await _lift_warnings(client)
+    lost = await _lost_file_warnings(client)
+    warnings = lost + await _offline_warnings(client)
     for warning in warnings:
         say(f"warning: {warning}")
-    if warnings and not yes and sys.stdin.isatty() and not confirmed("Resume garbage collection?"):
+    if (lost or (warnings and sys.stdin.isatty())) and not yes and not confirmed("Resume garbage collection?"):
         out("not confirmed: nothing was changed")
         return
     await with_wait_notice(client, client.lift_hold())
     out("garbage collection and expiry are enabled again")
 
 
-async def _lift_warnings(client: Client) -> list[str]:
-    """Return a warning for each group of chunks that may still be needed and that garbage collection would delete."""
-    warnings = [
+async def _lost_file_warnings(client: Client) -> list[str]:
+    """Return a warning for each node that knows files that the cluster has lost."""
+    return [
         f"this makes the chunks of these files deletable: {alarm}"
         for alarm in (await client.status()).alarms
         if "'dfs-core recovery files" in advice_in(alarm)
     ]
-    return warnings + [
+
+
+async def _offline_warnings(client: Client) -> list[str]:
+    """Return a warning for each full node that cannot say whether it knows such files."""
+    return [
         f"{label_of(peer)} is offline. If it has not rejoined since the recovery, it may know files that the cluster"
         " lacks, and this makes their chunks deletable: start it first"
         for peer in await client.peers()

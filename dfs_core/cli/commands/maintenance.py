@@ -168,7 +168,14 @@ def lost(
         elif found:
             out_table(_LOST_TITLES, [_lost_row(item) for item in found], right=_LOST_NUMERIC_COLUMNS)
         else:
-            out(_no_lost_files_text(0 if keys else (await client.health()).report.lost_chunks))
+            report = (await client.health()).report
+            out(_no_lost_files_text(0 if keys else report.lost_chunks))
+            if report.absent_chunks:
+                say(
+                    f"{counted(report.absent_chunks, 'chunk')} cannot be read now, but may be on nodes that are offline"
+                    " or rejected: 'dfs-core health' says how to bring them back"
+                )
+                say(IMPORT_CHUNKS())
         if give_up and found:
             return await _abandon_versions(client, found, yes=yes)
         if found:

@@ -102,12 +102,6 @@ def _steps_after_rejoin(result: RejoinResult) -> Iterator[str]:
             f"once the new node runs, remove the former one: 'dfs-core remove {former}'. But if that one still runs"
             " from the original data directory, keep it, and give one of the two another name ('dfs-core rename')"
         )
-    if result.catalog_abandoned:
-        yield (
-            "the cluster went on without this node's catalog, which may list files that the cluster lacks. Get them"
-            " now, before their chunks are deleted:"
-            f" 'dfs-core recovery files SHEET --from {shell_word(result.data_dir)}'"
-        )
 
 
 @dataclass(slots=True)

@@ -11,9 +11,10 @@ import asyncio
 import json
 import os
 import tempfile
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -30,9 +31,11 @@ from dfs_core.paths import expand_path
 from dfs_core.util.format import counted, format_size, shell_line, shell_word
 
 if TYPE_CHECKING:
+    from dfs_core.cli.commands.recovery_comparison import Comparison
     from dfs_core.cli.commands.retrieve import RetrieveReport
     from dfs_core.client import Client
     from dfs_core.crypto.recovery import RecoverySheet
+    from dfs_core.server.recovery.surviving_nodes import Survivor
     from dfs_core.server.recovery.vault_snapshots import SnapshotComparison, VaultSnapshot, VaultSnapshots, VaultSources
     from dfs_core.server.recovery.vault_sources import VaultSource
 
@@ -52,6 +55,7 @@ LOOK_HERE = "<- look here"
 @at_option
 @click.option("--to", "target", metavar="DIR", type=PATH, help="Directory to write the files to.")
 @click.option("--only", "keys", metavar="KEY", type=KEY, multiple=True, help="Only this file or folder; repeatable.")
+@click.option("--all", "everything", is_flag=True, help="Also write files that the cluster has or has replaced.")
 @json_option
 def files(
     words: tuple[str, ...],
@@ -59,6 +63,7 @@ def files(
     at: datetime | None,
     target: Path | None,
     keys: tuple[str, ...],
+    everything: bool,
     as_json: bool,
 ) -> int:
     """Recover files from a vault or a stopped node, using only the recovery sheet.
@@ -69,7 +74,8 @@ def files(
 
     The data directory of a full node also offers its own catalog, and those that it had before a forced recovery or
     'recovery rejoin'. Use it for files that only that node knew. Chunks that it lacks are read from the other sources,
-    so also name a running node.
+    so also name a running node. From such a catalog, only the files that the running cluster lacks or has in an older
+    version are written.
 
     Without --at, it lists the catalog snapshots on the vaults, each with its arrival time, its number of files, and the
     changes since the previous line. With --at, it shows the folders of that snapshot. With --at and --to, it writes the
@@ -78,22 +84,23 @@ def files(
     Existing files are never overwritten. After an interruption, run the same command again.
     """
     sheet = read_sheet(words)
-    next_command = NextCommand(words, places, keys)
-    return run_async(_run(sheet, places, at, target, keys, next_command, as_json), fast=True)
+    next_command = NextCommand(words, places, keys, everything=everything)
+    return run_async(_run(sheet, places, at, target, keys, next_command, everything, as_json), fast=True)
 
 
 class NextCommand:
     """Builds the `recovery files` command line for the user's next step: the same arguments, plus --at and --to."""
 
-    def __init__(self, words: Sequence[str], places: Sequence[str], keys: Sequence[str]) -> None:
+    def __init__(self, words: Sequence[str], places: Sequence[str], keys: Sequence[str], *, everything: bool) -> None:
         # Repeat the sheet argument only if it is a file name. A typed recovery code must not be printed.
         self._sheet = words[0] if len(words) == 1 and Path(words[0]).is_file() else "SHEET"
-        self._places, self._keys = places, keys
+        self._places, self._keys, self._everything = places, keys, everything
 
     def __call__(self, at: VaultSnapshot, *, to: str) -> str:
         words = ["dfs-core", "recovery", "files", self._sheet]
         words += [word for place in self._places for word in ("--from", place)]
         words += [word for key in self._keys for word in ("--only", key)]
+        words += ["--all"] * self._everything
         return shell_line([*words, "--at", arrival_time(at), "--to", to])
 
 
@@ -109,13 +116,15 @@ async def _run(
     target: Path | None,
     keys: Sequence[str],
     next_command: NextCommand,
+    everything: bool,
     as_json: bool,
 ) -> int:
+    from dfs_core.cli.commands.recovery_comparison import compare_with_cluster
     from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources
 
     with tempfile.TemporaryDirectory(prefix="dfs-past-") as name:
         temp_dir = Path(name)
-        async with _open_vaults(sheet, names) as (places, catalogs):
+        async with _open_vaults(sheet, names) as (places, catalogs, full_nodes):
             chunks = VaultSources(places)
             snapshots = VaultSnapshots(sheet, chunks, temp_dir)
             for catalog in catalogs:
@@ -136,18 +145,22 @@ async def _run(
             for why in unusable:
                 say(f"not usable: {why}")
             say(f"using {snapshot.source or f'the snapshot that reached a vault on {arrival_time(snapshot)}'}")
+            compare = None  # a vault's snapshot is meant to replace newer versions, such as those of ransomware
+            if snapshot.source and not everything:
+                compare = partial(compare_with_cluster, keys=keys, cluster=sheet.cluster, nodes=full_nodes)
             return await _read_snapshot(
-                sheet, snapshots, snapshot, chunks, temp_dir, target, keys, next_command, as_json=as_json
+                sheet, snapshots, snapshot, chunks, temp_dir, target, keys, next_command, compare, as_json=as_json
             )
 
 
 @asynccontextmanager
 async def _open_vaults(
     sheet: RecoverySheet, names: Sequence[str]
-) -> AsyncIterator[tuple[list[VaultSource], list[Path]]]:
+) -> AsyncIterator[tuple[list[VaultSource], list[Path], list[Survivor]]]:
     """Open the sources in `names` (data directories, bucket URLs or HOST:PORT addresses).
 
-    Yields them, and the catalogs in the data directories. Raises InvalidInput if a name is none of these.
+    Yields them, the catalogs in the data directories, and the full nodes that responded. Raises InvalidInput if a name
+    is none of these.
     """
     from dfs_core.model.member import split_host_port
     from dfs_core.server.config import chunks_setting
@@ -158,6 +171,7 @@ async def _open_vaults(
     places: list[VaultSource] = []
     addresses: list[str] = []
     catalogs: list[Path] = []
+    full_nodes: list[Survivor] = []
     for name in names:
         path = expand_path(name)
         if "://" in name or path.is_dir():
@@ -179,7 +193,8 @@ async def _open_vaults(
             vaults = await stack.enter_async_context(Survivors(sheet))
             await (vaults.connect_all_nodes if catalogs else vaults.connect_vaults_only)(addresses)
             places.append(vaults)
-        yield places, catalogs
+            full_nodes = vaults.full_nodes
+        yield places, catalogs, full_nodes
 
 
 async def _list_snapshots(snapshots: VaultSnapshots, next_command: NextCommand, *, as_json: bool) -> int:
@@ -238,6 +253,7 @@ async def _read_snapshot(
     target: Path | None,
     keys: Sequence[str],
     next_command: NextCommand,
+    compare: Callable[[Client], Awaitable[Comparison | None]] | None,
     *,
     as_json: bool,
 ) -> int:
@@ -259,10 +275,33 @@ async def _read_snapshot(
                 out(next_command(snapshot, to="back"))
             return 0
         report = RetrieveReport()
-        for key in keys or [""]:
-            await _download(client, key, target, report)
+        comparison = await compare(client) if compare else None
+        if comparison is not None:
+            await _download_missing(client, comparison, target, report)
+        else:
+            for key in keys or [""]:
+                await _download(client, key, target, report)
         out(f"{counted(report.files, 'file')} ({format_size(report.bytes)}) written to {printable(str(target))}")
-        return _print_next_steps(report, target)
+        _print_problems(report)
+        if not report.errors:
+            _print_next_step(target, comparison, is_comparison_needed=compare is not None)
+        return exit_code_of_all(report.errors)
+
+
+async def _download_missing(client: Client, comparison: Comparison, target: Path, report: RetrieveReport) -> None:
+    """Download the files that the running cluster lacks, and report the others."""
+    from dfs_core.client.folders.retrieve import LocalFiles, retrieve_entries
+
+    with ProgressBar("reading") as report.bar:
+        report.bar.set_total(sum(entry.size for entry in comparison.missing))
+        if comparison.missing:
+            await retrieve_entries(client, "", target, comparison.missing, report, LocalFiles({}, {}))
+    if comparison.same:
+        say(f"skipped {counted(comparison.same, 'file')} that the cluster has")
+    for key in comparison.superseded:
+        say(f"skipped, because the cluster has replaced or removed it since: {printable(key)}")
+    if comparison.superseded:
+        say("to look at a skipped file, add --all --only KEY, and give another directory with --to")
 
 
 async def _download(client: Client, key: str, target: Path, report: RetrieveReport) -> None:
@@ -289,8 +328,8 @@ async def _download(client: Client, key: str, target: Path, report: RetrieveRepo
                 report.failed(Problem(key, error))
 
 
-def _print_next_steps(report: RetrieveReport, target: Path) -> int:
-    """Print what the user should do after the download, and return the exit code."""
+def _print_problems(report: RetrieveReport) -> None:
+    """Print what to do about the files that were not written."""
     if report.existing:
         say(f"{counted(report.existing, 'file')} already written by an earlier run")
     if any(isinstance(error, FileThere) for error in report.errors):
@@ -303,7 +342,34 @@ def _print_next_steps(report: RetrieveReport, target: Path) -> int:
             "some files could not be recovered. If there are other vaults or nodes, run the command again with --from"
             " for each one: it downloads only the missing files"
         )
-    if not report.errors:
-        say("next: check the files. To put them into a cluster:")
-        out(f"cd {shell_word(str(target))} && dfs-core store -r *")
-    return exit_code_of_all(report.errors)
+
+
+def _print_next_step(target: Path, comparison: Comparison | None, *, is_comparison_needed: bool) -> None:
+    """Print the command that stores the files in `target`, unless it could undo changes that the user is unaware of."""
+    if comparison is None and is_comparison_needed:
+        say(
+            "no running cluster was reached, so it may have newer versions of these files. Before you store them, run"
+            " this again with --from and the address of a running node, and with a new directory for --to. If the"
+            " cluster no longer exists, add --all instead"
+        )
+    elif comparison is None:
+        say("next: check the files. This puts them into a cluster, where they replace even newer versions:")
+        out(_store_command(target))
+    elif outdated := [key for key in comparison.superseded if os.path.lexists(target / key)]:
+        say(
+            f"do not store {printable(str(target))}: it already contained {counted(len(outdated), 'skipped file')}. Run"
+            " this again with a new directory for --to"
+        )
+    elif comparison.missing:
+        say("next: check the files. Then put them into the cluster, before anybody stores them anew:")
+        out(_store_command(target))
+    else:
+        say("the cluster lacks none of these files, so there is nothing to store")
+
+
+def _store_command(target: Path) -> str:
+    """Return the shell command that stores everything in `target`, even dot files and what a .dfsignore excludes."""
+    names = sorted(path.name for path in target.iterdir())
+    hidden = [shell_word(name) for name in names if name.startswith(".")]  # the shell's * does not match them
+    paths = ["./*"] * (len(hidden) < len(names)) + hidden
+    return f"cd {shell_word(str(target))} && dfs-core store -r --links keep --include '*' {' '.join(paths)}"

@@ -120,6 +120,10 @@ class LayoutApi:
             unknown = ""
         except DfsError as error:
             lost, unknown = [], "the copies are still being counted" if isinstance(error, NotLeader) else str(error)
+        at_risk, lost_chunks = found.at_risk_chunks, found.lost_chunks
+        if len(edits) == len(lost) == 1 and not (lost[0].items or lost[0].key):
+            # The estimate assumes that chunks are where they belong. The search has found copies on other nodes.
+            at_risk, lost_chunks = at_risk + lost_chunks, 0
         await exchange.respond(
             LayoutPreviewed(
                 revision=before.revision,
@@ -129,8 +133,8 @@ class LayoutApi:
                 moved_bytes=found.moved_bytes,
                 usable_before=found.usable_before,
                 usable_after=found.usable_after,
-                at_risk_chunks=found.at_risk_chunks,
-                lost_chunks=found.lost_chunks,
+                at_risk_chunks=at_risk,
+                lost_chunks=lost_chunks,
                 nodes=[NodeBytes(str(share.node), share.before_bytes, share.after_bytes) for share in found.shares],
                 exact=exact,
                 refused=rejection_reason(after),

@@ -4,7 +4,8 @@ A node that was offline during the recovery may know files that the new generati
 rejoined, and sends the number in its report. Every full node then shows the alarm and pauses garbage collection, which
 would take the chunks of these files for orphans. The counts are saved, and only `recovery lift` resets them.
 
-The same applies to a node that was ahead of rolled-back voters, and whose catalog their snapshot has replaced.
+The same applies to a node that was ahead of rolled-back voters, and whose catalog their snapshot has replaced,
+and to the catalogs that a node had before `recovery rejoin`.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from pathlib import Path
 import msgspec
 
 from dfs_core.advice import RECOVER_FILES, with_advice
-from dfs_core.catalog.given_up import GIVEN_UP_CATALOGS, files_only_in
+from dfs_core.catalog.given_up import files_only_in
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.encoding.admin_messages import LiftForcedHold
 from dfs_core.encoding.peer_messages import NodeReport
@@ -26,6 +27,7 @@ from dfs_core.limits import REQUEST_TIMEOUT_S
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.db_repair import CATALOG_NAME, RETRY_S
+from dfs_core.server.recovery.directory_catalogs import catalogs_in
 from dfs_core.store.node_state import NodeState
 from dfs_core.util.format import counted, shell_word
 
@@ -40,7 +42,7 @@ class AbandonedFiles:
     def __init__(self, context: FullContext, state: NodeState, data_dir: Path) -> None:
         """Load the saved counts. Does blocking I/O."""
         self._context, self._state, self._data_dir = context, state, data_dir
-        self._counts = msgspec.msgpack.decode(state.get(DOCUMENT) or b"\x80", type=dict[str, int])  # by file name
+        self._counts = msgspec.msgpack.decode(state.get(DOCUMENT) or b"\x80", type=dict[str, int])  # by relative path
         self._dismissed: dict[NodeId, NodeReport] = {}  # each node's last report before `recovery lift`
         self._catalog_replaced = asyncio.Event()
 
@@ -61,15 +63,18 @@ class AbandonedFiles:
 
     async def _count_new_catalogs(self) -> None:
         """Compare each catalog that was newly moved aside with the current one, and save the result."""
-        paths = await asyncio.to_thread(lambda: sorted(self._data_dir.glob(GIVEN_UP_CATALOGS)))
-        for path in [path for path in paths if path.name not in self._counts]:
+        paths = await asyncio.to_thread(catalogs_in, self._data_dir)
+        for path in paths:
+            name = path.relative_to(self._data_dir).as_posix()
+            if name == CATALOG_NAME or name in self._counts:
+                continue
             try:
                 while (files := await asyncio.to_thread(self._compare, path)) is None:
                     await self._context.clock.sleep(RETRY_S)
             except StoreError as error:
                 _log.warning("cannot check whether %s lists files that the cluster has lost: %s", path, error)
                 continue
-            self._counts[path.name] = files
+            self._counts[name] = files
             with suppress(StoreError):  # the next start counts again
                 await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(self._counts))
         if self.count():

@@ -25,7 +25,6 @@ from pathlib import Path
 
 import msgspec
 
-from dfs_core.catalog.given_up import GIVEN_UP_CATALOGS
 from dfs_core.crypto.identity import SEED_BYTES, Identity
 from dfs_core.crypto.invitation import Invitation
 from dfs_core.disk.fsync import fsync_path
@@ -59,7 +58,7 @@ _MEMBER_FILE = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class RejoinResult:
-    """The result of `rejoin`. The last two fields are False if the call repeated one that had already finished."""
+    """The result of `rejoin`. The last field is False if the call repeated one that had already finished."""
 
     node_id: str
     cluster_id: str
@@ -68,7 +67,6 @@ class RejoinResult:
     former_node_id: str
     former_dir: str  # has the identity and the databases of the former member
     former_is_member: bool = False  # it has yet to be removed, unless it runs elsewhere
-    catalog_abandoned: bool = False  # a forced recovery went on without the former catalog, which may list more files
 
 
 def rejoin(
@@ -117,9 +115,7 @@ def rejoin(
         settings |= {
             key: value for key, value in (("listen", listen), ("name", config.name), ("chunks", config.chunks)) if value
         }
-        result = replace_member(directory, identity, invitation, admitted, settings, capacity=capacity)
-        abandoned = former.generation != admitted.generation or any(Path(result.former_dir).glob(GIVEN_UP_CATALOGS))
-        return replace(result, catalog_abandoned=result.role == "full" and abandoned)
+        return replace_member(directory, identity, invitation, admitted, settings, capacity=capacity)
 
 
 def former_directories(data_dir: Path) -> list[Path]:
@@ -193,7 +189,6 @@ class _FormerMember:
 
     record: MemberRecord
     name: str  # empty if it uses the host name
-    generation: int  # of its log; -1 if unknown
 
 
 def _read_former(directory: DataDir, config: NodeConfig) -> _FormerMember:
@@ -207,8 +202,8 @@ def _read_former(directory: DataDir, config: NodeConfig) -> _FormerMember:
     with suppress(DfsError), closing(NodeState(place / STATE_NAME)) as state:
         known = load_members(state)
         record = next((each for each in known.members if each.node == record.node), record)
-        return _FormerMember(record, name_at_start(state, config.name, ""), known.generation)
-    return _FormerMember(record, config.name, -1)
+        return _FormerMember(record, name_at_start(state, config.name, ""))
+    return _FormerMember(record, config.name)
 
 
 def _get_admitted(

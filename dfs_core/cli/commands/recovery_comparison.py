@@ -1,0 +1,124 @@
+"""Compare the catalog of a data directory with the running cluster, so that `recovery files` undoes no later change."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, suppress
+from dataclasses import dataclass, field
+from functools import partial
+
+from dfs_core.cli.run import NodeSelector, connected
+from dfs_core.client import Client, KeyEntry
+from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.folders.batch_listing_and_hashing import release_of
+from dfs_core.encoding.control_messages import KeyPage, ListKeys
+from dfs_core.errors import DfsError, KeyNotFound, NoMajority
+from dfs_core.model.ids import ClusterId, to_nfc
+from dfs_core.server.recovery.surviving_nodes import REQUEST_TIMEOUT_S, Survivor
+
+_LISTS_FOR_SHEET = (0, 9)  # the first release that lists its keys for the holder of the recovery sheet
+
+Lister = Callable[[ListKeys], Awaitable[KeyPage]]
+
+
+@dataclass(slots=True)
+class Comparison:
+    """The files of a catalog, sorted by what the running cluster has under their keys."""
+
+    missing: list[KeyEntry] = field(default_factory=list)  # absent or older there; includes their directories
+    superseded: list[str] = field(default_factory=list)  # replaced or removed there at a later time
+    same: int = 0
+
+
+async def compare_with_cluster(
+    catalog: Client, keys: Sequence[str], cluster: ClusterId, nodes: Sequence[Survivor]
+) -> Comparison | None:
+    """Compare the files and folders `keys` (all if empty) of `catalog` with those of the running cluster.
+
+    Asks the full nodes `nodes`, and then this machine's node. Returns None if no answer is confirmed by a majority.
+    Raises KeyNotFound if `catalog` lacks one of `keys`.
+    """
+    async with AsyncExitStack() as stack:
+        listers: list[Lister] = [
+            partial(_list_on_survivor, node)
+            for node in nodes
+            if release_of(node.link.hello.version) >= _LISTS_FOR_SHEET
+        ]
+        with suppress(DfsError):
+            local = await stack.enter_async_context(await connected(NodeSelector(None, None)))
+            if (await local.status()).cluster == str(cluster):
+                listers.append(lambda asked: local.page_keys(after=asked.after, removed=asked.removed, folders=True))
+        for lister in listers:
+            try:
+                return await _compare(catalog, keys, lister)
+            except KeyNotFound:
+                raise
+            except DfsError:
+                continue
+    return None
+
+
+async def _list_on_survivor(node: Survivor, request: ListKeys) -> KeyPage:
+    page = await node.link.call(request, timeout_s=REQUEST_TIMEOUT_S)
+    assert isinstance(page, KeyPage)
+    return page
+
+
+async def _compare(catalog: Client, keys: Sequence[str], lister: Lister) -> Comparison:
+    found = Comparison()
+    missing: dict[str, KeyEntry] = {}
+    directories: dict[str, KeyEntry] = {}
+    for key in keys or [""]:
+        after = ""
+        async for entries in _pages(catalog, key.strip("/")):
+            newest = await _newest_versions(lister, after, entries)
+            after = entries[-1].key
+            for old in entries:
+                now = newest.get(old.key)
+                # Numbers alone do not tell, because two histories use the same ones.
+                if now is None or (now.version < old.version and now.log_ms <= old.log_ms):
+                    missing[old.key] = old
+                elif is_folder_key(old.key):
+                    directories[old.key.rpartition("/")[0]] = old
+                elif not now.removed and (now.size, now.mtime_ns) == (old.size, old.mtime_ns):
+                    found.same += 1
+                else:
+                    found.superseded.append(old.key)
+    for key in list(missing):  # their directories must keep their permissions
+        while key := key.rpartition("/")[0]:
+            if key in directories:
+                missing[directories[key].key] = directories[key]
+    found.missing = [missing[key] for key in sorted(missing)]
+    return found
+
+
+async def _pages(catalog: Client, key: str) -> AsyncIterator[list[KeyEntry]]:
+    """Yield the entries of the file or folder `key`, or all entries if it is empty. No page is empty."""
+    after, exists = "", False
+    while True:
+        page = await catalog.page_keys(key, after, folders=True)
+        if entries := [
+            each for each in page.entries if not key or to_nfc(f"{each.key}/").startswith(to_nfc(f"{key}/"))
+        ]:
+            exists = True
+            yield entries
+        if not (after := page.after):
+            break
+    if key and not exists:
+        raise KeyNotFound(key, "omit --to to list the available files")
+
+
+async def _newest_versions(lister: Lister, after: str, entries: Sequence[KeyEntry]) -> dict[str, KeyEntry]:
+    """Return the cluster's current version or removal of each key in `entries`, which are sorted and follow `after`."""
+    wanted = {each.key for each in entries}
+    found: dict[str, KeyEntry] = {}
+    for removed in (False, True):
+        position = after
+        while position < entries[-1].key:
+            page = await lister(ListKeys(after=position, removed=removed))
+            if page.stale:
+                raise NoMajority([])
+            found |= {each.key: each for each in page.entries if each.key in wanted}
+            if not (position := page.after):
+                break
+    return found
