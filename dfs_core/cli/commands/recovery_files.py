@@ -361,7 +361,7 @@ def _print_next_step(target: Path, comparison: Comparison | None, *, is_comparis
             " this again with a new directory for --to"
         )
     elif comparison.missing:
-        say("next: check the files. Then put them into the cluster, before anybody stores them anew:")
+        say("next: check the files. Then put them into the cluster, before anybody changes them there:")
         out(_store_command(target))
     else:
         say("the cluster lacks none of these files, so there is nothing to store")
