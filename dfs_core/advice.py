@@ -33,8 +33,12 @@ REPLACE = Advice("if you cannot bring {it} back, add another node: 'dfs-core inv
 AWAIT_LEADER = Advice("wait a moment, then try again: a leader is being elected")
 # Do not reword: this is part of `errors.MAYBE_STALE`, which clients of other releases look for in errors.
 SEE_HEALTH = Advice("'dfs-core health' shows why; try again, or use another full node")
-FORCE_NOW = Advice("stop a remaining full node and run 'dfs-core recovery force-quorum' there")
-FORCE = Advice(f"if you cannot bring {{it}} back, {FORCE_NOW.template}")
+FORCE_NOW = Advice("stop {node} and run 'dfs-core recovery force-quorum' there")
+FORCE = Advice(f"if you cannot bring {{it}} back, {FORCE_NOW(node='a remaining full node')}")
+FORCE_THERE = Advice(
+    "if {node} has no majority either, leave this node running, stop {node}, run 'dfs-core recovery force-quorum' there"
+    " and start it again. This node then rejoins by itself; if it exits instead, use 'dfs-core recovery rejoin'"
+)
 FORCE_ON = Advice("if you cannot bring {it} back, stop {node} and run 'dfs-core recovery force-quorum {options}' there")
 CHECK_VOTERS = Advice("run 'dfs-core doctor' on each voter, and check the network between them")
 SEE_TWO_HISTORIES = Advice("keep all data directories, and follow 'Two histories' in emergencies.md")

@@ -26,12 +26,16 @@ from dfs_core.model.ids import NodeId
 REFUSED = "refused: "  # the prefix of every reason; the refused node recognises its own refusal by it
 REMOVED = f"{REFUSED}it was removed from the cluster, and its id never returns; 'dfs-core join' into an empty folder"
 GIVEN_UP = "a forced recovery went on without it"  # must not change: it is also matched in reasons from older releases
+# Must not change either. A full node that finds it in a refusal rejoins, with this generation number and id.
+STILL_MEMBER = "It is still a member of generation"
 # A `log_end` that means: the node knows that it lost entries, and will not help to elect a leader that may lack them.
 KNOWN_LOSS = 2**62
 # REMOVED and _COPY must not change either: `is_permanent_refusal` looks for them in reasons from other releases.
 _COPY = "Its folder was copied or put back from a backup, and must not be used again"
 # Must not change: `recovery rejoin` looks for it in the reason that a data directory has recorded.
 ORIGINAL_RUNS = "another process is still running as the same node"
+# A temporary refusal, which therefore lacks the prefix REFUSED.
+WAIT = "an earlier process of the same node may still be running; this one is accepted as soon as that one is gone"
 
 
 @dataclass(frozen=True, slots=True)

@@ -83,6 +83,8 @@ class Plan:
     running: tuple[NodeId, ...] = ()  # nodes that were named as destroyed but responded
     source: NodeId | None = None  # the survivor whose catalog is used, if it is ahead of this node
     unreadable: tuple[UnreadableFile, ...] = ()
+    access_keys: tuple[str, ...] = ()  # the names of those that are valid afterwards
+    operators: tuple[NodeId, ...] = ()  # those that are valid afterwards
     named: Callable[[str], str] = str  # replaces node ids in a text with names
 
 
@@ -99,6 +101,7 @@ class _OldLog:
     """The facts about this node's log that decide whether and how the quorum can be forced."""
 
     applied: int
+    last_index: int
     term: int
     voters: frozenset[NodeId]
     is_whole: bool
@@ -145,7 +148,8 @@ async def make_plan(
     `destroyed` must identify every other voter that does not respond, by name, id or id prefix. `last_voter` lets this
     node continue even if its log has lost entries. `progress(done, chunks)` is called while chunks are located.
 
-    Raises InvalidInput if a voter is not accounted for, if no force is needed, or if the log has lost entries.
+    Raises InvalidInput if a voter is not accounted for, if no force is needed, if the log has lost entries, or if a
+    node in `destroyed` is running and has changes or chunks that would be lost.
     """
     path, me = directory.path, directory.marker.node
     log = _read_log(path, me, last_voter)
@@ -156,7 +160,10 @@ async def make_plan(
     _check_other_voters(layout, log.voters - {me}, me, last_voter)
     async with open_survey(directory, known, environment) as survey:
         await survey.wait_for_nodes(named or log.voters)
-        if refusal := _refusal(survey, layout, log, named, me):
+        running = [node for node in sorted(named.intersection(survey.reports)) if layout.has_role(node, "full")]
+        if refusal := _refusal(survey, layout, log, named, me) or await _newer_refusal(
+            survey, path, log, named, running
+        ):
             raise InvalidInput(names.in_text(refusal))
         source = await _adopt_newer_catalog(survey, path, log, named)
         with closing(CatalogReader(path / _NEXT_CATALOG)) as catalog:
@@ -166,7 +173,10 @@ async def make_plan(
                 await survey.wait_for_nodes(named)
             lost = tuple(sorted(node for node in named if not layout.has_role(node, "vault")))
             unreadable = await survey.unreadable_files(catalog, lost, progress)
+            if running and unreadable and unreadable != await survey.unreadable_files(catalog, (), progress):
+                raise InvalidInput(names.in_text(_last_copies_refusal(running)))
             generation = catalog.generation().number + 1
+            access_keys = tuple(key.name for key in catalog.access_keys())
         reports = dict(survey.reports)
     survivors = tuple(each.node for each in layout.members if each.holds_secrets and each.node not in {me, *named})
     voters = {*log.voters, *map(NodeId, snapshot_place(path / _NEXT_CATALOG).configuration.voters)}
@@ -184,6 +194,8 @@ async def make_plan(
         running=tuple(sorted(named.intersection(reports))),
         source=source,
         unreadable=unreadable,
+        access_keys=access_keys,
+        operators=tuple(each.node for each in layout.members if each.role == "operator" and each.listed),
         named=names.in_text,
     )
 
@@ -202,7 +214,7 @@ def _read_log(data_dir: Path, node: NodeId, last_voter: bool) -> _OldLog:
             )
         with closing(Applier(data_dir / CATALOG_NAME)) as applier:
             applied = applier.applied_index
-        loaded = log.load(applied=applied)
+        loaded, last_index = log.load(applied=applied), log.last_index
         voters = frozenset(map(NodeId, loaded.configurations[-1][1].voters))
         if node not in voters:
             raise InvalidInput(
@@ -211,7 +223,7 @@ def _read_log(data_dir: Path, node: NodeId, last_voter: bool) -> _OldLog:
         write_snapshot(data_dir / CATALOG_NAME, data_dir / _NEXT_CATALOG)
         with closing(Applier(data_dir / _NEXT_CATALOG)) as applier:
             apply_whole_log(log, applier)
-    return _OldLog(applied, loaded.hard_state.term, voters, is_whole)
+    return _OldLog(applied, last_index, loaded.hard_state.term, voters, is_whole)
 
 
 def _destroyed_node(name: str, layout: Layout, voters: Collection[NodeId], me: NodeId, names: NameRegistry) -> NodeId:
@@ -255,7 +267,40 @@ def _refusal(survey: QuorumSurvey, layout: Layout, log: _OldLog, named: set[Node
     return (hint if witness else "") + (
         "a voter that is still running may go on committing, which would split the cluster in two. Start every voter"
         " that can run, so that it stays a member, and try again. Make sure that the other voters never run again, and"
-        f" confirm that by adding: {' '.join(f'--destroyed {node.short}' for node in missing)}"
+        f" confirm that by adding: {_as_options(missing)}"
+    )
+
+
+def _as_options(destroyed: Collection[NodeId]) -> str:
+    return " ".join(f"--destroyed {node.short}" for node in sorted(destroyed))
+
+
+async def _newer_refusal(
+    survey: QuorumSurvey, data_dir: Path, log: _OldLog, named: set[NodeId], running: Collection[NodeId]
+) -> str:
+    """Return a refusal if one of the `running` nodes that are named as destroyed has entries that this log lacks."""
+    for node in running:
+        applied = survey.reports[node].applied
+        if max(applied, survey.log_ends.get(node, 0)) <= log.last_index:
+            if applied <= log.applied or not (fetched := await _fetch_newer_catalog(survey, data_dir, node)):
+                continue
+            delete_catalog(fetched)
+        fact = f"{node.short} is named as destroyed, but it is running and has newer changes than this node"
+        if node not in log.voters:
+            return f"{fact}. Nothing was changed. Run the command again without {_as_options([node])}"
+        command = f"dfs-core recovery force-quorum {_as_options(named.difference(running))}".strip()
+        return (
+            f"{fact}. Nothing was changed. Start this node, stop {node.short}, and run '{command}' there. This node"
+            " then rejoins by itself; if it exits instead, use 'dfs-core recovery rejoin'"
+        )
+    return ""
+
+
+def _last_copies_refusal(running: Collection[NodeId]) -> str:
+    return (
+        "these nodes are named as destroyed, but they are running and have the last copies of some files:"
+        f" {', '.join(node.short for node in running)}. Nothing was changed. Run the command again without"
+        f" {_as_options(running)}"
     )
 
 
@@ -268,8 +313,15 @@ async def _adopt_newer_catalog(
     because its last entries may come from a deposed leader.
     """
     source = survey.most_advanced(log.applied, named)
-    if source is None:
+    if source is None or not (fetched := await _fetch_newer_catalog(survey, data_dir, source)):
         return None
+    delete_catalog(data_dir / _NEXT_CATALOG)
+    fetched.rename(data_dir / _NEXT_CATALOG)
+    return source
+
+
+async def _fetch_newer_catalog(survey: QuorumSurvey, data_dir: Path, source: NodeId) -> Path | None:
+    """Download the catalog of `source` and return its path, or None if this node's log has all of its entries."""
     try:
         fetched = await survey.fetch_catalog(source)
     except DfsError as error:
@@ -283,9 +335,7 @@ async def _adopt_newer_catalog(
     if is_in_log:
         delete_catalog(fetched)
         return None
-    delete_catalog(data_dir / _NEXT_CATALOG)
-    fetched.rename(data_dir / _NEXT_CATALOG)
-    return source
+    return fetched
 
 
 def _can_rejoin(version: str) -> bool:

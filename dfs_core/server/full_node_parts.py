@@ -53,6 +53,7 @@ from dfs_core.server.members.surplus_copy_grace import ReturnGrace
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.open_data_dir import LocalState
 from dfs_core.server.recovery.abandoned_files import AbandonedFiles
+from dfs_core.server.recovery.lost_revocations import repeat_lost_revocations
 from dfs_core.server.recovery.restore_drill import DrillWorker
 from dfs_core.server.recovery.secret_and_snapshot_upkeep import RecoveryService
 
@@ -78,6 +79,7 @@ class FullParts:
     audit: AuditService
     gc: GcService
     recovery: RecoveryService
+    repeat_lost_revocations: Callable[[], Coroutine[Any, Any, None]]
     catalog_check: CatalogComparison
     drill: DrillWorker | None  # None in a simulation
     alerts: Alerts | None  # None in a simulation
@@ -114,6 +116,7 @@ class FullParts:
             LeaderTransfer(self.context).run(),
             *([self.alerts.run()] if self.alerts else []),
             *self.recovery.tasks(),
+            self.repeat_lost_revocations(),
             *self.replica.snapshot_tasks(),
         ]
 
@@ -273,6 +276,7 @@ def build_full_parts(
         audit=audit,
         gc=gc,
         recovery=recovery,
+        repeat_lost_revocations=partial(repeat_lost_revocations, context, local.state, local.data_dir.path),
         catalog_check=CatalogComparison(context, replica.catalog_path, replica.applier, local.state),
         drill=drill,
         alerts=alerts,

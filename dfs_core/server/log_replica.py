@@ -21,6 +21,7 @@ from dfs_core.replication.log.compaction import LogCompactor
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.replication.log.number_skip import NumberSkip
+from dfs_core.replication.log.refusing_voters import why_refused
 from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.replication.log.snapshots import SnapshotFetcher, SnapshotSource
 from dfs_core.replication.log.waiting_voters import why_voters_wait
@@ -90,6 +91,7 @@ class LogReplica:
             on_disk_full=disk_full,
             loss_command=self.number_skip.entry,
             why_voters_wait=partial(why_voters_wait, context),
+            why_refused=partial(why_refused, context),
             seals=EntrySealer(
                 cluster=context.cluster,
                 secrets=lambda: keyring.secrets,

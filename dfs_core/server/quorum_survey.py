@@ -70,6 +70,7 @@ class QuorumSurvey:
         self._node = directory.marker.node
         self.reports: dict[NodeId, NodeReport] = {}  # of the nodes that have responded
         self.lacking_entries: set[NodeId] = set()  # nodes that know that their log is incomplete
+        self.log_ends: dict[NodeId, int] = {}  # of the other nodes, whose logs are complete
         self._forced: set[NodeId] = set()
         hello = HelloFields(generation=known.generation, generation_id=known.generation_id, version=__version__)
         self.mesh = Mesh(
@@ -103,6 +104,8 @@ class QuorumSurvey:
             return "this node is stopped"
         if hello.log_end == KNOWN_LOSS:
             self.lacking_entries.add(node)
+        else:
+            self.log_ends[node] = hello.log_end
         return ""
 
     def _notified(self, link: Link, message: msgspec.Struct) -> None:

@@ -44,6 +44,7 @@ from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.member import check_role
 from dfs_core.rejection_mark import why_rejected
 from dfs_core.store.durable_io import Disk
+from dfs_core.util.format import shell_word
 
 _log = logging.getLogger(__name__)
 
@@ -381,7 +382,7 @@ def secret_names(path: Path, kind: SecretKind) -> list[str]:
 
 
 def read_private(path: Path) -> bytes:
-    """Read a file that only its owner may access. A damaged file is returned as empty.
+    """Read a file in identity/ or secrets/, which only its owner may access. A damaged file is returned as empty.
 
     Raises StoreError if the file is missing or accessible to other users.
     """
@@ -392,7 +393,8 @@ def read_private(path: Path) -> bytes:
             raise StoreError(f"{path} is missing: restore it, or replace this node with a new one") from error
         if content and stat.S_IMODE(path.stat().st_mode) & 0o077:
             raise StoreError(
-                f"{path} is accessible to other users: run 'chmod 600 {path}', and check who may have read it"
+                f"{path} is accessible to other users: protect the whole data directory with"
+                f" 'chmod -R go-rwx {shell_word(str(path.parent.parent))}', and check who may have read it"
             )
         return content
 

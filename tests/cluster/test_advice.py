@@ -575,7 +575,7 @@ async def refused(world: World, monkeypatch: pytest.MonkeyPatch) -> Node:
     return await world.start(folder)
 
 
-@covers(advice.FORCE_FIRST, advice.FORCE_NOW)
+@covers(advice.FORCE_FIRST, advice.FORCE_NOW, advice.FORCE_THERE)
 async def test_one_of_two_nodes_continues_alone_if_the_other_is_refused(own_world, monkeypatch):
     await own_world.join("full")
     await run_command(own_world, "dfs-core settings copies 2")
@@ -586,6 +586,7 @@ async def test_one_of_two_nodes_continues_alone_if_the_other_is_refused(own_worl
     invite, rejoin = await until_advice(own_world, advice.REJOIN_HERE, "status", at=other, option="")
     (same,) = await until_advice(own_world, advice.FORCE_NOW)
     assert force.startswith(same)
+    assert same in await until_advice(own_world, advice.FORCE_THERE, "status", at=other)
     async with own_world.stopped():
         await run_command(own_world, force, folder="n1")
     await rejoin_and_start(own_world, other, invite, rejoin)

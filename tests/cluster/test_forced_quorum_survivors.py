@@ -8,7 +8,7 @@ import pytest
 
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.query import CatalogReader
-from dfs_core.encoding.commands import Remove
+from dfs_core.encoding.commands import GrantAccess, Remove, RevokeAccess, SetMember
 from dfs_core.errors import DfsError, InvalidInput
 from dfs_core.model.raft_types import NOOP, LogEntry
 from dfs_core.server import force_quorum
@@ -248,3 +248,82 @@ def test_survivors_accept_a_last_voter_whose_disk_was_rolled_back_and_it_loses_n
         assert await readable(cluster, left) == {*FILES, *LATE}
 
     run_scenario(6, tmp_path, scenario, nodes=2, intermittent=1)
+
+
+def test_rolled_back_voters_point_to_the_up_to_date_one_and_cannot_remove_it(tmp_path):
+    async def scenario(cluster: SimCluster) -> None:
+        (newest, *restored), _ = await filled(cluster)
+        await kill(cluster, *restored)
+        for node in restored:
+            shutil.copytree(node.data_dir, tmp_path / f"backup {node.number}")
+            await cluster.start(node)
+        await rejoined(cluster, newest, *restored, generation=0)
+        await store(cluster, newest, LATE)
+        await kill(cluster, *restored)
+        for node in restored:
+            shutil.rmtree(node.data_dir)
+            shutil.copytree(tmp_path / f"backup {node.number}", node.data_dir)
+            await cluster.start(node)
+        await asyncio.sleep(15.0)
+        one, name = restored[0], newest.node_id.short
+        for node in (newest, *restored):
+            why = node.ready.full.consensus.why_unavailable()
+            assert f"stop {name}" in why and "--destroyed" not in why, why
+        await kill(cluster, one)
+        with pytest.raises(InvalidInput, match=r"has newer changes.*run 'dfs-core recovery force-quorum' there"):
+            await cluster.force_quorum(one, [newest], last_voter=True)
+        await cluster.start(one)
+        await kill(cluster, newest)
+        await cluster.force_quorum(newest, [])
+        await cluster.start(newest)
+        await rejoined(cluster, newest, *restored)
+        assert await readable(cluster, one) == {*FILES, *LATE}
+
+    run_scenario(7, tmp_path, scenario)
+
+
+def test_a_running_node_with_the_last_copies_is_not_removed(tmp_path):
+    async def scenario(cluster: SimCluster) -> None:
+        (left, *dead), (learner,) = await filled(cluster)
+        await kill(cluster, left, *dead)
+        with pytest.raises(InvalidInput, match=r"last copies.*again without --destroyed"):
+            await cluster.force_quorum(left, [*dead, learner])
+
+    run_scenario(2, tmp_path, scenario, nodes=4, copies=1)
+
+
+def test_a_removed_node_does_not_advise_forcing_a_quorum(tmp_path):
+    async def scenario(cluster: SimCluster) -> None:
+        (left, _, removed), _ = await filled(cluster)
+        await kill(cluster, removed)
+        await cluster.until(lambda: left.ready.full.consensus.leader not in (None, removed.node_id), "a leader", 20.0)
+        removal = SetMember(cluster.random.randbytes(16), removed.node_id.digest, state="removed")
+        await cluster.ask(left, left.ready.full.consensus.propose(removal))
+        await asyncio.sleep(2.0)
+        await cluster.start(removed)
+        await asyncio.sleep(2.0)
+        why = removed.ready.full.consensus.why_unavailable()
+        assert "it was removed" in why and "force-quorum" not in why, why
+        await kill(cluster, removed)
+
+    run_scenario(8, tmp_path, scenario)
+
+
+def test_a_survivor_that_returns_repeats_a_lost_revocation(tmp_path):
+    async def scenario(cluster: SimCluster) -> None:
+        (left, *dead), (laptop,) = await filled(cluster)
+        token = cluster.random.randbytes
+        for name in ("kept", "leaked"):
+            grant = GrantAccess(token(16), name, name, False, "", left.ready.full.recovery.keyring.current, 0)
+            assert not (await cluster.ask(left, left.ready.full.consensus.propose(grant))).reason
+        await kill(cluster, left)
+        await cluster.until(lambda: any(each.ready.full.consensus.leads for each in dead), "there is a leader", 20.0)
+        await cluster.ask(laptop, laptop.ready.full.consensus.propose(RevokeAccess(token(16), "leaked")))
+        await kill(cluster, laptop, *dead)
+        assert (await cluster.force_quorum(left, dead)).access_keys == ("kept", "leaked")
+        await cluster.start(left)
+        await cluster.start(laptop)
+        keys = left.ready.full.catalog.access_keys
+        await cluster.until(lambda: [key.name for key in keys()] == ["kept"], "the key is revoked again", 30.0)
+
+    run_scenario(9, tmp_path, scenario, intermittent=1)

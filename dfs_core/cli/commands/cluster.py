@@ -674,7 +674,7 @@ def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:
         if chosen:
             preview = await with_wait_notice(client, client.preview_layout([_member_change(member, state="removed")]))
             show_preview(preview, await names_of(client))
-            aftermath = "its process exits automatically, and its data directory can be deleted"
+            aftermath = "its process exits automatically. Keep its disk until 'dfs-core health' says HEALTHY"
             if preview.lost_chunks or preview.at_risk_chunks or preview.lost_files or preview.lost_unknown:
                 aftermath = (
                     "its process exits automatically. Keep its disk until 'dfs-core health' says HEALTHY: some of its"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import sys
 from collections.abc import Iterable
 from pathlib import Path
@@ -22,6 +23,11 @@ if TYPE_CHECKING:
     from dfs_core.client import Client
     from dfs_core.model.ids import NodeId
     from dfs_core.server.force_quorum import ForceResult, Plan
+
+REPEAT_REVOCATIONS = (
+    "warning: the lost changes may include revocations. Check 'dfs-core access list' and 'dfs-core peers', and repeat"
+    " any recent 'access revoke', 'remove' or 'rotate'"
+)
 
 
 @click.command("force-quorum")
@@ -43,6 +49,8 @@ def force_majority(
     """
     from dfs_core.server.force_quorum import force_quorum
 
+    # Other nodes keep dialling this one, and each refused connection would print a warning.
+    logging.getLogger("dfs_core.transport.listener").setLevel(logging.ERROR)
     forced = force_quorum(
         (data_dir or node_data_dir()).absolute(),
         destroyed,
@@ -60,6 +68,7 @@ def force_majority(
         voters = forced.plan.named(_ids(forced.awaited))
         say(f"warning: these voters may still follow the old log until they reach this node, so start it now: {voters}")
     say(how_to_start(data_dir))
+    say(REPEAT_REVOCATIONS)
     say("then invite new full nodes, check for missing files, and finally run 'dfs-core recovery lift'")
     return 0
 
@@ -96,7 +105,10 @@ def _describe_plan(plan: Plan) -> list[str]:
         if files
         else "every file can be read from the nodes that stay and responded",
     ]
-    return [*files, *map(plan.named, lines)]
+    valid = [f"access key {printable(name)}" for name in plan.access_keys]
+    valid += [plan.named(f"operator {short_id(node)}") for node in plan.operators]
+    revived = [f"valid afterwards, even if a lost change has revoked them: {', '.join(valid)}"] if valid else []
+    return [*files, *map(plan.named, lines), *revived]
 
 
 def _as_json(forced: ForceResult) -> dict[str, object]:

@@ -81,7 +81,7 @@ def health_fields(found: HealthFound) -> list[tuple[str, str]]:
     fields = [
         ("health", "; ".join((found.state, *found.reasons))),
         ("counted", "not yet" if found.age_s < 0 else f"{format_duration(found.age_s)} ago"),
-        ("chunks", f"{report.chunks:,}, {format_size(report.bytes)}"),
+        ("chunks", "" if found.age_s < 0 else f"{report.chunks:,}, {format_size(report.bytes)}"),
         ("copies", spread),
         ("under-replicated", _amount_if_any(report.under_chunks, report.under_bytes)),
         ("unreachable", counted(report.absent_chunks, "chunk") if report.absent_chunks else ""),

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from dfs_core.cli.commands.force_quorum import force_majority, lift
+from dfs_core.cli.commands.force_quorum import REPEAT_REVOCATIONS, force_majority, lift
 from dfs_core.cli.commands.node import capacity_option, data_dir_option, how_to_start, listen_option, zone_option
 from dfs_core.cli.commands.recovery_chunks import import_chunks, rejoin
 from dfs_core.cli.commands.recovery_files import files
@@ -274,6 +274,7 @@ def _report_restore(result: RestoreResult | ClusterAlive, data_dir: Path | None,
         out(f"it is restored from {_snapshot_time_text(result.snapshot)}; later changes are lost")
     say(how_to_start(data_dir))
     say("the vaults that you named will connect automatically")
+    say(REPEAT_REVOCATIONS)
     return 0
 
 

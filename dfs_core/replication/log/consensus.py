@@ -183,14 +183,16 @@ class Consensus:
         seals: EntryCipher | None = None,
         loss_command: Callable[[], bytes] | None = None,
         why_voters_wait: Callable[[Sequence[NodeId], Sequence[NodeId]], str] = lambda awaited, voters: "",
+        why_refused: Callable[[Sequence[NodeId]], str] = lambda voters: "",
     ) -> None:
         """Load the Raft state from `log`. Nothing happens until `run` is called.
 
         `applied` is called in the event loop with the results of each batch of applied entries, in log order.
         `on_disk_full` is called in a thread whenever a write fails because the disk is full. `loss_command` is passed
-        to `Raft`. `why_voters_wait(awaited, voters)` explains which nodes wait for others before they vote.
+        to `Raft`. `why_voters_wait(awaited, voters)` explains which nodes wait for others before they vote, and
+        `why_refused(voters)` which voters refuse this node.
         """
-        self._seals, self._why_voters_wait = seals, why_voters_wait
+        self._seals, self._why_voters_wait, self._why_refused = seals, why_voters_wait, why_refused
         self._node, self._log, self._applier, self._peers = node, log, applier, peers
         self._clock, self._on_applied, self._snapshots, self._on_disk_full = clock, applied, snapshots, on_disk_full
         self._forwarder = EntryForwarder(node, peers, seals, lambda: self.durable_index)
@@ -327,13 +329,16 @@ class Consensus:
         waiting = self._why_voters_wait(self.awaited_voters(), voters) if self.leader is None else ""
         if missing and not majority:
             self._electable_since = self._clock.now()  # `HealthBoard` calls this method every second
+            if refused := self._why_refused(voters):
+                return refused
             names, they = ", ".join(voter[:12] for voter in missing), it(len(missing))
             fact = (
                 f"no majority of the voters can be reached ({names} missing), so nothing can be stored or changed, but"
                 " files with a reachable copy can be read"
             )
             if all(will_not_return(self._peers.why_down(NodeId.parse(voter))) for voter in missing):
-                return with_advice(f"{fact}. Restarting {they} will not help; 'dfs-core peers' shows why", FORCE_NOW())
+                force = FORCE_NOW(node=self._node.short if self._node in voters else "a remaining full node")
+                return with_advice(f"{fact}. Restarting {they} will not help; 'dfs-core peers' shows why", force)
             return with_advice(fact, *([advice_in(waiting)] if waiting else [START(it=they), FORCE(it=they)]))
         if self.leader is not None or waiting:
             return waiting

@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dfs_core.advice import FORCE_ON, START, it, with_advice
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import NodeContext
+from dfs_core.replication.log.refusing_voters import why_refused
 
 
 def why_voters_wait(context: NodeContext, awaited: Collection[NodeId], voters: Collection[NodeId]) -> str:
@@ -27,6 +28,8 @@ def why_voters_wait(context: NodeContext, awaited: Collection[NodeId], voters: C
     ready = (alive | {context.node}).intersection(voters) - waits.keys()
     if not waits or 2 * len(ready) > len(voters):
         return ""
+    if refused := why_refused(context, voters):
+        return refused
     missing = set[NodeId]().union(*waits.values())
     unreachable = missing - alive - {context.node}
     they = it(len(unreachable or missing))

@@ -25,7 +25,7 @@ from dfs_core.clock import Clock
 from dfs_core.errors import StoreError
 from dfs_core.limits import SUSPECT_AFTER_S
 from dfs_core.model.ids import NodeId
-from dfs_core.model.incarnation import KNOWN_LOSS, clone_refusal, is_permanent_refusal
+from dfs_core.model.incarnation import KNOWN_LOSS, WAIT, clone_refusal, is_permanent_refusal
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.hello import Hello
 from dfs_core.transport.link import Link
@@ -36,7 +36,6 @@ REJECTED_PEERS_NAME = "rejected peers"  # in state.sqlite
 CLONE_AFTER_S = 5.0  # far longer than the last bytes of a dead process can be under way
 STARTUP_S = 3.0  # how long this node takes after its start to connect to an original that is running
 NEWCOMERS_MAX = 256  # processes that are remembered; a forgotten one begins its wait again
-WAIT = "an earlier process of the same node may still be running; this one is accepted as soon as that one is gone"
 
 
 class PeerScreening:

@@ -31,6 +31,7 @@ from dfs_core.model.incarnation import (
     GIVEN_UP,
     KNOWN_LOSS,
     REFUSED,
+    STILL_MEMBER,
     Incarnation,
     Incarnations,
     is_permanent_refusal,
@@ -54,8 +55,6 @@ CHECK_INTERVAL_S = 1.0
 # Must not change: nodes of all releases detect a split log by finding this exact text in a peer's refusal.
 TWICE = "was begun twice, by two forced recoveries. Decide which one goes on, and join the other's machines anew"
 
-# Must not change either. A full node that finds it in a refusal rejoins, with this generation number and id.
-STILL_MEMBER = "It is still a member of generation"
 _STILL_MEMBER = re.compile(rf"{STILL_MEMBER} (\d{{1,9}}) \(([0-9a-f]{{32}})\)")
 
 EXPELLED_CHECKS = 5  # consecutive checks before a refusal by most full nodes counts as final

@@ -140,6 +140,7 @@ def test_force_quorum_explains_its_effect_and_asks(run, tmp_path, monkeypatch, t
     assert str(LOST)[:12] in done.err and "dfs-core recovery lift" in done.err
     assert f"'dfs-core node --data-dir {tmp_path}'" in done.err
     assert f"rejoin by themselves: {SURVIVOR.short}" in done.err
+    assert "repeat any recent 'access revoke', 'remove' or 'rotate'" in done.err
     assert f"no reachable copy: film (was on {LOST.short})" in done.err
     if options:
         told = json.loads(done.out)

@@ -317,7 +317,7 @@ def test_a_missing_secret_is_an_error_that_names_it(made):
 def test_a_secret_that_others_can_access_is_refused_with_the_chmod_command(made, rights):
     secret = made / "identity" / "node.pem"
     secret.chmod(rights)
-    with DataDir.open(made) as folder, pytest.raises(StoreError, match=f"chmod 600 {secret}"):
+    with DataDir.open(made) as folder, pytest.raises(StoreError, match=f"chmod -R go-rwx {made}'"):
         folder.read_secret("identity", "node.pem")
 
 
