@@ -28,7 +28,7 @@ from dfs_core.encoding.peer_messages import FetchChunk, FetchChunks, StoreChunk,
 from dfs_core.errors import DfsError, PeerUnreachable, RemoteProtocolError
 from dfs_core.limits import DIAL_BACKOFF_S_MAX, DIAL_BACKOFF_S_MIN, HELLO_TIMEOUT_S, RECONNECT_WAIT_S
 from dfs_core.model.ids import ClusterId, NodeId
-from dfs_core.model.incarnation import REFUSED, REMOVED
+from dfs_core.model.incarnation import REFUSED, REMOVED, WAIT
 from dfs_core.model.liveness import Liveness, PeerState
 from dfs_core.model.member import Member, split_host_port
 from dfs_core.transport.data_lanes import Lane, LaneLost, LanePool, LaneServer
@@ -651,7 +651,7 @@ class Mesh:
                 if not peer.links:
                     peer.error = f"{address}: {error.reason}"
                 _log.debug("%s: %s", address, error)
-                if f"goodbye: {REFUSED}" in error.reason:  # it would reject this node at its other addresses too
+                if error.reason.partition("goodbye: ")[2].startswith((REFUSED, WAIT)):  # also at its other addresses
                     return False
                 continue
             self._adopt(link)
