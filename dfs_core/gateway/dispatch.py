@@ -36,9 +36,9 @@ class S3Dispatcher:
         self.lifecycle = Lifecycle(client, buckets, Listings(client, buckets))
         scoped = scoped_client(client)
         self._listings = Listings(scoped, buckets)
-        self._objects = Objects(scoped, buckets, self._listings)
-        self._uploads = MultipartUploads(scoped, buckets, self._objects)
         self._public_access = PublicAccess(client, buckets)
+        self._objects = Objects(scoped, buckets, self._listings, self._public_access)
+        self._uploads = MultipartUploads(scoped, buckets, self._objects)
         self._authorizer = Authorizer(buckets, self._public_access, self._objects.find, self._uploads.initial_headers)
         self.operations = {  # each requires the policy action listed in `ACTIONS`
             **{(BUCKET, *each): operation for each, operation in self._bucket_operations().items()},
@@ -149,13 +149,13 @@ class S3Dispatcher:
     async def _put(self, request: S3Request) -> S3Response:
         """Handle PutObject and CopyObject (PUT /bucket/key)."""
         if _is_public(request):
-            await self._public_access.allow_object(request)
+            request = await self._public_access.allow_object(request)
         return await (self._objects.put if request.source is None else self._objects.copy)(request)
 
     async def _begin_upload(self, request: S3Request) -> S3Response:
         """Handle CreateMultipartUpload (POST /bucket/key?uploads)."""
         if _is_public(request):
-            await self._public_access.allow_object(request)
+            request = await self._public_access.allow_object(request)
         return await self._uploads.create(request)
 
     async def _set_acl(self, request: S3Request) -> S3Response:
@@ -164,7 +164,7 @@ class S3Dispatcher:
         if not request.key:
             return await self._public_access.set_acl(request, acl)
         if acl != "private":
-            await self._public_access.allow_object(request)
+            request = await self._public_access.allow_object(request)
         return await self._objects.set_acl(request, acl)
 
 

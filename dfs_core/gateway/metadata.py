@@ -24,6 +24,7 @@ from dfs_core.gateway.body import Body
 from dfs_core.gateway.checksums import HEADERS, SIZES, encoded
 from dfs_core.gateway.errors import S3Error, not_implemented
 from dfs_core.gateway.tags import TAGGING, tagging_of
+from dfs_core.model.object_acl import ACL, ACL_PERMISSION, has_public_acl
 
 META = "x-amz-meta-"
 MD5_BYTES_MAX = 8 * 1024 * 1024  # a larger PutObject gets an MD5 ETag only if the client sends the MD5
@@ -63,7 +64,6 @@ ARCHIVES = ("GLACIER", "DEEP_ARCHIVE")  # in AWS, such objects must be restored 
 _RESTORED = 'ongoing-request="false", expiry-date="Fri, 01 Jan 2100 00:00:00 GMT"'
 _REDIRECT = "x-amz-website-redirect-location"
 _STORED_ONLY = (_CLASS, "x-amz-server-side-encryption", _REDIRECT)  # stored and returned, but have no effect
-ACL = "dfs-acl"  # the canned ACL, if the client set one; on an object, PUBLIC_WRITE allows no more than PUBLIC_READ
 _ACCEPTED_VALUES: dict[str, set[str]] = {  # header -> the values that are accepted; all others are rejected
     "x-amz-acl": set(ACCEPTED_ACLS),
     "x-amz-server-side-encryption": {"AES256"},  # all objects are encrypted anyway
@@ -145,6 +145,8 @@ def option_attributes(headers: Mapping[str, str]) -> dict[str, str]:
         found[TAGGING] = tags
     if "x-amz-acl" in headers:
         found[ACL] = headers["x-amz-acl"] if headers["x-amz-acl"] in ACLS else "private"
+    if has_public_acl(found):  # `PublicAccess.allow_object` has added this header
+        found[ACL_PERMISSION] = headers.get(ACL_PERMISSION, "")
     return found
 
 

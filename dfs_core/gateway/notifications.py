@@ -27,9 +27,10 @@ from dfs_core.client import Client, DfsError, EventsDropped, KeyChanged, KeyEntr
 from dfs_core.gateway.buckets import Bucket, Buckets
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.key_mapping import IMPORTED, UPLOADS, object_key
-from dfs_core.gateway.metadata import ACL, COPIED, UPLOAD, etag_of
+from dfs_core.gateway.metadata import COPIED, UPLOAD, etag_of
 from dfs_core.gateway.policy import ARN, wildcard_match
 from dfs_core.gateway.tags import TAGGING
+from dfs_core.model.object_acl import ACL, ACL_PERMISSION
 
 _TIMEOUT_S = 15.0
 _CHECKPOINT_INTERVAL_S = 10.0
@@ -84,7 +85,7 @@ def _creation_event(entry: KeyEntry, before: KeyEntry | None) -> str:
     if before is not None and not before.removed and _content(entry) == _content(before):
         if entry.attributes.get(TAGGING) != before.attributes.get(TAGGING):
             return f"ObjectTagging:{'Put' if TAGGING in entry.attributes else 'Delete'}"
-        if entry.attributes.get(ACL) != before.attributes.get(ACL):
+        if any(entry.attributes.get(name) != before.attributes.get(name) for name in (ACL, ACL_PERMISSION)):
             return "ObjectAcl:Put"
     if COPIED in entry.attributes:
         return "ObjectCreated:Copy"
@@ -93,7 +94,7 @@ def _creation_event(entry: KeyEntry, before: KeyEntry | None) -> str:
 
 def _content(entry: KeyEntry) -> tuple[object, ...]:
     """Return everything about a version except its tags and ACL, to detect a change that affects only those."""
-    kept = {name: text for name, text in entry.attributes.items() if name not in (TAGGING, ACL, IMPORTED)}
+    kept = {name: text for name, text in entry.attributes.items() if name not in (TAGGING, ACL, ACL_PERMISSION, IMPORTED)}
     return entry.hash, entry.mtime_ns, entry.mode, kept
 
 

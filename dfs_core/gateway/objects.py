@@ -30,11 +30,13 @@ from dfs_core.gateway.errors import S3Error, not_implemented
 from dfs_core.gateway.key_mapping import IMPORTED, SOURCE_VERSION_ID, dfs_key, new_key, uploads_prefix
 from dfs_core.gateway.listing import Listings
 from dfs_core.gateway.object_lock import ObjectLocks, may_bypass, requested_lock
+from dfs_core.gateway.public_access import PublicAccess
 from dfs_core.gateway.request import S3Request, S3Response, access_denied, s3_error, with_failover
 from dfs_core.gateway.request_key_scope import extend_scope
 from dfs_core.gateway.s3_xml import Value
 from dfs_core.gateway.tags import TAGGING, read_tags, tag_set, written_tags
 from dfs_core.gateway.upload_retry_buffer import ReplayBuffer
+from dfs_core.model.object_acl import ACL, ACL_PERMISSION
 
 _DELETES_MAX = 1000
 _FOLDER_MODE = 0o755
@@ -44,8 +46,9 @@ _SHORT_BYTES = 64 * 1024
 class Objects:
     """Handles the S3 operations that read, write, copy and delete objects."""
 
-    def __init__(self, client: Client, buckets: Buckets, listings: Listings) -> None:
+    def __init__(self, client: Client, buckets: Buckets, listings: Listings, public_access: PublicAccess) -> None:
         self._client, self._buckets, self._listings = client, buckets, listings
+        self._public_access = public_access
         self.locks = ObjectLocks(client, buckets, self.find)
         self._replay_buffer = ReplayBuffer()
 
@@ -101,6 +104,10 @@ class Objects:
                 await self.find(bucket, key)
             except S3Error:
                 raise access_denied() from None
+        if version_id and request.public_kinds is not None:  # making an object private leaves a public version behind
+            with suppress(KeyNotFound):
+                current = (await self._client.find(dfs_key(bucket.name, key)))[0]
+                request.check_object_acl(await self._public_access.object_acl(bucket, current))
         headers = request.headers
         simple = (
             request.method == "GET" and not version_id and "range" not in headers and "partNumber" not in request.query
@@ -129,7 +136,8 @@ class Objects:
         takes over the resources in `opened`.
         """
         request.check_version(entry.version)
-        request.check_object_acl(entry.attributes.get(metadata.ACL, ""))
+        if request.public_kinds is not None:
+            request.check_object_acl(await self._public_access.object_acl(bucket, entry))
         headers = metadata.headers_of(
             entry, checksums=request.headers.get("x-amz-checksum-mode", "").lower() == "enabled"
         )
@@ -239,8 +247,7 @@ class Objects:
 
     async def get_acl(self, request: S3Request) -> S3Response:
         """Handle GetObjectAcl (GET /bucket/key?acl)."""
-        _, entry = await self._find_target(request)
-        acl = entry.attributes.get(metadata.ACL, "")
+        acl = await self._public_access.object_acl(*await self._find_target(request))
         return acl_document({PUBLIC_READ: ["READ"], PUBLIC_WRITE: ["READ", "WRITE"]}.get(acl, []))
 
     async def get_tagging(self, request: S3Request) -> S3Response:
@@ -267,7 +274,8 @@ class Objects:
 
     async def set_acl(self, request: S3Request, acl: str) -> S3Response:
         """Handle PutObjectAcl (PUT /bucket/key?acl)."""
-        return await self.change(request, {metadata.ACL: acl})
+        permission = "" if acl == "private" else request.headers[ACL_PERMISSION]
+        return await self.change(request, {ACL: acl, ACL_PERMISSION: permission})
 
     async def change(self, request: S3Request, changes: Mapping[str, str], status: int = 200) -> S3Response:
         """Apply `changes` to the attributes of an object's current version. An empty value removes the attribute.

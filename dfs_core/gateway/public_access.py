@@ -16,6 +16,9 @@ deleted by any means, and a later folder with the same name is not public.
 | RULES | any other policy that allows everyone to read | what the policy allows (`policy.py`) |
 | CHANGES | a policy that allows everyone to write | what the policy allows |
 
+An object's public ACL names the permission under which it was set, and ends with it. A later OBJECTS permission
+therefore does not publish the object again.
+
 A *simple* policy only allows everyone to read or list, without conditions. READ and LIST permissions represent it
 completely, so it is not evaluated for each request.
 """
@@ -32,14 +35,15 @@ from typing import NamedTuple
 
 from blake3 import blake3
 
-from dfs_core.client import Client, InvalidInput, NotFound, Refused
+from dfs_core.client import Client, InvalidInput, KeyEntry, NotFound, Refused
 from dfs_core.gateway.acls import ACCEPTED_ACLS, ACLS, PUBLIC_READ, PUBLIC_WRITE, acl_of
 from dfs_core.gateway.buckets import DOCUMENT_BYTES_MAX, Bucket, Buckets, acl_document, acl_ownership_conflict
 from dfs_core.gateway.errors import S3Error, not_implemented
 from dfs_core.gateway.key_mapping import has_prefix
 from dfs_core.gateway.policy import ARN, Policy, as_list, read_policy
-from dfs_core.gateway.request import GrantedAccess, S3Request, S3Response, access_denied, subresources
+from dfs_core.gateway.request import GrantedAccess, S3Request, S3Response, access_denied, allows_reading, subresources
 from dfs_core.gateway.s3_xml import Element
+from dfs_core.model.object_acl import ACL, ACL_PERMISSION, has_public_acl
 
 _ID = re.compile(r"PUBLIC-([A-Z]+)-.*")
 CACHE_TTL_S = 0.5
@@ -48,6 +52,8 @@ _POLICY_BYTES_MAX = 20 * 1024
 _POLICY_KEPT_BYTES_MAX = 2048  # a longer simple policy is regenerated on GET: a bucket's documents share 16 KiB
 # Bucket document that marks its permissions as valid. It holds the bucket's name, so it no longer matches after `mv`.
 _MARKER = "public"
+# Bucket document that ends the public ACLs that name no permission, as those of releases before 0.9.0 do.
+_OLD_ACLS_ENDED = "old-acls-ended"
 _POLICY = "policy"  # bucket document: a simple policy, as the client sent it
 _RULES = "rules"  # bucket document: "BUCKET/POLICY" for a policy that is not simple
 _NAMES = {
@@ -140,11 +146,7 @@ class PublicAccess:
             if request.user:  # do not reveal to a limited access key whether the bucket exists
                 raise access_denied() from None
             raise
-        kinds = frozenset(each.kind for each in found if has_prefix(key, each.prefix)) - {"RULES", "CHANGES"}
-        if kinds:
-            blocks = (await self._buckets.get(bucket)).blocks
-            kinds -= {"ACL", "OBJECTS", "WRITES"} if blocks("IgnorePublicAcls") else set()
-            kinds -= {"READ", "LIST"} if blocks("RestrictPublicBuckets") else set()
+        kinds = _kinds_in_force(await self._buckets.get(bucket), found, key)
         if request.method in ("GET", "HEAD"):
             allowed, allowed_subresources = (kinds - {"WRITES"} if key else kinds & {"LIST", "ACL"}), _READING
         else:
@@ -162,7 +164,24 @@ class PublicAccess:
             delete_check=lambda _, version: not version,
         )
 
+    async def is_readable(self, entry: KeyEntry) -> bool:
+        """Return whether an ACL or a simple policy lets everyone read this version."""
+        name, _, key = entry.key.partition("/")
+        bucket = await self._buckets.get(name)
+        kinds = _kinds_in_force(bucket, await self._permissions_of(name), key)
+        return allows_reading(kinds, await self.object_acl(bucket, entry))
+
     # -- ACL
+
+    async def object_acl(self, bucket: Bucket, entry: KeyEntry) -> str:
+        """Return the canned ACL of a version. Returns "" if it has none, or a public one that has been revoked."""
+        if has_public_acl(entry.attributes):
+            in_force = {each.id for each in await self._permissions_of(bucket.name, "OBJECTS", "ACL")}
+            if in_force and _OLD_ACLS_ENDED not in bucket.documents:
+                in_force.add("")
+            if entry.attributes.get(ACL_PERMISSION, "") not in in_force:
+                return ""
+        return entry.attributes.get(ACL, "")
 
     async def set_acl(self, request: S3Request, acl: str) -> S3Response:
         """Handle PutBucketAcl: grant or revoke public read and write access to match the canned ACL `acl`."""
@@ -188,16 +207,27 @@ class PublicAccess:
         kinds = {each.kind for each in await self._permissions_of(request.bucket, "ACL", "WRITES")}
         return acl_document([name for kind, name in (("ACL", "READ"), ("WRITES", "WRITE")) if kind in kinds])
 
-    async def allow_object(self, request: S3Request) -> None:
+    async def allow_object(self, request: S3Request) -> S3Request:
         """Prepare the bucket for an object that is about to get a public ACL, by granting the OBJECTS permission.
+
+        Returns the request with the permission's id in the header ACL_PERMISSION, to be stored with the object.
 
         Raises S3Error if the access key is add-only or limited to a prefix, or if the bucket blocks public ACLs.
         """
         if request.access.can or request.access.prefix:
             raise access_denied()
-        await self._check_block(request.bucket, "BlockPublicAcls")
-        if not await self._permissions_of(request.bucket, "OBJECTS", "ACL"):
-            await self._replace(request.bucket, (), [Permission("OBJECTS", request.bucket, "")])
+        bucket = request.bucket
+        await self._check_block(bucket, "BlockPublicAcls")
+        await self._all_permissions(refresh=True)  # a cached permission may have been revoked
+        if not await self._permissions_of(bucket, "OBJECTS", "ACL"):
+            documents = (await self._buckets.get(bucket)).documents
+            if _MARKER in documents and _OLD_ACLS_ENDED not in documents:  # something was public before
+                await self._write_marker(bucket, _OLD_ACLS_ENDED)
+            await self._replace(bucket, (), [Permission("OBJECTS", bucket, "")])
+        found = await self._permissions_of(bucket, "OBJECTS") or await self._permissions_of(bucket, "ACL")
+        if not found:
+            raise S3Error("OperationAborted", "The bucket's public access was revoked during the request; try again")
+        return dataclasses.replace(request, headers={**request.headers, ACL_PERMISSION: found[0].id})
 
     async def _check_block(self, bucket: str, setting: str) -> None:
         """Raise S3Error if `setting` of the bucket's public access block is on.
@@ -355,12 +385,12 @@ class PublicAccess:
         finally:
             self._cache = (-CACHE_TTL_S, [])
 
-    async def _write_marker(self, bucket: str) -> None:
+    async def _write_marker(self, bucket: str, document: str = _MARKER) -> None:
         try:
-            await self._buckets.change(bucket, documents={_MARKER: bucket})
+            await self._buckets.change(bucket, documents={document: bucket})
         except S3Error as error:  # concurrent requests may race to write the marker; one success is enough
             changed = error.code == "OperationAborted"
-            if not changed or (await self._buckets.get(bucket, refresh=True)).documents.get(_MARKER) != bucket:
+            if not changed or (await self._buckets.get(bucket, refresh=True)).documents.get(document) != bucket:
                 raise
 
     async def _revoke(self, permissions: Iterable[Permission]) -> None:
@@ -392,6 +422,27 @@ class PublicAccess:
         if not _ID.fullmatch(created.access_key_id):
             await self._client.revoke_access(created.access_key_id)
             raise not_implemented("Public access while a node runs an older release of dfs")
+
+
+async def public_note(client: Client, entry: KeyEntry) -> str:
+    """Return a phrase that tells the user that a version can be read without an access key, or "" if it cannot."""
+    public = PublicAccess(client, Buckets(client))
+    try:
+        if await public.is_readable(entry):
+            return "yes: anyone can read it through an S3 gateway"
+        by_policy = await public.policy_grants_active(entry.key.partition("/")[0])
+    except S3Error:  # the bucket no longer exists
+        return ""
+    return "if the bucket's policy allows it" if by_policy else ""
+
+
+def _kinds_in_force(bucket: Bucket, permissions: Iterable[Permission], key: str) -> frozenset[str]:
+    """Return the kinds of `permissions` that cover `key` and are not blocked, without those that need the policy."""
+    kinds = frozenset(each.kind for each in permissions if has_prefix(key, each.prefix)) - {"RULES", "CHANGES"}
+    if kinds:
+        kinds -= {"ACL", "OBJECTS", "WRITES"} if bucket.blocks("IgnorePublicAcls") else set()
+        kinds -= {"READ", "LIST"} if bucket.blocks("RestrictPublicBuckets") else set()
+    return kinds
 
 
 def _grant_of(grant: Element) -> tuple[str, str]:

@@ -241,10 +241,7 @@ class S3Request:
 
     def check_object_acl(self, acl: str) -> None:
         """Raise S3Error if the request is allowed only by public access, and an object with this ACL is not public."""
-        if self.public_kinds is None or "READ" in self.public_kinds:
-            return
-        by_object = acl.startswith("public-read") and self.public_kinds & {"ACL", "OBJECTS"}
-        if not by_object and not ("ACL" in self.public_kinds and acl != "private"):
+        if self.public_kinds is not None and not allows_reading(self.public_kinds, acl):
             raise access_denied()
 
     def check_prefix(self, key: str) -> None:
@@ -260,6 +257,12 @@ class S3Request:
         if not has_prefix(key, self.access.prefix):
             return False
         return self.access.can != "add" or (not version_id and _RESTIC_LOCK.fullmatch(key) is not None)
+
+
+def allows_reading(kinds: frozenset[str], acl: str) -> bool:
+    """Return whether these kinds of public permission let everyone read an object with the canned ACL `acl`."""
+    by_object = "OBJECTS" in kinds and acl.startswith("public-read")
+    return "READ" in kinds or by_object or ("ACL" in kinds and acl != "private")
 
 
 def access_denied() -> S3Error:

@@ -23,8 +23,9 @@ from dfs_core.cli.progress import Report, with_wait_notice
 from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client.filename_key_mapping import is_folder_key
-from dfs_core.errors import KeyNotFound, NotFound
+from dfs_core.errors import DfsError, KeyNotFound, NotFound
 from dfs_core.limits import LIST_PAGE_MAX
+from dfs_core.model.object_acl import has_public_acl
 from dfs_core.util.format import counted, format_duration, format_size, format_wall, short_id
 
 _DAY_MS = 86_400_000
@@ -163,13 +164,26 @@ def stat(key: str, version: int | None, chunks: bool, as_json: bool, where: Node
         if as_json:
             out_json(detail)
         else:
-            _show(detail, await names_of(client))
+            _show(detail, await names_of(client), await _public_note(client, detail.entry))
         return 0
 
     return with_client(where, show)
 
 
-def _show(detail: KeyDetail, named: Callable[[str], str]) -> None:
+async def _public_note(client: Client, entry: KeyEntry) -> str:
+    """Return the line of `stat` that says who can read a version without an access key, or "" if nobody can."""
+    bucket, slash, _ = entry.key.partition("/")
+    try:
+        if not slash or not any(key.public and key.bucket == bucket for key in await client.list_access()):
+            return ""
+        from dfs_core.gateway.public_access import public_note  # `stat` starts faster without the gateway
+
+        return await public_note(client, entry)
+    except DfsError:
+        return "perhaps: it has a public ACL, which could not be checked" if has_public_acl(entry.attributes) else ""
+
+
+def _show(detail: KeyDetail, named: Callable[[str], str], public: str) -> None:
     entry = detail.entry
     out_fields(
         [
@@ -182,6 +196,7 @@ def _show(detail: KeyDetail, named: Callable[[str], str]) -> None:
             ("mode", f"{entry.mode:04o}" if entry.mode else "not set"),
             ("chunks", f"{entry.chunks:,}" if entry.chunks else "none: the file is stored inline in the catalog"),
             ("copies", _copies(entry)),
+            *([("public", public)] if public else []),
         ]
     )
     if detail.holders or detail.placed:

@@ -54,7 +54,8 @@ from dfs_core.model.ids import (
     normal_forms,
     split_addresses,
 )
-from dfs_core.model.manifest import Head
+from dfs_core.model.manifest import Head, attributes_of
+from dfs_core.model.object_acl import attributes_of_copy, has_public_acl
 from dfs_core.model.placement import holders
 from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.replication.files.version_operations import FileCopier, KeyRemover
@@ -598,6 +599,17 @@ class KeysApi(KeyListings):
         cluster = self._catalog.cluster()
         return max(cluster.log_ms - 1000 * RETRY_WINDOW_S, 0) if cluster else 0
 
+    def _with_acl_of_copy(self, source: OpenVersion, target: str) -> OpenVersion:
+        """Return `source` with the S3 ACL that its copy at `target` may have. Does blocking I/O."""
+        newest = self._catalog.history(target, 2, heads=True)
+        last = next((version for version in newest if not version.removed), None)
+        replaced: dict[str, str] = {}
+        with contextlib.suppress(IntegrityError):  # it must be possible to replace a damaged version
+            replaced = dict(self._lookup.head_of(last).attributes) if last else {}
+        same_file = source.version.key == target and last is not None and last is newest[0]
+        attributes = attributes_of(attributes_of_copy(dict(source.head.attributes), replaced, same_file=same_file))
+        return replace(source, head=replace(source.head, attributes=attributes))
+
     @answers(CopyKey)
     async def _copy_key(self, exchange: Exchange, request: CopyKey) -> None:
         target = check_key(request.target)
@@ -607,6 +619,9 @@ class KeysApi(KeyListings):
         opened = await self._lookup.find_for_change(request.source, request.version)
         if request.move and opened.version.key != await self._to_remove(request.source):
             raise KeyNotFound(request.source)
+        if request.version and has_public_acl(dict(opened.head.attributes)):
+            await catch_up_or_fail(self._log)  # the target may just have been made private
+        opened = await asyncio.to_thread(self._with_acl_of_copy, opened, target)
         if request.move and opened.version.key == target:
             raise InvalidInput(f"nothing to move: the source key is already called {target!r}")
         stored = await self._copier.copy(opened, target, version_id, move=request.move, expects=request.expects)
