@@ -74,6 +74,7 @@ LET_ANOTHER_VOTE = Advice(
 )
 FOLLOW_HEALTH = Advice("do what 'dfs-core health' says, then try again")
 DRAIN = Advice("first run 'dfs-core drain {node}'")
+UNDO_DRAIN = Advice("or cancel the drain: 'dfs-core drain {node} --undo'")
 FORCE_REMOVE = Advice("if you cannot bring {it} back, these files are already lost; --force removes the node anyway")
 RETRY_SOON = Advice("try again in a moment")
 SEE_HEALTH_ITEMS = Advice("'dfs-core health --items' lists the files")

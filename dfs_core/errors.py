@@ -119,7 +119,7 @@ class VersionNotFound(NotFound):
     fields = ("key", "version")
 
     def __init__(self, key: str, version: int) -> None:
-        super().__init__(f"{key!r} has no version {version}; 'dfs-core stat' shows the current one")
+        super().__init__(f"{key!r} has no version {version}; 'dfs-core history' lists its versions")
         self.key, self.version = key, version
 
 

@@ -234,6 +234,12 @@ def local_cluster_of(data_dir: Path) -> Path | None:
     return root if data_dir.name == DATA_NAME and _exists(root / CLUSTER_NAME) else None
 
 
+def local_add_command(data_dir: Path) -> str:
+    """Return the command that adds a node to the local cluster of the node in `data_dir`, or "" if it is in none."""
+    root = local_cluster_of(data_dir)
+    return "" if root is None else f"dfs-core local add{_option_unless_default('--root', root, local_root)}"
+
+
 def _option_unless_default(option: str, directory: Path, default: Callable[[], Path]) -> str:
     """Return " OPTION DIRECTORY" for use in a suggested command, or "" if `directory` is the default."""
     with contextlib.suppress(ConfigError):  # there is no default without a home directory

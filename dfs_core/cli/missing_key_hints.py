@@ -15,7 +15,7 @@ from dfs_core.cli.terminal import say
 from dfs_core.client.client import Client
 from dfs_core.errors import MAYBE_STALE, DfsError, KeyNotFound, NotFound
 from dfs_core.model.ids import slash_error
-from dfs_core.util.format import format_wall, shell_word
+from dfs_core.util.format import format_wall, shell_word, suggest
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -44,14 +44,14 @@ async def _advice(client: Client, key: str) -> str:
         return f"it is a folder: {_folder_hint(key)}"
     if versions := await _newest_entry(client, key):
         if versions[0].removed:
-            return f"it was removed: 'dfs-core restore {typed}' restores it"
-        return f"it is a file: 'dfs-core stat {typed}' shows it"
+            return "it was removed: " + suggest(f"dfs-core restore {typed}", "restores it")
+        return "it is a file: " + suggest(f"dfs-core stat {typed}", "shows it")
     if (await client.page_keys(f"{key}/", limit=1, removed=True)).entries:
-        return f"it was removed: 'dfs-core restore -r {typed}' restores it"
+        return "it was removed: " + suggest(f"dfs-core restore -r {typed}", "restores it")
     if await asyncio.to_thread(Path(key).is_dir):
         return f"it is a local directory: {_local_directory_hint(key)}"
     if await asyncio.to_thread(Path(key).exists):
-        return f"it is a local file: 'dfs-core store {typed}' stores it"
+        return "it is a local file: " + suggest(f"dfs-core store {typed}", "stores it")
     return pattern_problem(key)
 
 
@@ -60,7 +60,7 @@ def _local_directory_hint(name: str) -> str:
     folder = context.params.get("folder") if context else None
     if isinstance(folder, Path) and folder != Path(name):  # the FOLDER argument of 'sync' or 'check'
         return "give the local directory first, and then the key"
-    return f"'dfs-core store -r {shell_word(name)}' stores it"
+    return suggest(f"dfs-core store -r {shell_word(name)}", "stores it")
 
 
 async def report_no_keys(client: Client, prefix: str, at: datetime | None = None) -> None:
@@ -109,7 +109,7 @@ def _folder_hint(key: str) -> str:
     return (
         "add -r to include everything in it"
         if _command_has_recursive_option()
-        else f"'dfs-core ls {shell_word(key)}/' lists it"
+        else suggest(f"dfs-core ls {shell_word(key)}/", "lists it")
     )
 
 

@@ -18,6 +18,8 @@ _NOTE_WIDTH_MIN = 40  # notes are never wrapped to fewer columns than this
 
 STALE = with_advice("this result may be stale: no leader has confirmed it", SEE_HEALTH())
 
+_HEALTH_LINE_MAX = 200
+
 
 def out_json(*values: msgspec.Struct, **more: object) -> None:
     """Print each struct as one line of JSON, with `more` added as extra fields.
@@ -81,6 +83,14 @@ def out_fields(fields: Iterable[tuple[str, str]]) -> None:
     width = max(len(name) for name, _ in listed)
     for name, value in listed:
         out(f"{name.ljust(width)}  {value}")
+
+
+def health_lines(state: str, reasons: Sequence[str]) -> list[tuple[str, str]]:
+    """Return the lines of `out_fields` for the cluster's health: one line, or one per reason if that is too long."""
+    line = "; ".join((state, *reasons))
+    if len(line) <= _HEALTH_LINE_MAX:
+        return [("health", line)]
+    return [("health", f"{state}; {reasons[0]}"), *(("", reason) for reason in reasons[1:])]
 
 
 async def names_of(client: Client) -> Callable[[str], str]:

@@ -143,6 +143,12 @@ class NodeSelector:
         self.data_dir, self.control = data_dir, control
         self.connect, self.operator_dir = connect, operator_dir
 
+    def arguments(self) -> tuple[str, ...]:
+        """Return the options that were given, as they are typed on the command line."""
+        names = ("--data-dir", "--control", "--connect", "--operator-dir")
+        given = zip(names, (self.data_dir, self.control, self.connect, self.operator_dir), strict=True)
+        return tuple(word for name, value in given if value for word in (name, str(value)))
+
     @property
     def is_remote(self) -> bool:
         """Whether the command connects to a remote node over TLS as an operator, rather than to a local socket."""

@@ -9,7 +9,7 @@ from dfs_core.util.format import counted, escaped, format_size
 
 if TYPE_CHECKING:
     from dfs_core.client.client import Client
-    from dfs_core.encoding.admin_messages import KeyVerified, LayoutPreviewed
+    from dfs_core.encoding.admin_messages import AccessEntry, KeyVerified, LayoutFound, LayoutPreviewed
     from dfs_core.encoding.space_messages import FolderCopies
 
 Severity = Literal["", "dim", "good", "warn", "bad"]
@@ -93,6 +93,25 @@ def verification_summary(found: KeyVerified) -> tuple[str, Severity]:
     lost = f"; {counted(found.lost, 'chunk')} without a reachable good copy" if found.lost else ""
     text = f"{counted(found.good, 'good copy')} of {counted(found.chunks, 'chunk')}{bad}{lost}"
     return text, "bad" if lost else "warn" if bad else ""
+
+
+def describe_access(key: AccessEntry) -> tuple[str, str]:
+    """Return what an S3 access key or a public permission allows, and the bucket and prefix to which it applies."""
+    scope = f"{key.bucket}/{key.prefix}" if key.prefix else key.bucket or "all"
+    if key.public:
+        return f"EVERYONE MAY {'READ' if key.read_only else 'WRITE'}", scope
+    return "read" if key.read_only else "read, add" if key.can == "add" else "read, write", scope
+
+
+def drain_targets(found: LayoutFound) -> int:
+    """Return the number of nodes that can take over the copies of a draining node."""
+    # An offline laptop may not return soon.
+    return sum(each.state == "joined" and each.capacity > 0 and (each.up or not each.away_s) for each in found.nodes)
+
+
+def no_files_note(folder: FolderCopies) -> str:
+    """Return a warning that a number of copies was set for a name without files, or "" if it has files."""
+    return "" if folder.files else f"there is no file or folder {folder.path}; the number applies once there is one"
 
 
 def survival(copies: int) -> str:

@@ -33,6 +33,12 @@ class Excluded(NamedTuple):
     caches: bool = False  # exclude directories that contain a CACHEDIR.TAG
     includes: tuple[str, ...] = ()
 
+    def arguments(self) -> list[str]:
+        """Return these options as they are typed on the command line."""
+        words = [word for pattern in self.patterns for word in ("--exclude", pattern)]
+        words += [word for pattern in self.includes for word in ("--include", pattern)]
+        return words + ["--exclude-caches"] * self.caches
+
 
 class _Patterns(NamedTuple):
     """The exclude patterns that apply below the directory `folder`, in reverse order because the last match wins."""

@@ -94,7 +94,9 @@ def _creation_event(entry: KeyEntry, before: KeyEntry | None) -> str:
 
 def _content(entry: KeyEntry) -> tuple[object, ...]:
     """Return everything about a version except its tags and ACL, to detect a change that affects only those."""
-    kept = {name: text for name, text in entry.attributes.items() if name not in (TAGGING, ACL, ACL_PERMISSION, IMPORTED)}
+    kept = {
+        name: text for name, text in entry.attributes.items() if name not in (TAGGING, ACL, ACL_PERMISSION, IMPORTED)
+    }
     return entry.hash, entry.mtime_ns, entry.mode, kept
 
 

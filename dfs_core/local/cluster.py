@@ -24,7 +24,7 @@ from typing import TypeVar
 import msgspec
 
 from dfs_core.client import Client, DfsError, InvalidInput, NodeNotRunning
-from dfs_core.errors import NodeFailed, StoreError
+from dfs_core.errors import NodeFailed, NoMajority, StoreError
 from dfs_core.limits import LOCAL_DOWN_TIMEOUT_S, LOCAL_LOCK_TIMEOUT_S, LOCAL_RETRY_TIMEOUT_S, NODE_START_TIMEOUT_S
 from dfs_core.local import process, state
 from dfs_core.local.nodes import LocalNode, NodeProcesses, OnProgress
@@ -41,6 +41,7 @@ from dfs_core.local.state import (
 )
 from dfs_core.paths import local_root
 from dfs_core.store.data_dir import MARKER_NAME
+from dfs_core.util.format import short_id
 
 Result = TypeVar("Result")
 
@@ -108,6 +109,8 @@ class LocalCluster:
             else:
                 first, *others = self._plan(nodes, base_port, report)
                 await self._grow(others, report, start_first=partial(self._start_first, first, report))
+            if base_port is not None:
+                state.change(self.root, lambda known: msgspec.structs.replace(known, base_port=base_port))
         await self.wait_ready()
         return self.nodes()
 
@@ -296,10 +299,11 @@ class LocalCluster:
     def _plan(self, count: int, base_port: int | None, report: OnProgress) -> list[NodeWish]:
         """Choose names, directories and ports for `count` more nodes. Names are never reused."""
         known = state.load(self.root)
+        known = msgspec.structs.replace(known, base_port=base_port or known.base_port)
         made = []
         for _ in range(count):
-            wish = with_defaults(NodeWish(), self.root, known, base_port)
-            if wish.port != (preferred := preferred_port(known.made, base_port)):
+            wish = with_defaults(NodeWish(), self.root, known)
+            if wish.port != (preferred := preferred_port(known.made, known.base_port)):
                 report(wish.name, f"port {preferred} is in use, using {wish.port}")
             known = known.with_created(record_of(wish, self.root))
             made.append(wish)
@@ -358,7 +362,13 @@ class LocalCluster:
         if not wishes:
             return []
         async with await self._client() as client:
-            return [wish.invitation or (await client.invite()).line for wish in wishes]
+            try:
+                return [wish.invitation or (await client.invite()).line for wish in wishes]
+            except NoMajority as error:
+                for node in state.load(self.root).nodes:
+                    if node.node_id:
+                        error.args = (str(error).replace(short_id(node.node_id), node.name),)
+                raise
 
     async def _join(self, wish: NodeWish, at: int, lines: asyncio.Task[list[str]], report: OnProgress) -> NodeRecord:
         record = record_of(wish, self.root)

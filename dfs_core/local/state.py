@@ -65,12 +65,14 @@ class NodeRecord(msgspec.Struct, frozen=True):
 class ClusterRecord(msgspec.Struct, frozen=True):
     """The content of cluster.json: all nodes in the order of their creation.
 
-    `made` is the highest number ever used in a node name (n1, n2, …), so that no name is reused.
+    `made` is the highest number ever used in a node name (n1, n2, …), so that no name is reused. `base_port` is
+    the port from which new nodes count up, or None for the default ports.
     """
 
     format: int = FORMAT
     made: int = 0
     nodes: tuple[NodeRecord, ...] = ()
+    base_port: int | None = None
 
     def find(self, name: str) -> NodeRecord | None:
         return next((node for node in self.nodes if node.name == name), None)
@@ -283,7 +285,7 @@ class NodeWish(msgspec.Struct, frozen=True):
     invitation: str = ""
 
 
-def with_defaults(wish: NodeWish, root: Path, known: ClusterRecord, base_port: int | None = None) -> NodeWish:
+def with_defaults(wish: NodeWish, root: Path, known: ClusterRecord) -> NodeWish:
     """Return the node request `wish` with defaults filled in for its name, directory and port.
 
     Names count up and are never reused, and the port is the next free one. Raises ConfigError if no port is free.
@@ -293,7 +295,7 @@ def with_defaults(wish: NodeWish, root: Path, known: ClusterRecord, base_port: i
         number += 1  # a user has taken this name
     name = wish.name or f"n{number + 1}"
     folder = os.path.abspath(os.path.expanduser(wish.folder)) if wish.folder else str(root / name)  # noqa: PTH100, PTH111 - an invalid path must not raise here
-    port = wish.port or choose_port(preferred_port(number, base_port), {node.port for node in known.nodes})
+    port = wish.port or choose_port(preferred_port(number, known.base_port), {node.port for node in known.nodes})
     return msgspec.structs.replace(wish, name=name, folder=folder, port=port)
 
 

@@ -34,6 +34,7 @@ from dfs_core.advice import (
     REPLACE,
     SEE_STATUS,
     START,
+    UNDO_DRAIN,
     it,
     strip_advice,
     with_advice,
@@ -349,10 +350,13 @@ def cluster_health(
     if placed < wanted and (totals.under_chunks or totals.stored):
         state = _worse(state, AT_RISK if placed <= 1 else DEGRADED)
         storing_text = "1 node stores" if placed == 1 else f"{placed} nodes store"
+        draining = [each.node for each in nodes if each.state == "draining"]
+        besides = f", not counting {_names(draining)} (draining)" if draining else ""
         reasons.append(
             with_advice(
-                f"each chunk should have {wanted} copies, but only {storing_text} chunks",
+                f"each chunk should have {wanted} copies, but only {storing_text} chunks{besides}",
                 _too_few_nodes_advice(layout, away),
+                UNDO_DRAIN(node=draining[0].short) if draining else "",
             )
         )
     return state, reasons
@@ -385,7 +389,7 @@ def displayed_health(state: str, reasons: list[str], age_s: float, *, leaderless
     this reason comes first, and the advice in the report is dropped because it may no longer work.
     """
     if leaderless:
-        known = [f"as last counted, {age_s:.0f} s ago: {strip_advice(reason)}" for reason in reasons]
+        known = [f"as last counted, {age_s:.0f} s ago: {'; '.join(map(strip_advice, reasons))}"] if reasons else []
         return _worse(state or AT_RISK, AT_RISK), [leaderless, *known]
     if not state:
         return DEGRADED, ["copies are being counted: the leader has not reported yet"]

@@ -59,6 +59,14 @@ def shell_line(words: Iterable[str]) -> str:
     return " ".join(map(shell_word, words))
 
 
+def suggest(command: str, effect: str) -> str:
+    """Return a hint such as "'dfs-core restore a' restores it".
+
+    A command that contains quotes comes last and is not quoted again, so that it is easy to copy.
+    """
+    return f"this command {effect}: {command}" if "'" in command else f"'{command}' {effect}"
+
+
 def format_size(size: int) -> str:
     """Format a byte count with three digits: "12 B", "4.10 MiB", "312 GiB". A negative (unknown) size gives "?"."""
     if size < 1024:

@@ -206,6 +206,8 @@ class Commands(Controller):
             return True
         entries = self.bridge.keys.entries
         found = matching_keys(wanted, entries)
+        if not found and (found := matching_keys(f"{wanted}/", entries)):
+            wanted += "/"
         if wanted.endswith("/") and found:
             found = [wanted]  # the folder itself
         if not found:

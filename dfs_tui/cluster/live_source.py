@@ -24,6 +24,7 @@ from dfs_core.client import (
     LayoutFound,
     PeerUnreachable,
 )
+from dfs_core.client.change_preview_text import drain_targets
 from dfs_core.client.connection import THE_NODE, with_reconnect
 from dfs_core.local import LocalCluster
 from dfs_core.util.format import short_id
@@ -79,9 +80,11 @@ class DrainMonitor:
             self._poll_due.clear()
             again = True
             with suppress(SourceError):
+                layout = await self._get_layout()
+                blocked = drain_targets(layout) < layout.copies
                 drains = tuple(
-                    DrainReport(node.node, node.held_chunks if node.held_chunks >= 0 else node.chunks)
-                    for node in (await self._get_layout()).nodes
+                    DrainReport(node.node, node.held_chunks if node.held_chunks >= 0 else node.chunks, blocked)
+                    for node in layout.nodes
                     if node.state == "draining"
                 )
                 if drains or was_draining:

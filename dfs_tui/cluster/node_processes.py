@@ -44,7 +44,7 @@ class Supervisor:
         self._stopping: set[str] = set()
         self._killing: set[str] = set()
         self._killed: set[str] = set()
-        self._started: set[str] = set()
+        self._started: dict[str, int | None] = {}  # the pid of each node started here; None until it is ready
         self._failed: dict[str, tuple[NewNode, str]] = {}  # nodes that could not be created, with the reason
 
     @property
@@ -54,11 +54,14 @@ class Supervisor:
         return (*running, *sorted(self._steps.keys() - running))
 
     def _started_running(self) -> list[str]:
+        running = self._running_pids()
+        return [name for name, pid in running.items() if name in self._started and self._started[name] in (None, pid)]
+
+    def _running_pids(self) -> dict[str, int | None]:
         try:
-            known = self._cluster.nodes()
+            return {node.name: node.pid for node in self._cluster.nodes() if node.state in ("running", "starting")}
         except (DfsError, OSError):
-            return []
-        return [node.name for node in known if node.state in ("running", "starting") and node.name in self._started]
+            return {}
 
     async def list_nodes(self) -> tuple[LocalNode, ...]:
         """Return all local nodes, including those that are being created or could not be created.
@@ -183,7 +186,7 @@ class Supervisor:
             await self._run_action(action)
         finally:
             ending.discard(name)
-        self._started.discard(name)
+        self._started.pop(name, None)
 
     async def log(self, name: str, lines: int) -> tuple[str, ...]:
         """Return the last `lines` lines of a node's log."""
@@ -199,7 +202,7 @@ class Supervisor:
     def _record_progress(self, name: str, step: str) -> None:
         """Record a startup step of a node. `LocalCluster` calls this from its tasks as a progress callback."""
         if step in (STARTING, READY):
-            self._started.add(name)
+            self._started[name] = self._running_pids().get(name) if step == READY else None
         self._step(name, step)
 
     def _step(self, name: str, step: str) -> None:

@@ -132,10 +132,14 @@ class Level(StrEnum):
 
 
 class DrainReport(msgspec.Struct, frozen=True):
-    """A draining node. `left` is the number of chunks that still have to move to other nodes, or -1 if unknown."""
+    """A draining node. `left` is the number of chunks that still have to move to other nodes, or -1 if unknown.
+
+    `blocked` is set if too few other nodes remain to take them over.
+    """
 
     node: str
     left: int
+    blocked: bool = False
 
 
 @dataclass(frozen=True, slots=True)

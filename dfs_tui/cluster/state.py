@@ -31,6 +31,7 @@ class Drain(msgspec.Struct, frozen=True):
     at: float
     began_left: int
     began_at: float
+    blocked: bool = False
 
     @property
     def safe(self) -> bool:
@@ -46,6 +47,8 @@ class Drain(msgspec.Struct, frozen=True):
             return SAFE
         rate = (self.began_left - self.left) / max(self.at - self.began_at, 1e-9)
         left = f"{fmt.plural(self.left, 'chunk')} left"
+        if self.blocked:
+            return f"{left}; too few nodes to take them"
         if rate <= 0 or self.at - self.began_at < SETTLED_S:
             return left
         return f"{left}, about {fmt.duration(self.left / rate)} ({rate:.3g}/s)"
@@ -57,9 +60,9 @@ def drains_after(before: Mapping[str, Drain], reports: Sequence[DrainReport], no
     for each in reports:
         known = before.get(each.node)
         if known is None or known.began_left < each.left:  # more to move than at the start: restart the estimate
-            found[each.node] = Drain(each.left, now, each.left, now)
+            found[each.node] = Drain(each.left, now, each.left, now, each.blocked)
         else:
-            found[each.node] = replace(known, left=each.left, at=now)
+            found[each.node] = replace(known, left=each.left, at=now, blocked=each.blocked)
     return found
 
 

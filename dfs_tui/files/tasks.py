@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dfs_core.client import KeyDetail, KeyEntry, KeyPage, NotFound
-from dfs_core.client.change_preview_text import change_of_copies, verification_summary
+from dfs_core.client.change_preview_text import change_of_copies, no_files_note, verification_summary
 from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
 from dfs_core.util.format import counted, shell_word
 from dfs_tui.cluster.events import CopiesChosen, KeyRemoved, KeysListed
@@ -184,6 +184,9 @@ class FileOperations:
             self.bridge.receive(CopiesChosen(await self.bridge.source.call(fetch_folder_copies)))
             target = counted(copies, "copy") if copies else "as many copies as its parent folder"
             action.message = f"{path} is now set to {target}; copies are added or removed in the background"
+            found = await self.bridge.source.call(lambda client: client.copies(path))
+            if copies and (note := no_files_note(found.folders[0])):
+                action.message = f"{path} is now set to {target}, but {note}"
 
     async def verify(self, keys: Sequence[str]) -> None:
         """Verify `keys` one at a time by reading all their copies, and report each result."""

@@ -8,6 +8,7 @@ import msgspec
 
 from dfs_core.advice import MAKE_KEY
 from dfs_core.client import AccessEntry
+from dfs_core.client.change_preview_text import describe_access
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.state import ClusterView
@@ -41,7 +42,7 @@ GATEWAY_COLUMNS = (Column("address", "ADDRESS", 24, flex=1), Column("node", "NOD
 ACCESS_COLUMNS = (
     Column("name", "NAME", 12, flex=1),
     Column("id", "ACCESS KEY ID", 20),
-    Column("rights", "PERMISSIONS", 11),
+    Column("rights", "PERMISSIONS", 18),
     Column("bucket", "BUCKET", 12, flex=1),
     Column("created", "CREATED", 16, priority=1),
 )
@@ -58,12 +59,12 @@ def gateway_cells(gateway: Gateway) -> Row:
 
 def access_cells(key: AccessEntry) -> Row:
     """Return the cells of one row in the table of access keys."""
-    rights = cell("read") if key.read_only else cell("read, write", "accent")
+    rights, scope = describe_access(key)
     return {
         "name": cell(fmt.printable(key.name), "strong"),
         "id": cell(fmt.printable(key.access_key_id)),
-        "rights": cell("everyone", "bad") if key.access_key_id.startswith("PUBLIC-") else rights,
-        "bucket": cell(fmt.printable(key.bucket) or "all", "" if key.bucket else "dim"),
+        "rights": cell(rights, "bad" if key.public else "" if key.read_only else "accent"),
+        "bucket": cell(fmt.printable(scope), "" if key.bucket else "dim"),
         "created": cell(fmt.when(key.created_ms / 1000), "dim"),
     }
 

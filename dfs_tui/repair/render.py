@@ -130,11 +130,10 @@ def outlook(view_model: ViewModel, *, brackets: bool = True) -> list[Cell]:
     gone = [row.name for row in rows if row.state in GONE]
     if gone and report.under_chunks and count_writable(rows) < report.copies:
         which = gone[0] if len(gone) == 1 else "one"
-        advice = (
-            f"S starts {which}, a adds one"
-            if view_model.changeable and view.can_run_nodes
-            else f"start {which} or add one"
-        )
+        has_keys = view_model.changeable and view.can_run_nodes
+        advice = f"S starts {which}" if has_keys else f"start {which}"
+        if view.can_store:  # no node can join without a majority
+            advice += ", a adds one" if has_keys else " or add one"
         return [cell(f"Too few nodes for more copies: {fmt.printable(advice)}", "warn")]
     limit = view.repair_limit
     to_limit = limit > 0 or report.under_chunks or report.repair.left

@@ -462,6 +462,16 @@ async def test_a_node_that_leaves_is_replaced_first(own_world):
         await until_output(own_world, "HEALTHY")
 
 
+@covers(advice.UNDO_DRAIN)
+async def test_a_drain_that_has_nowhere_to_go_is_cancelled(own_world):
+    other, _ = await two_nodes_and_a_witness(own_world)
+    async with loses_no_copies(own_world):
+        await run_command(own_world, f"dfs-core drain {other.node_id.short} --yes --no-wait")
+        (undo,) = await until_advice(own_world, advice.UNDO_DRAIN)
+        await run_command(own_world, undo)
+        await until_output(own_world, "HEALTHY")
+
+
 @covers(advice.DRAIN, advice.FORCE_REMOVE, advice.RETRY_SOON)
 async def test_a_node_with_the_only_copies_is_drained_before_it_is_removed(own_world):
     other = await own_world.join("full")

@@ -49,7 +49,9 @@ async def test_a_node_is_added_restarted_and_removed_although_cluster_json_was_d
     cluster = LocalCluster(tmp_path / "local")
     steps: list[str] = []
     try:
-        await cluster.up(1, base_port=draw_base_port())
+        base_port = draw_base_port()
+        await cluster.up(1, base_port=base_port)
+        assert base_port < LocalCluster(cluster.root).fill().port < base_port + 100
         added = await cluster.add(wish=NodeWish(folder=str(tmp_path / "disk"), capacity=1 << 30))
         assert (added.name, added.state) == ("n2", "running")
         assert (await cluster.restart("n2")).state == "running"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, TextIO
 
 import click
@@ -11,7 +12,8 @@ from dfs_core.cli.output import out_fields, out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable, say
-from dfs_core.errors import InvalidInput
+from dfs_core.client.change_preview_text import describe_access
+from dfs_core.errors import DfsError, InvalidInput
 from dfs_core.util.format import format_wall
 
 if TYPE_CHECKING:
@@ -73,6 +75,16 @@ def create(
             name, read_only, bucket, deletes=not no_delete, prefix=prefix, key_id=key_id, secret=secret
         )
         created = await with_wait_notice(client, request)
+        with suppress(DfsError):  # the secret must be printed even if this lookup fails
+            if (
+                bucket
+                and (read_only or no_delete or prefix)
+                and not (await client.page_names(f"{bucket}/", limit=1)).names
+            ):
+                say(
+                    f"the bucket {bucket} does not exist, and this access key cannot create it: create it with an"
+                    f" unrestricted access key, or store a file in {bucket}/"
+                )
         if as_json:
             out_json(created)
             return 0
@@ -97,22 +109,7 @@ async def list_(client: Client, as_json: bool) -> None:
     if as_json:
         out_json(*found)
         return
-    rows = [
-        (
-            key.name,
-            key.access_key_id,
-            f"EVERYONE MAY {'READ' if key.read_only else 'WRITE'}"
-            if key.public
-            else "read"
-            if key.read_only
-            else "read, add"
-            if key.can == "add"
-            else "read, write",
-            f"{key.bucket}/{key.prefix}" if key.prefix else key.bucket or "all",
-            format_wall(key.created_ms),
-        )
-        for key in found
-    ]
+    rows = [(key.name, key.access_key_id, *describe_access(key), format_wall(key.created_ms)) for key in found]
     out_table(("NAME", "ACCESS KEY ID", "PERMISSIONS", "BUCKET", "CREATED"), rows)
 
 

@@ -33,14 +33,14 @@ from dfs_core.cli.options import (
     with_node,
     yes_option,
 )
-from dfs_core.cli.output import STALE, names_of, out_fields, out_json, out_table
+from dfs_core.cli.output import STALE, health_lines, names_of, out_fields, out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, line_width, out, say
-from dfs_core.client.change_preview_text import UNDRAIN_NOTE, changed_shares, effects_of
+from dfs_core.client.change_preview_text import UNDRAIN_NOTE, changed_shares, drain_targets, effects_of
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import BAN_S_DEFAULT
-from dfs_core.paths import local_cluster_of
+from dfs_core.paths import local_add_command
 from dfs_core.util.format import counted, format_duration, format_size, short_id
 
 if TYPE_CHECKING:
@@ -77,7 +77,7 @@ def _show_status(found: NodeStatus) -> None:
     nodes, chunks = counted(len(found.peers), "node"), counted(found.chunks, "chunk")
     out_fields(
         [
-            ("health", "; ".join((found.health, *found.reasons))),
+            *health_lines(found.health, found.reasons),
             *_repair_fields(found),
             *([("vault backup", found.vaults.text)] if found.vaults.text else []),
             *(("this node", alarm) for alarm in found.alarms),
@@ -421,7 +421,8 @@ async def drain(client: Client, node: str, undo: bool, no_wait: bool, yes: bool)
         out(f"{label_of(chosen)} is draining; 'dfs-core layout' shows the progress")
     else:
         await _watch_drain(client, chosen.node)
-        out(f"{label_of(chosen)} is empty and can be removed: 'dfs-core remove {label_of(chosen)}'")
+        elsewhere = " on another full node" if chosen.node == (await client.status()).node else ""
+        out(f"{label_of(chosen)} is empty and can be removed: 'dfs-core remove {label_of(chosen)}'{elsewhere}")
 
 
 async def _watch_drain(client: Client, node: str) -> None:
@@ -452,11 +453,7 @@ def _why_not_removable(found: LayoutFound) -> str:
 
     Returns "" if there are enough.
     """
-    others = sum(
-        # An offline laptop may not return soon
-        each.state == "joined" and each.capacity > 0 and (each.up or not each.away_s)
-        for each in found.nodes
-    )
+    others = drain_targets(found)
     if others >= found.copies:
         return ""
     left = counted(others, "other node")
@@ -634,8 +631,11 @@ async def _report_who_can_join(client: Client) -> None:
             f"for other machines, {elsewhere}"
         )
         return
-    if local_cluster_of(Path(status.data_dir)) is not None:
-        say("only this machine can join the local cluster; 'dfs-core init' creates a cluster for several machines")
+    if add := local_add_command(Path(status.data_dir)):
+        say(
+            f"only this machine can join the local cluster: '{add}' adds a node without an invitation; 'dfs-core init'"
+            " creates a cluster for several machines"
+        )
     elif not status.advertise and status.listen.startswith(("0.0.0.0:", "[::]:")):
         say(
             "other machines cannot use this invitation, because this machine has no network; connect it, then invite "

@@ -7,11 +7,12 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
+from dfs_core.advice import ADD, with_advice
 from dfs_core.cli.options import KEY, WholeNumber, json_option, with_node, yes_option
 from dfs_core.cli.output import STALE, out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.terminal import confirmed, out, say
-from dfs_core.client.change_preview_text import change_of_copies
+from dfs_core.client.change_preview_text import change_of_copies, few_nodes, no_files_note
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import COPIES_MAX
 from dfs_core.util.format import format_size
@@ -46,6 +47,10 @@ async def copies(client: Client, folder: str, number: int | None, default: bool,
             return 1
         await with_wait_notice(client, client.set_copies(found.folders[0].path, number or 0))
         found = msgspec.structs.replace(await client.copies(folder), counting=False)
+        if number and (note := no_files_note(found.folders[0])):
+            say(note)
+        if number and not effect and (possible := (await client.preview_layout([], number)).copies_after) < number:
+            say(with_advice(f"{few_nodes(possible)}, so files get {possible} of {number} copies", ADD()))
     elif folder.isdecimal() and not found.folders[0].files:
         raise InvalidInput(f"name a folder before the number, or use 'dfs-core settings copies {folder}' for all files")
     if found.stale:

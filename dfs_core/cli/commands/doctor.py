@@ -35,7 +35,6 @@ from dfs_core.advice import (
     SEE_SERVICE,
     SET_CLOCK,
     START,
-    START_NODE,
     STORE_AGAIN,
     UPGRADE,
     USE_DYNAMIC_DNS,
@@ -388,7 +387,7 @@ def _check_services(data_dir: Path) -> Iterator[Finding]:
     from dfs_core.local.service import services_of
 
     if local_cluster_of(data_dir) is not None:
-        yield Finding("service", "note", "the node belongs to a local cluster", START_NODE(command="local up"))
+        yield Finding("service", "note", "the node belongs to a local cluster, which does not start at boot")
         return
     services = services_of(data_dir)
     if not services:

@@ -224,7 +224,8 @@ def resume(names: tuple[str, ...], delete: bool, bring_back: bool) -> int:
         return with_request(one, action, question_digests(questions))
 
     for one in _change(names, change):
-        out(f"{printable(tilde(one.path))} is being compared")
+        effect = "; the missing files are being " + ("deleted everywhere" if delete else "copied back")
+        out(f"{printable(tilde(one.path))} is being compared{effect if delete or bring_back else ''}")
     return _keep_running()
 
 

@@ -23,7 +23,7 @@ from dfs_core.cli.progress import Report, with_wait_notice
 from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client.filename_key_mapping import is_folder_key
-from dfs_core.errors import DfsError, KeyNotFound, NotFound
+from dfs_core.errors import DfsError, InvalidInput, KeyNotFound, NotFound
 from dfs_core.limits import LIST_PAGE_MAX
 from dfs_core.model.object_acl import has_public_acl
 from dfs_core.util.format import counted, format_duration, format_size, format_wall, short_id
@@ -232,6 +232,10 @@ def rm(keys: tuple[str, ...], recursive: bool, purge: bool, where: NodeSelector)
     """Remove keys. 'dfs-core restore' can undo this while their history is kept (30 days by default)."""
     if not recursive:
         refuse_folders(*keys)
+    if any(key and not key.strip("/") for key in keys):
+        raise InvalidInput(
+            "'/' is not a key or a folder; name the folders to remove ('dfs-core ls --folders' lists them)"
+        )
 
     async def remove(client: Client) -> int:
         outcome = await with_wait_notice(client, client.remove(keys, prefix=recursive, purge=purge))

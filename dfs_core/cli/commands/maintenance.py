@@ -15,7 +15,7 @@ import click
 
 from dfs_core.advice import RESTORE_LOST
 from dfs_core.cli.options import KEY, PATH, WholeNumber, json_option, node_options, with_node, yes_option
-from dfs_core.cli.output import names_of, out_fields, out_json, out_table
+from dfs_core.cli.output import health_lines, names_of, out_fields, out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import OK, PARTIAL, NodeSelector, exit_code_of, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, out, printable, say
@@ -79,7 +79,7 @@ def health_fields(found: HealthFound) -> list[tuple[str, str]]:
     report = found.report
     spread = ", ".join(f"{chunks:,} with {copies}" for copies, chunks in enumerate(report.copies_found) if chunks)
     fields = [
-        ("health", "; ".join((found.state, *found.reasons))),
+        *health_lines(found.state, found.reasons),
         ("counted", "not yet" if found.age_s < 0 else f"{format_duration(found.age_s)} ago"),
         ("chunks", f"{report.chunks:,}, {format_size(report.bytes)}"),
         ("copies", spread),

@@ -18,7 +18,7 @@ from dfs_core.model.quantities import parse_duration, parse_size
 from dfs_core.util.format import counted, format_size
 
 if TYPE_CHECKING:
-    from dfs_core.client import Client, SettingEntry
+    from dfs_core.client import Client, SettingEntry, SettingsListed
 
 
 _RETENTION = {
@@ -45,6 +45,7 @@ async def settings(client: Client, name: str | None, value: str | None, yes: boo
     history_versions, removed_ms or grace_ms, if that could delete anything. Without a terminal, confirm with --yes.
     """
     if name is not None and value is not None:
+        _select(await client.settings(), name)
         new_value = _parse(name, value)
         question = await _question(client, name, new_value)
         if question and not yes and not confirmed(question):
@@ -54,16 +55,22 @@ async def settings(client: Client, name: str | None, value: str | None, yes: boo
     found = await client.settings()
     if found.stale:
         say(STALE)
-    chosen = [setting for setting in found.settings if name in (None, setting.name)]
-    if not chosen:
-        known = ", ".join(setting.name for setting in found.settings)
-        raise InvalidInput(f"unknown setting {name!r}; the settings are {known}")
+    chosen = _select(found, name)
     if as_json:
         out_json(*chosen)
     elif name is not None:
         out(_format_value(name, chosen[0].value))
     else:
         out_table(("SETTING", "VALUE", "DEFAULT", "MEANS"), [_setting_row(setting) for setting in chosen])
+
+
+def _select(found: SettingsListed, name: str | None) -> list[SettingEntry]:
+    """Return the setting `name`, or all settings for None. Raises InvalidInput if there is no such setting."""
+    chosen = [setting for setting in found.settings if name in (None, setting.name)]
+    if not chosen:
+        known = ", ".join(setting.name for setting in found.settings)
+        raise InvalidInput(f"unknown setting {name!r}; the settings are {known}")
+    return chosen
 
 
 async def _question(client: Client, name: str, new_value: int) -> str:

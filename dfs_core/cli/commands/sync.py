@@ -103,7 +103,7 @@ def sync(
     direction = Direction.DOWN if down else Direction.BOTH if both else Direction.UP
     policy = sync_policy(direction, delete=delete, checksum=checksum, keep_links=links == "keep")
     confirmed = (sys.maxsize if max_delete is None else max_delete) if yes else 0
-    options = SyncOptions(policy, excluded, dry_run, confirmed, max_delete)
+    options = SyncOptions(policy, excluded, dry_run, confirmed, max_delete, node_arguments=where.arguments())
     report = SyncReport(key.rstrip("/"), options, as_json=as_json, watch=watch)
     path = str(folder.absolute())
 

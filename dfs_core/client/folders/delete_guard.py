@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shlex
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from datetime import datetime
@@ -32,6 +31,7 @@ from dfs_core.client.folders.tree_overlap import MASS_DELETION_MIN, Overlap
 from dfs_core.client.tree import Root, has_files, has_mtime
 from dfs_core.disk.mounts import mounts_of
 from dfs_core.errors import DfsError, NoMajority, Unconfirmed
+from dfs_core.util.format import counted, shell_line
 
 _NAMES_SHOWN = 3
 _COARSE_NS = 2 * 10**9  # the coarsest mtime resolution of any file system (FAT)
@@ -135,6 +135,7 @@ class DeleteGuard:
         self._folder, self._key, self._sync_base = Path(os.path.realpath(root.path)), root.key, sync_base
         self._confirmed, self._max_delete = options.confirmed, options.confirmed or options.max_delete
         self._confirmation = options.confirmation
+        self._excluded, self._node_arguments = options.excluded, options.node_arguments
         self.skipped_prefixes = set[str]()  # key prefixes of the disks on which nothing is changed
 
     def check(self, steps: list[Step], overlap: Overlap | None) -> GuardResult:
@@ -244,7 +245,7 @@ class DeleteGuard:
         `removed_at` is the result of `first_removal_time`, for the suggested `restore` command.
         """
         if self._max_delete is not None:
-            reason = f"more than {self._max_delete:,} files would be removed in one run, so none was removed"
+            reason = f"more than {counted(self._max_delete, 'file')} would be removed in one run, so none was removed"
         elif gone[0].action is SyncAction.DELETE:
             reason = f"has {_format_count(gone)} that are gone from {self._key}/ in the cluster. They were not deleted"
         else:
@@ -260,19 +261,24 @@ class DeleteGuard:
         does, instead, effect = [], [], []
         if lost := [step for step in gone if step.action is SyncAction.REMOVE]:
             does.append(f"removes {self._format_files(lost)} from {self._key}/ in the cluster, too")
-            command = f"dfs-core sync {shlex.quote(str(self._folder))} {shlex.quote(self._key)} --down --yes"
-            instead.append(f". To bring them back onto the disk instead, run '{command}'")
+            command = self._run("sync", str(self._folder), self._key, "--down", "--yes", *self._excluded.arguments())
+            instead.append(f". To bring them back onto the disk instead, {command}")
             effect.append(f"remove {_format_count(lost)} from {self._key}/ in the cluster, too")
         if lost := [step for step in gone if step.action is SyncAction.DELETE]:
             does.append(f"deletes {self._format_files(lost)} here, too")
-            command = f"dfs-core restore -r {shlex.quote(self._key)}{f' --since {removed_at}' if removed_at else ''}"
-            instead.append(f". To bring them back to the cluster instead, run '{command}'")
+            command = self._run("restore", "-r", self._key, *(("--since", removed_at) if removed_at else ()))
+            instead.append(f". To bring them back to the cluster instead, {command}")
             effect.append(f"delete {_format_count(lost)} in {path}, too")
         if lost := [step for step in gone if step.action is SyncAction.RETRIEVE]:
             does.append(f"retrieves {self._format_files(lost)} again")
             effect.append(f"retrieve {_format_count(lost)} to {path}")
         text = f"{reason}. With {option}, sync {' and '.join(does)}{''.join(instead)}"
         return Unconfirmed(str(path), text, len(gone), " and ".join(effect), reason, keys_digest(_keys(gone)))
+
+    def _run(self, *words: str) -> str:
+        """Return the phrase "run 'dfs-core WORDS'" for this sync's node. Quotes are not nested."""
+        command = shell_line(("dfs-core", *words, *self._node_arguments))
+        return f"run: {command}" if "'" in command else f"run '{command}'"
 
     def _format_files(self, steps: Sequence[Step]) -> str:
         """Format the number of files and the first few names, as in "5 files (a.jpg, b/c.jpg, d.jpg, …)"."""

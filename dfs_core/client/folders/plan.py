@@ -162,7 +162,7 @@ class SyncOptions(NamedTuple):
     `max_delete` is the number of files that one run may remove on each side. If it is None, the run asks for
     confirmation only if hardly any files would be left. A nonzero `confirmed` is the number of removals that the user
     has allowed for this run, and overrides `max_delete`. `confirmation` identifies specific files whose removal the
-    user has allowed.
+    user has allowed. `node_arguments` are the command-line options that select the node, for suggested commands.
     """
 
     policy: FolderPolicy = SYNC[Direction.UP]
@@ -171,6 +171,7 @@ class SyncOptions(NamedTuple):
     confirmed: int = 0
     max_delete: int | None = None
     confirmation: DeleteConfirmation = DeleteConfirmation()
+    node_arguments: tuple[str, ...] = ()
 
 
 class ComparisonSummary(NamedTuple):

@@ -46,15 +46,18 @@ _LEVELS = ("info", "warning", "error", "error")
 class HealthBoard:
     """Hold the latest health report that this node received. Reports are ordered by Raft term, then by number."""
 
-    def __init__(self, context: NodeContext, leaderless: Callable[[], str] | None = None) -> None:
+    def __init__(
+        self, context: NodeContext, leaderless: Callable[[], str] | None = None, *, local_add: str = ""
+    ) -> None:
         """On a full node, `leaderless()` returns why there is no leader, or "" if there is one.
 
-        A vault passes None, and infers a missing leader from missing reports.
+        A vault passes None, and infers a missing leader from missing reports. `local_add` is the command that adds a
+        node if this one belongs to a local cluster; the advice then names it instead of an invitation.
         """
         self._clock, self._events = context.clock, context.events
         self._report, self._received_at = HealthReport(), context.clock.now()
         self._shown = ""
-        self._leaderless = leaderless
+        self._leaderless, self._local_add = leaderless, local_add
 
     def receive(self, report: HealthReport) -> None:
         """Accept `report` as the latest one, unless it is older or from an earlier leader."""
@@ -70,6 +73,8 @@ class HealthBoard:
             self._report.state, self._report.reasons, silent_s, leaderless=self._why_leaderless(silent_s)
         )
         reasons = [self._events.name_nodes(reason) for reason in reasons]
+        if self._local_add:
+            reasons = [reason.replace("'dfs-core invite'", f"'{self._local_add}'") for reason in reasons]
         return HealthFound(self._report, state, reasons, silent_s if has_report else -1.0)
 
     @answers(GetHealth)

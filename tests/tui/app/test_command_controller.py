@@ -25,6 +25,9 @@ async def test_a_command_that_names_a_node_or_a_key_asks_the_same_question(drive
     assert key in drive.text
     await drive.press("escape")
     assert key in drive.cluster.keys
+    await drive.command("rm " + next(name.partition("/")[0] for name in drive.cluster.keys if "/" in name))
+    await drive.until(lambda: isinstance(drive.app.screen, ConfirmDialog))
+    await drive.press("escape")
     await drive.command("rm no such key")
     await drive.sees("There is no key no such key")
 

@@ -129,6 +129,9 @@ async def test_only_nodes_started_here_are_stopped_at_the_end(supervisor, cluste
     await supervisor.start("n2")
     await supervisor.list_nodes()
     assert supervisor.started_here == ("n2",)
+    restarted = [LocalNode("n2", "n2" * 4, 8, "running", "127.0.0.1:1", "/n2.sock", "/d")]
+    with mock.patch.object(cluster, "nodes", return_value=restarted):
+        assert supervisor.started_here == (), "another program has started this process"
     await supervisor.stop_started()
     assert cluster.states == {"n1": "running", "n2": "stopped"}
     await supervisor.list_nodes()

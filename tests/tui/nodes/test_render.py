@@ -172,6 +172,8 @@ def test_the_progress_of_draining_is_computed_from_successive_reports():
     assert drains[N1].text == "100 chunks left"
     drains = drains_after(drains, [DrainReport(N1, 60)], 14.0)
     assert drains[N1].text == "60 chunks left, about 6.0 s (10/s)"
+    blocked = drains_after(drains, [DrainReport(N1, 60, blocked=True)], 14.0)
+    assert blocked[N1].text == "60 chunks left; too few nodes to take them"
     drains = drains_after(drains, [DrainReport(N1, 120)], 15.0)
     assert drains[N1].text == "120 chunks left", "more came: it starts again"
     drains = drains_after(drains, [DrainReport(N1, 0), DrainReport(N2, -1)], 20.0)

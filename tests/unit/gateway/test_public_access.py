@@ -15,7 +15,7 @@ def store(own_world, monkeypatch):
 
 @pytest.fixture
 async def owner(store, answer):
-    """Create the bucket `pub` with the public file `a`, and return a function that sends a request that must succeed."""
+    """Create the bucket `pub` with the public file `a`, and return a function for requests that must succeed."""
     await store.create_access("owner", key_id="owner", secret="secret")
 
     async def asked(*request, **more):
