@@ -122,6 +122,7 @@ async def build_node_parts(
         capacity_bytes=local.data_dir.marker.capacity,
         reserve=reserve,
         replica=replica,
+        data_dir=data_dir,
     )
     stack.push_async_callback(chunk_service.close)
     hold = None

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
 
 from dfs_core.advice import FREE_DISK, RESUME, with_advice
 from dfs_core.catalog.apply_context import ApplyResult
@@ -17,6 +18,7 @@ from dfs_core.errors import StoreError
 from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.placement import holders
+from dfs_core.paths import local_add_command
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.gc_fence import CatalogRecordSource, GcFence, VoterRecordSource
 from dfs_core.replication.chunks.inventory_checksums import Inventory
@@ -136,6 +138,7 @@ class ChunkService:
         capacity_bytes: int,
         reserve: DiskReserve | None,
         replica: LogReplica | None,
+        data_dir: Path,
     ) -> None:
         """`capacity_bytes` is the capacity that the chunk store was opened with; the layout may have changed it since.
 
@@ -144,7 +147,9 @@ class ChunkService:
         self._context, self._info, self._capacity_bytes = context, info, capacity_bytes
         self._events, self._peers, self._members = context.events, context.peers, context.members
         self.state, self.store, self.inventory = state, store, inventory
-        self.health_board = HealthBoard(context, replica.consensus.why_unavailable if replica else None)
+        self.health_board = HealthBoard(
+            context, replica.consensus.why_unavailable if replica else None, local_add=local_add_command(data_dir)
+        )
         self.pending_copies = PendingCopies(context, ResyncQueue(state), self._set_resync_length)
         self.fence = GcFence(
             store=store,
