@@ -12,6 +12,7 @@ from dfs_core.gateway.buckets import Buckets
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.listing import Listings
 from dfs_core.gateway.objects import Objects as Kept
+from dfs_core.gateway.public_access import PublicAccess
 from dfs_core.s3_import.bucket_config import VERSIONING, BucketConfigImporter
 from dfs_core.s3_import.objects import ImportStats, ObjectImporter
 from dfs_core.s3_import.source import SourceBucket
@@ -96,7 +97,8 @@ class BucketImport:
         )
 
     def _new_importer(self, kind: type[Importer]) -> Importer:
-        locks = Kept(self._client, self._buckets, Listings(self._client, self._buckets)).locks
+        client, buckets = self._client, self._buckets
+        locks = Kept(client, buckets, Listings(client, buckets), PublicAccess(client, buckets)).locks
         return kind(
             self._client,
             locks,

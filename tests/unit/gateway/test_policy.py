@@ -142,9 +142,10 @@ async def test_making_objects_public_again_needs_permission_to_set_acls(store, a
     for what in ("partNumber=1&uploadId=1", "tagging"):
         await ask("PUT", f"/box/inbox/x?{what}", TAGGED % b"all", by="", **acl)
     await ask("POST", "/box/inbox/x?uploadId=1", by="", **acl)
-    assert await ask("HEAD", "/box/old", by="") == 403
+    assert "anyone reads in box" not in store.access
     assert await ask("PUT", "/box/new", **acl) == 200
-    assert await ask("HEAD", "/box/old", by="") == 200
+    assert "anyone reads in box" in store.access
+    assert await ask("HEAD", "/box/old", by="") == 403
 
 
 async def test_a_tag_condition_holds_only_for_the_version_that_it_tested(store, ask, box, monkeypatch):

@@ -1,6 +1,7 @@
 """A file is public only while, and only under the key for which, an S3 client has asked for that."""
 
 import pytest
+import pytest_asyncio
 
 VERSIONED = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 TAGGED = b"<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>"
@@ -13,7 +14,7 @@ def store(own_world, monkeypatch):
     return own_world.client
 
 
-@pytest.fixture
+@pytest_asyncio.fixture(loop_scope="module")
 async def owner(store, answer):
     """Create the bucket `pub` with the public file `a`, and return a function for requests that must succeed."""
     await store.create_access("owner", key_id="owner", secret="secret")
