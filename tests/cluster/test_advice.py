@@ -38,12 +38,13 @@ from dfs_core.local.service import ServiceState
 from dfs_core.local.state import ClusterRecord, NodeRecord
 from dfs_core.model.health import STATES
 from dfs_core.model.ids import Address
+from dfs_core.rejection_mark import REJOINING_NAME
 from dfs_core.replication.chunks import chunk_transfer
 from dfs_core.replication.log import rollback_detection
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.server import Node, db_repair
 from dfs_core.server.api import status
-from dfs_core.server.config import IDENTITY_NAME, NodeConfig
+from dfs_core.server.config import NodeConfig
 from dfs_core.server.members.surplus_copy_grace import ReturnGrace
 from dfs_core.store.base import Usage
 from dfs_core.store.deletion_hold import DeletionHoldStore
@@ -181,6 +182,16 @@ async def join_and_start(world: World, invitation: str) -> Node:
     return await world.start(name)
 
 
+async def rejoin_and_start(world: World, node: Node, invite: str, rejoin: str) -> Node:
+    """Stop `node`, run the two commands as the advice printed them, and start the new member."""
+    folder = world.folders[node.node_id]
+    await world.stop(node)
+    del world.chunks[node.node_id]  # the new member has the same chunk store
+    invitation = token_of(await run_command(world, invite))
+    await run_command(world, rejoin.removesuffix(" INVITATION"), invitation, folder=folder)
+    return await world.start(folder)
+
+
 async def two_nodes_and_a_witness(world: World) -> tuple[Node, Node]:
     """Set up two full nodes and a witness with some files. Return the second full node and the witness.
 
@@ -270,7 +281,7 @@ async def test_a_witness_that_lost_its_votes_is_replaced(own_world):
         await until_output(own_world, "HEALTHY")
 
 
-@covers(advice.FORCE, advice.FORCE_AGAIN, advice.LIFT, advice.MOVE_AWAY, advice.SEE_HEALTH)
+@covers(advice.FORCE, advice.FORCE_AGAIN, advice.LIFT, advice.REJOIN_HERE, advice.SEE_HEALTH)
 async def test_a_node_continues_alone_if_the_other_one_is_lost(own_world):
     lost = await own_world.join("full")
     await run_command(own_world, "dfs-core settings copies 2")
@@ -298,8 +309,8 @@ async def test_a_node_continues_alone_if_the_other_one_is_lost(own_world):
     address = own_world.node.ready_line["listen"]
     settings.write_text(re.sub(r"(?m)^bootstrap.*$", f'bootstrap = ["{address}"]', settings.read_text()))
     old = await own_world.start("n2")
-    await until_advice(own_world, advice.MOVE_AWAY, "status", at=old)
-    await old.stop()
+    invite, rejoin = await until_advice(own_world, advice.REJOIN_HERE, "status", at=old, option="")
+    await rejoin_and_start(own_world, old, invite, rejoin)
 
 
 @covers(advice.AWAIT_REJOIN, advice.RECOVER_FILES)
@@ -351,16 +362,30 @@ async def test_a_machine_whose_files_are_damaged_gets_them_back_or_joins_again(o
     sheet.write_text(await run_command(own_world, show))
     await run_command(own_world, restore.replace("SHEET", str(sheet)))
     await own_world.end(await own_world.start("n2"))
-    (folder / "identity" / IDENTITY_NAME).write_text("damaged")
+    for path in (folder / "marker", folder / "identity/marker"):
+        path.write_text("damaged")
     async with loses_no_copies(own_world):
-        invite, _, remove, _ = await refuses_to_start(own_world, advice.REJOIN_AS_NEW_NODE, "n2")
+        invite, _, take, remove, _ = await refuses_to_start(own_world, advice.REJOIN_AS_NEW_NODE, "n2")
         invitation = await run_command(own_world, invite)
         await join_and_start(own_world, invitation)
         join = ("join", token_of(invitation)[:-9], "--data-dir", str(own_world.place / "x"))
         (invite,) = await until_advice(own_world, advice.GET_NEW_INVITATION, *join)
         await join_and_start(own_world, await run_command(own_world, invite))
+        await run_command(own_world, take.replace("OLD_DIRECTORY", str(folder)))
         await run_command(own_world, remove, other.short)
         await until_output(own_world, "HEALTHY")
+
+
+@covers(advice.REJOIN_AGAIN)
+async def test_an_interrupted_rejoin_is_run_again(own_world):
+    await own_world.end(await own_world.join("vault"))
+    (own_world.place / "n2" / REJOINING_NAME).mkdir()
+    again = advice.REJOIN_AGAIN(option=f" --data-dir {own_world.place / 'n2'}")
+    assert again in (await own_world.run("status", folder="n2"))[1]
+    _seen.add(advice.REJOIN_AGAIN)
+    invitation = await own_world.node.invite("vault", 600.0)
+    await run_command(own_world, again.split("'")[1].replace("INVITATION", invitation), folder="n2")
+    await own_world.start("n2")
 
 
 @covers(advice.MAKE_NODE, advice.START_NODE)
@@ -432,7 +457,7 @@ async def test_a_paused_worker_is_resumed(own_world):
     assert "paused" not in (await own_world.run("status"))[1]
 
 
-@covers(advice.FIND_DISK, advice.RESTORE_LOST, advice.SEE_HEALTH_ITEMS)
+@covers(advice.FIND_DISK, advice.IMPORT_CHUNKS, advice.RESTORE_LOST, advice.SEE_HEALTH_ITEMS)
 async def test_a_removed_disk_is_connected_again(own_world):
     await run_command(own_world, "dfs-core settings copies 1")
     await own_world.put("a", data=FILES["file 1"])
@@ -446,6 +471,11 @@ async def test_a_removed_disk_is_connected_again(own_world):
     await until_advice(own_world, advice.RESTORE_LOST, *shlex.split(lost)[1:])
     (items,) = await until_advice(own_world, advice.SEE_HEALTH_ITEMS, "doctor")
     assert own_world.key("a") in (await own_world.run(*shlex.split(items)[1:]))[1]
+    (take,) = await until_advice(own_world, advice.IMPORT_CHUNKS)
+    (former := own_world.place / "former/chunks").mkdir(parents=True)
+    address, data = disk.popitem()
+    (former / str(address)).write_bytes(data)
+    assert "1 imported" in (await own_world.run(*shlex.split(take)[1:-1], str(former.parent)))[1]
     store.chunks.update(disk)
     async with own_world.stopped():
         pass
@@ -562,13 +592,13 @@ async def test_one_of_two_nodes_continues_alone_if_the_other_is_refused(own_worl
     await own_world.put("a", data=FILES["file 1"])
     other = await refused(own_world, monkeypatch)
     before = copies(own_world)
-    force, invite, _ = await until_advice(own_world, advice.FORCE_FIRST, "status", at=other)
+    (force,) = await until_advice(own_world, advice.FORCE_FIRST, "status", at=other)
+    invite, rejoin = await until_advice(own_world, advice.REJOIN_HERE, "status", at=other, option="")
     (same,) = await until_advice(own_world, advice.FORCE_NOW)
     assert force.startswith(same)
-    await own_world.end(other)
     async with own_world.stopped():
         await run_command(own_world, force, folder="n1")
-    await join_and_start(own_world, await run_command(own_world, invite))
+    await rejoin_and_start(own_world, other, invite, rejoin)
     await until_output(own_world, "HEALTHY")
     assert not before - copies(own_world)
 
@@ -581,12 +611,38 @@ async def test_a_machine_that_is_refused_joins_again(own_world, monkeypatch):
     await until_output(own_world, "HEALTHY")
     other = await refused(own_world, monkeypatch)
     async with loses_no_copies(own_world):
-        invite, _, remove = await until_advice(own_world, advice.REJOIN, "status", at=other)
-        await own_world.end(other)
-        await join_and_start(own_world, await run_command(own_world, invite))
+        invite, rejoin, remove = await until_advice(own_world, advice.REJOIN)
+        await rejoin_and_start(own_world, other, invite, rejoin)
         await until_output(own_world, "4 nodes", "status")
         await run_command(own_world, remove)
         await until_output(own_world, "HEALTHY")
+
+
+@covers(advice.FORCE_ON)
+async def test_a_moved_voter_continues_if_the_voter_that_it_waits_for_is_lost(own_world):
+    lost = await own_world.join("full")
+    await run_command(own_world, "dfs-core settings copies 2")
+    await own_world.put("a", data=FILES["file 1"])
+    await until_output(own_world, "2 of 2 voters up", "status")
+    await own_world.end(lost)
+    async with own_world.stopped():
+        shutil.copytree(own_world.place / "n1", own_world.place / "copy")
+        roll_back(own_world, "n1")
+    name = own_world.node.in_text(lost.node_id.short)
+    (force,) = await until_advice(own_world, advice.FORCE_ON, options=f"--destroyed {name} --last-voter")
+    async with own_world.stopped():
+        await run_command(own_world, force, folder="n1")
+    await until(own_world, lambda: own_world.node.full.consensus.leads)
+    assert await own_world.node.retrieve(own_world.key("a")) == FILES["file 1"]
+
+
+@covers(advice.CHECK_VOTERS, advice.SEE_TWO_HISTORIES)
+async def test_a_node_that_cannot_follow_a_leader_does_not_advise_waiting(own_world, monkeypatch):
+    monkeypatch.setattr(Consensus, "leader", None)
+    monkeypatch.setattr(f"{Consensus.__module__}.ELECTION_S_MAX", -1.0)
+    (doctor,) = await until_advice(own_world, advice.CHECK_VOTERS)
+    monkeypatch.setattr(Consensus, "has_other_history", True)
+    await until_advice(own_world, advice.SEE_TWO_HISTORIES, *shlex.split(doctor)[1:])
 
 
 @covers(advice.AWAIT_LEADER, advice.FREE_DISK, advice.UPGRADE, advice.FREE_SPACE)

@@ -19,6 +19,7 @@ import click
 
 from dfs_core.cli.commands.force_quorum import force_majority, lift
 from dfs_core.cli.commands.node import capacity_option, data_dir_option, how_to_start, listen_option, zone_option
+from dfs_core.cli.commands.recovery_chunks import import_chunks, rejoin
 from dfs_core.cli.commands.recovery_files import files
 from dfs_core.cli.options import (
     PATH,
@@ -64,6 +65,10 @@ recovery.add_command(force_majority)
 recovery.add_command(lift)
 
 recovery.add_command(files)
+
+recovery.add_command(rejoin)
+
+recovery.add_command(import_chunks)
 
 
 @recovery.command()

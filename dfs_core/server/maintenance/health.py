@@ -47,17 +47,23 @@ class HealthBoard:
     """Hold the latest health report that this node received. Reports are ordered by Raft term, then by number."""
 
     def __init__(
-        self, context: NodeContext, leaderless: Callable[[], str] | None = None, *, local_add: str = ""
+        self,
+        context: NodeContext,
+        leaderless: Callable[[], str] | None = None,
+        *,
+        voters_wait: Callable[[], str] = str,
+        local_add: str = "",
     ) -> None:
         """On a full node, `leaderless()` returns why there is no leader, or "" if there is one.
 
-        A vault passes None, and infers a missing leader from missing reports. `local_add` is the command that adds a
-        node if this one belongs to a local cluster; the advice then names it instead of an invitation.
+        A vault passes None, and infers a missing leader from missing reports. `voters_wait()` then returns which voters
+        wait for other nodes, or "" if none does. `local_add` is the command that adds a node if this one belongs to a
+        local cluster; the advice then names it instead of an invitation.
         """
         self._clock, self._events = context.clock, context.events
         self._report, self._received_at = HealthReport(), context.clock.now()
         self._shown = ""
-        self._leaderless, self._local_add = leaderless, local_add
+        self._leaderless, self._voters_wait, self._local_add = leaderless, voters_wait, local_add
 
     def receive(self, report: HealthReport) -> None:
         """Accept `report` as the latest one, unless it is older or from an earlier leader."""
@@ -84,6 +90,8 @@ class HealthBoard:
     def _why_leaderless(self, silent_s: float) -> str:
         if self._leaderless is not None:
             return self._leaderless()
+        if (silent_s > 2 * REPEAT_S or not self._report.state) and (why := self._voters_wait()):
+            return why
         if silent_s < SILENT_S:
             return ""
         return with_advice(
@@ -175,7 +183,13 @@ class HealthSharer:
         totals = audit.totals()
         reachable = self._peers.alive() | {self._node}
         state, reasons = cluster_health(
-            totals, self._members.layout, reachable, audit.counted_nodes(), self._without_space(), self._behind()
+            totals,
+            self._members.layout,
+            reachable,
+            audit.counted_nodes(),
+            self._without_space(),
+            self._behind(),
+            self._peers.rejected(),
         )
         return HealthReport(
             state=state,

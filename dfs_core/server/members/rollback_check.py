@@ -21,13 +21,21 @@ from typing import Any, Protocol
 
 import msgspec
 
-from dfs_core.advice import AWAIT_REJOIN, MOVE_AWAY, with_advice
+from dfs_core.advice import AWAIT_REJOIN, REJOIN_HERE, with_advice
 from dfs_core.clock import Clock
 from dfs_core.crypto.identity import AddressRecord
 from dfs_core.encoding.peer_messages import MembersKnown, Met
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.model.ids import NodeId
-from dfs_core.model.incarnation import GIVEN_UP, KNOWN_LOSS, REFUSED, Incarnation, Incarnations, is_permanent_refusal
+from dfs_core.model.incarnation import (
+    GIVEN_UP,
+    KNOWN_LOSS,
+    REFUSED,
+    Incarnation,
+    Incarnations,
+    is_permanent_refusal,
+    reworded,
+)
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.members.abandoned_log import LogAbandoned
@@ -144,7 +152,7 @@ class RollbackCheck:
             fact = f"{REFUSED}it is of generation {theirs} of the log, and {GIVEN_UP} as generation {number}"
             if member.listed:
                 return with_advice(f"{fact}. {STILL_MEMBER} {number} ({id_.hex()})", AWAIT_REJOIN())
-            return with_advice(fact, MOVE_AWAY())
+            return with_advice(fact, REJOIN_HERE(option=""))
         if self._info.role != "full" or not member.listed:  # the mesh refuses a removed node
             return ""
         self._abandon_log(node, theirs, hello.generation_id)  # that node dials only its members
@@ -339,4 +347,4 @@ def _refusals(members: MemberList, mesh: Mesh) -> list[str]:
     for member in members.layout.members:
         if reason := _refusal(mesh, member.node):
             found.setdefault(reason, []).append(member.node.short)
-    return [f"{', '.join(nodes)}: this node is {REFUSED}{reason}" for reason, nodes in found.items()]
+    return [f"{', '.join(nodes)}: this node is {REFUSED}{reworded(reason)}" for reason, nodes in found.items()]
