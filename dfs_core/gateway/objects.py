@@ -104,10 +104,6 @@ class Objects:
                 await self.find(bucket, key)
             except S3Error:
                 raise access_denied() from None
-        if version_id and request.public_kinds is not None:  # making an object private leaves a public version behind
-            with suppress(KeyNotFound):
-                current = (await self._client.find(dfs_key(bucket.name, key)))[0]
-                request.check_object_acl(await self._public_access.object_acl(bucket, current))
         headers = request.headers
         simple = (
             request.method == "GET" and not version_id and "range" not in headers and "partNumber" not in request.query

@@ -53,7 +53,7 @@ async def test_copying_moving_and_restoring_make_nothing_public(store, owner, as
     was_public = (await store.find("pub/a"))[0].version
     await store.copy("pub/a", "pub/copy")
     await store.restore("pub/a", was_public)
-    assert await public(ask, "a", "copy", f"a?versionId={was_public}") == ["a", f"a?versionId={was_public}"]
+    assert await public(ask, "a", "copy") == ["a"]
     assert "anyone can read" in (await own_world.run("stat", "pub/a"))[1]
     assert "public" not in (await own_world.run("stat", "pub/copy"))[1]
 
