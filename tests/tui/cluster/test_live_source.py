@@ -203,11 +203,11 @@ async def test_the_progress_of_draining_is_followed_and_its_end_reported_once():
         layout.empty("draining")
         peers = tuple(replace(peer, member_state="draining") for peer in report("n1").peers[1:])
         watch.observe(NodeReported("n1", replace(report("n1"), peers=peers)))
-        await heard.until(lambda: heard == [DrainsReported((DrainReport(N2, 9),))])
+        await heard.until(lambda: heard == [DrainsReported((DrainReport(N2, 9, blocked=True),))])
         for held in (4, 0, 0):
             layout.empty("draining", held)
             await clock.advance(DRAIN_POLL_S)
-            told = DrainsReported((DrainReport(N2, held),))
+            told = DrainsReported((DrainReport(N2, held, blocked=True),))
             await heard.until(lambda told=told: heard.of(DrainsReported)[-1] == told)
         layout.empty("joined")
         await clock.advance(DRAIN_POLL_S)

@@ -120,7 +120,7 @@ async def test_the_restore_command_suggested_by_sync_restores_only_the_missing_f
     assert (await at(*synchronise)).code == 0
     await at("rm", "-r", "my photos")
     asked = await at(*synchronise)
-    command = re.search(r"to the cluster instead, run 'dfs-core (restore .*)'", asked.err)
+    command = re.search(r"to the cluster instead, run: dfs-core (restore .*)", asked.err)
     assert asked.code == 16 and command, asked.err
     assert (await at(*shlex.split(command[1]))).code == 0
     assert (await at("ls")).out.splitlines() == [f"my photos/{name}" for name in ("a", "b", "c")]

@@ -63,7 +63,7 @@ async def test_files_come_back_with_the_options_that_the_question_names(world, f
     await synchronise(world, folder, direction, delete=True)
     before = on_disk(folder)
     delete_all(folder)
-    with pytest.raises(Unconfirmed, match=r"back onto the disk instead, run 'dfs-core sync .*/k' --down --yes'"):
+    with pytest.raises(Unconfirmed, match=r"back onto the disk instead, run: dfs-core sync .*/k' --down --yes$"):
         await synchronise(world, folder, direction, delete=True)
     await synchronise(world, folder, DOWN, confirmed=99)
     assert on_disk(folder) == before
