@@ -13,7 +13,7 @@ PYTEST = $(BIN)/python -m pytest -n $(PYTEST_WORKERS) --dist loadgroup --max-wor
 # Without .pyc files, every node and command recompiles the whole program, which doubles a node's startup time.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help build run test quick check lint docs process moving simulate months ablation mutants thrash bench screenshots wheel clean
+.PHONY: help build run test quick check lint docs process moving emergencies simulate months ablation mutants thrash bench screenshots wheel clean
 
 help:
 	@echo "make run          start three local nodes and open the dashboard"
@@ -22,6 +22,7 @@ help:
 	@echo "make check        check format, lint, types and import layers, and run the fast test suites (three minutes)"
 	@echo "make docs         regenerate the generated parts of docs/, and add test vectors for new messages"
 	@echo "make moving       test importing and verifying buckets from real MinIO, Garage and SeaweedFS servers"
+	@echo "make emergencies  follow every procedure of docs/emergencies.md on four real nodes (some minutes)"
 	@echo "make simulate     simulate SEEDS=1000 clusters in virtual time: crashes, network cuts, data loss, bad disks;"
 	@echo "                  with LOG=seeds.txt, an interrupted run resumes where it stopped"
 	@echo "make months       simulate three machines that sync a folder for a month, SEEDS=1000 times"
@@ -116,6 +117,9 @@ process: $(INSTALLED_TEST)
 
 moving: $(INSTALLED_TEST)
 	$(BIN)/python -m pytest --timeout 600 tests/moving
+
+emergencies: $(INSTALLED_TEST)
+	$(PYTEST) --timeout 300 tests/process/test_emergencies.py tests/emergencies
 
 SEEDS ?= 1000
 simulate: $(INSTALLED_TEST)

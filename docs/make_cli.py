@@ -585,6 +585,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "node_id": "id of the node; empty before its first start",
         "pid": "its process id; null if it is not running",
         "state": "running, stopped, crashed or starting",
+        "rejection": "why the cluster has rejected or removed the node; otherwise empty",
     },
 }
 

@@ -39,14 +39,16 @@ from dfs_core.local.state import (
     record_of,
     with_defaults,
 )
+from dfs_core.model.incarnation import WAS_REMOVED
 from dfs_core.paths import local_root
-from dfs_core.store.data_dir import MARKER_NAME, marker_of
+from dfs_core.store.data_dir import MARKER_NAME
 
 Result = TypeVar("Result")
 
 SHEET_NAME = "recovery-sheet.txt"
 NODES_DEFAULT = 3
 READY_POLL_S = 0.1  # each poll takes a few milliseconds of CPU time away from nodes that are starting
+MEMBERS_TIMEOUT_S = 2.0  # a frozen node, or one without a leader, must not delay `local status` for long
 OUT_AFTER = "15s"  # short, so that a user who kills a node on purpose soon sees the repair
 
 
@@ -67,6 +69,24 @@ class LocalCluster:
     def nodes(self) -> list[LocalNode]:
         """Return all nodes in the order of their creation. Reads a few small files."""
         return [self._processes.inspect(record) for record in state.load(self.root).nodes]
+
+    async def checked_nodes(self) -> list[LocalNode]:
+        """Return `nodes()`, but also mark the nodes that were removed while they were off, if a running node knows."""
+        nodes = self.nodes()
+        off = [node for node in nodes if node.pid is None and node.node_id]
+        if not off:
+            return nodes
+        try:
+            async with asyncio.timeout(MEMBERS_TIMEOUT_S), await self._client() as client:
+                layout = await client.layout()
+        except (DfsError, TimeoutError):
+            return nodes
+        members = {node.node for node in layout.nodes}
+        removed = [node for node in off if not (layout.stale or node.is_removed or node.node_id in members)]
+        return [
+            msgspec.structs.replace(node, state="stopped", rejection=WAS_REMOVED) if node in removed else node
+            for node in nodes
+        ]
 
     def node(self, name: str) -> LocalNode:
         """Return the node called `name`. Raises InvalidInput if there is no such node."""
@@ -97,42 +117,52 @@ class LocalCluster:
         if nodes < 1:
             raise InvalidInput(f"a cluster needs at least one node, not {nodes}")
         report = on_progress or _ignore_progress
+        started: list[str] = []
+
+        def report_later(name: str, step: str) -> None:  # a removed node is rejected only after it has started
+            if step == "ready":
+                started.append(name)
+            else:
+                report(name, step)
+
         async with self._change() as repair_note:
             if repair_note:
                 report("local", repair_note)
             if state.load(self.root).nodes:
                 await self._drop_removed(report)
-                record = state.load(self.root)
-                await _run_all(self._processes.start(node, report) for node in record.nodes)
-                await self._grow(self._plan(nodes - len(record.nodes), base_port, report), report)
+                known = self.nodes()
+                await _run_all(self._processes.start(self._record(node.name), report_later) for node in known)
+                await self._grow(self._plan(nodes - len(known), base_port, report), report)
             else:
                 first, *others = self._plan(nodes, base_port, report)
                 await self._grow(others, report, start_first=partial(self._start_first, first, report))
         await self.wait_ready()
-        return self.nodes()
+        found = self.nodes()
+        for node in found:
+            if node.name in started and not node.rejection:
+                report(node.name, "ready")
+        if any(node.is_removed for node in found) and not all(node.is_removed for node in found):
+            return await self.up(nodes, on_progress, base_port=base_port)  # drops and replaces the node
+        for node in found:
+            if node.rejection:
+                raise NodeFailed(node.name, node.rejection)
+        return found
 
     async def _drop_removed(self, report: OnProgress) -> None:
         """Drop from cluster.json the nodes that were removed with 'dfs-core remove'. Their directories are kept.
 
-        The cluster would reject these nodes if they were started again.
+        The cluster would reject these nodes if they were started again. If no node would be left, all of them stay.
         """
-        stopped = [node for node in self.nodes() if node.pid is None and node.node_id]
-        if not stopped:
-            return
-        try:
-            async with await self._client() as client:
-                layout = await client.layout()
-        except DfsError:  # no node is running yet; the next call checks again
-            return
-        members = {node.node for node in layout.nodes}
-        for node in stopped:
-            if not layout.stale and _member_in(node) not in members:
-                state.change(self.root, methodcaller("without", node.name))
-                report(
-                    node.name,
-                    f"was removed from the cluster; its directory {node.data_dir} can be deleted once"
-                    " 'dfs-core health' says HEALTHY",
-                )
+        nodes = await self.checked_nodes()
+        removed = [node for node in nodes if node.is_removed]
+        for node in removed if removed != nodes else ():
+            await self._processes.stop(self._record(node.name), _ignore_progress)
+            state.change(self.root, methodcaller("without", node.name))
+            report(
+                node.name,
+                f"was removed from the cluster; its directory {node.data_dir} can be deleted once"
+                " 'dfs-core health' says HEALTHY",
+            )
 
     async def add(self, on_progress: OnProgress | None = None, wish: NodeWish | None = None) -> LocalNode:
         """Create one more node, and wait until it is ready and connected to the other running nodes.
@@ -419,14 +449,6 @@ async def _run_all(tasks: Iterable[Awaitable[Result]]) -> list[Result]:
         if isinstance(result, BaseException):
             raise result
     return [result for result in results if not isinstance(result, BaseException)]
-
-
-def _member_in(node: LocalNode) -> str:
-    """Return the id of the member in the node's data directory. After `recovery rejoin`, it is not the recorded one."""
-    try:
-        return str(marker_of(Path(node.data_dir)).node)
-    except DfsError:
-        return node.node_id
 
 
 def _expected_voters(running: int) -> int:

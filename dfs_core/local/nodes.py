@@ -23,6 +23,9 @@ from dfs_core.errors import DfsError, NodeFailed
 from dfs_core.limits import NODE_START_TIMEOUT_S, NODE_STOP_TIMEOUT_S
 from dfs_core.local import process, state
 from dfs_core.local.state import HOST, NodeRecord, choose_port, port_was_in_use
+from dfs_core.model.incarnation import WAS_REMOVED
+from dfs_core.rejection_mark import why_rejected
+from dfs_core.store.data_dir import marker_of
 from dfs_core.transport.sockets import owner_of, user_name
 from dfs_core.util.format import shell_word
 
@@ -36,7 +39,8 @@ OnProgress = Callable[[str, str], None]  # called with a node's name and a human
 class LocalNode(msgspec.Struct, frozen=True):
     """The current state of a node in a local cluster. `pid` is None unless its process is running.
 
-    `node_id` and `control` (the path of its control socket) are empty before its first start.
+    `node_id` and `control` (the path of its control socket) are empty before its first start. If the cluster has
+    rejected the node, `rejection` has the reason and the way out, and the node is not "crashed" but "stopped".
     """
 
     name: str
@@ -46,6 +50,12 @@ class LocalNode(msgspec.Struct, frozen=True):
     listen: str
     control: str
     data_dir: str
+    rejection: str = ""
+
+    @property
+    def is_removed(self) -> bool:
+        """Whether the node was rejected because it is no longer a member."""
+        return WAS_REMOVED in self.rejection
 
 
 class NodeProcesses:
@@ -61,15 +71,18 @@ class NodeProcesses:
         self._reap()
         alive = process.is_running(record.pid, record.mark)
         ready = record.ready or (alive and process.read_ready(self.folder(record)) is not None)
-        stopped = not record.pid or (record.stopping and not alive)
+        data_dir = self.plan(record).data_dir
+        rejection = why_rejected(data_dir)
+        stopped = not record.pid or (not alive and (record.stopping or bool(rejection)))
         return LocalNode(
             name=record.name,
-            node_id=record.node_id,
+            node_id=record.node_id if alive or not record.node_id else _member_in(data_dir, record),
             pid=record.pid if alive else None,
             state="stopped" if stopped else "crashed" if not alive else "running" if ready else "starting",
             listen=f"{HOST}:{record.port}",
             control=record.control,
-            data_dir=str(self.plan(record).data_dir),
+            data_dir=str(data_dir),
+            rejection=rejection,
         )
 
     def folder(self, record: NodeRecord) -> Path:
@@ -197,6 +210,14 @@ class NodeProcesses:
     def save(self, record: NodeRecord) -> None:
         """Write the node's record to cluster.json."""
         state.change(self._root, lambda known: known.with_node(record))
+
+
+def _member_in(data_dir: Path, record: NodeRecord) -> str:
+    """Return the id of the member in a node's data directory. After `recovery rejoin`, it is not the recorded one."""
+    try:
+        return str(marker_of(data_dir).node)
+    except DfsError:
+        return record.node_id
 
 
 async def _run_to_completion(work: Callable[[], Result]) -> Result:

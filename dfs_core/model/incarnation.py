@@ -24,7 +24,8 @@ from dfs_core.advice import FORCE_FIRST, REJOIN, REJOIN_HERE, RESTORE, with_advi
 from dfs_core.model.ids import NodeId
 
 REFUSED = "refused: "  # the prefix of every reason; the refused node recognises its own refusal by it
-REMOVED = f"{REFUSED}it was removed from the cluster, and its id never returns; 'dfs-core join' into an empty folder"
+WAS_REMOVED = "it was removed from the cluster"
+REMOVED = f"{REFUSED}{WAS_REMOVED}, and its id never returns; 'dfs-core join' into an empty folder"
 GIVEN_UP = "a forced recovery went on without it"  # must not change: it is also matched in reasons from older releases
 # A `log_end` that means: the node knows that it lost entries, and will not help to elect a leader that may lack them.
 KNOWN_LOSS = 2**62
@@ -138,7 +139,7 @@ def reworded(reason: str) -> str:
 
     Other releases match REMOVED and _COPY, so these are sent unchanged, although they advise to discard the directory.
     """
-    removed = with_advice("it was removed from the cluster", REJOIN_HERE(option=""))
+    removed = with_advice(WAS_REMOVED, REJOIN_HERE(option=""))
     copied = "Its data directory was copied or restored from a backup"
     return reason.replace(REMOVED.removeprefix(REFUSED), removed).replace(_COPY, copied)
 

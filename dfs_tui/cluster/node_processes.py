@@ -7,13 +7,13 @@ its current startup step, whether it was killed on purpose, and why it could not
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
 from dfs_core.client import DfsError
-from dfs_core.local import LocalCluster, NodeFailed, NodeWish, local_root, why_rejected
+from dfs_core.local import LocalCluster, NodeFailed, NodeWish, local_root
 from dfs_core.local import LocalNode as CoreNode
 from dfs_core.local.state import free_bytes
 from dfs_tui.cluster.shared_value_types import LocalNode, NewNode, NodeProposal, ProcessState
@@ -28,11 +28,6 @@ _STATES = {
     "stopped": ProcessState.STOPPED,
     "crashed": ProcessState.FAILED,
 }
-
-
-def _rejections(nodes: Iterable[CoreNode]) -> dict[str, str]:
-    """Return for each stopped node, by name, why the cluster has rejected it, or "". Does blocking I/O."""
-    return {node.name: why_rejected(node.data_dir) for node in nodes if node.pid is None}
 
 
 class Supervisor:
@@ -66,12 +61,11 @@ class Supervisor:
         return [node.name for node in known if node.state in ("running", "starting") and node.name in self._started]
 
     async def list_nodes(self) -> tuple[LocalNode, ...]:
-        """Return all local nodes, including those that are being created or could not be created.
+        """Return all local nodes but the removed ones, including those that are being created or could not be created.
 
         Raises SourceError if the cluster's directory cannot be read.
         """
         known = await self._with_timeout(asyncio.to_thread(self._cluster.nodes))
-        rejections = await self._with_timeout(asyncio.to_thread(_rejections, known))
         made = {node.name for node in known}
         new = [
             LocalNode(name, "", ProcessState.STARTING, error=step)
@@ -83,11 +77,11 @@ class Supervisor:
             for name, (wish, why) in sorted(self._failed.items())
             if name not in made and name not in self._steps
         ]
-        return (*(self._node(node, rejections.get(node.name, "")) for node in known), *new, *failed)
+        return (*(self._node(node) for node in known if not node.is_removed), *new, *failed)
 
-    def _node(self, node: CoreNode, rejection: str) -> LocalNode:
-        if rejection:
-            return LocalNode(node.name, node.node_id, ProcessState.FAILED, 0, node.listen, rejection, node.control)
+    def _node(self, node: CoreNode) -> LocalNode:
+        if node.rejection:
+            return LocalNode(node.name, node.node_id, ProcessState.REJECTED, 0, node.listen, node.rejection)
         state = _STATES[node.state]
         error = self._steps.get(node.name, "") if state is ProcessState.STARTING else ""
         if node.name in self._killing:

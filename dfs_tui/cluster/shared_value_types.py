@@ -51,9 +51,10 @@ class ProcessState(StrEnum):
     STOPPED = "stopped"
     KILLED = "killed"
     FAILED = "failed"
+    REJECTED = "rejected"  # still a member, but it cannot be started
 
 
-NOT_RUNNING = frozenset((ProcessState.STOPPED, ProcessState.KILLED, ProcessState.FAILED))
+NOT_RUNNING = frozenset((ProcessState.STOPPED, ProcessState.KILLED, ProcessState.FAILED, ProcessState.REJECTED))
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs_core.client import Load, PeerStatus
-from dfs_tui.cluster.shared_value_types import LocalNode, NewNode, ProcessState, address_of, with_defaults
+from dfs_tui.cluster.shared_value_types import NOT_RUNNING, LocalNode, NewNode, ProcessState, address_of, with_defaults
 from dfs_tui.cluster.state import ClusterView, Connection, Link, ReceivedReport
 from dfs_tui.cluster.trends import CounterId
 from dfs_tui.widgets import format as fmt
@@ -70,6 +70,7 @@ _PROCESS_STATES = {
     ProcessState.STOPPED: NodeState.STOPPED,
     ProcessState.KILLED: NodeState.KILLED,
     ProcessState.FAILED: NodeState.FAILED,
+    ProcessState.REJECTED: NodeState.DOWN,
 }
 _LIVENESS = {
     "self": NodeState.UP,
@@ -96,7 +97,7 @@ def _rows_of(view: ClusterView) -> list[NodeRow]:
     seen = _peer_reports(view)
     names = {local.node: name for name, local in view.local.items() if local.node}
     local_nodes = sorted(view.local.values(), key=lambda local: (len(local.name), local.name))  # n2 before n10
-    rows = [_local_row(view, local, seen.get(local.node)) for local in local_nodes]
+    rows = [_local_row(view, local, seen.get(local.node)) for local in local_nodes if not _is_removed(view, local)]
     others = {
         node: report
         for node, report in seen.items()
@@ -123,6 +124,14 @@ def row_id(view: ClusterView, node: str) -> str:
     received = reports.get(node) or next((each for each in reports.values() if each.report.name == node), None)
     member = received.report.node if received is not None else node
     return next((name for name, local in view.local.items() if local.node == member), member)
+
+
+def _is_removed(view: ClusterView, local: LocalNode) -> bool:
+    """Return whether a local node was removed from the cluster while it was off, so that it does not know yet."""
+    if local.state not in NOT_RUNNING or not local.node or not view.live:
+        return False
+    peers = [peer for live in view.live for peer in live.report.peers]
+    return bool(peers) and all(peer.member_state == "removed" for peer in peers if peer.node == local.node)
 
 
 def _is_being_created(view: ClusterView, report: PeerStatus) -> bool:

@@ -5,13 +5,22 @@ import json
 import os
 import signal
 
+import pytest
+
 from dfs_core.client import Client
 from dfs_core.local import LocalCluster, NodeWish
+from dfs_tui.app.cluster_status_text import headline
+from dfs_tui.cluster import events
+from dfs_tui.cluster.node_processes import Supervisor
+from dfs_tui.cluster.state import reduce
+from dfs_tui.widgets.cells import text_of
 from tests.support.cli import Cli, draw_base_port
+from tests.tui.worlds import picture_of, view_of
+from tests.world import until
 
 from .helpers import eventually
 
-FIELDS = {"name", "node_id", "pid", "state", "listen", "control", "data_dir"}
+FIELDS = {"name", "node_id", "pid", "state", "listen", "control", "data_dir", "rejection"}
 
 
 def test_nodes_outlive_the_command_and_start_again_with_their_files(make_cluster, tmp_path):
@@ -67,3 +76,27 @@ async def test_a_node_is_added_restarted_and_removed_although_cluster_json_was_d
         assert states.get(added.node_id, "removed") == "removed"
     finally:
         await cluster.down()
+
+
+@pytest.mark.parametrize("is_running", [True, False], ids=["removed while it runs", "removed after a crash"])
+async def test_a_removed_node_is_shown_neither_as_crashed_nor_as_ready(make_cluster, tmp_path, is_running):
+    """Takes some seconds, because real nodes start twice."""
+    cluster, cli = await asyncio.to_thread(make_cluster), Cli(tmp_path)
+    if not is_running:
+        await cluster.kill("n3")
+    await asyncio.to_thread(cli.ok, "remove", "n3", "--yes")
+    await until(lambda: cluster.node("n3").pid is None)
+    shown = (await asyncio.to_thread(cli.ok, "local", "status")).decode()
+    assert shown.splitlines()[-1].split()[:2] == ["n3", "removed"]
+    listed = await Supervisor(cluster, lambda: None, lambda name: None).list_nodes()
+    view = view_of(events.LocalNodesListed(listed))
+    for node in cluster.nodes()[:2]:
+        async with await Client.connect(node.control) as client:
+            view = reduce(view, events.LinkOpened(node.name), 0.0)
+            view = reduce(view, events.NodeReported(node.name, await client.status()), 0.0)
+    assert "nodes 2/2" in text_of(headline(picture_of(view), 120))
+    await cluster.down()
+    steps: list[tuple[str, str]] = []
+    assert [node.name for node in await cluster.up(2, lambda *step: steps.append(step))] == ["n1", "n2"]
+    assert sorted(name for name, step in steps if step == "ready") == ["n1", "n2"]
+    assert any(name == "n3" and "was removed" in step for name, step in steps)

@@ -43,7 +43,7 @@ INSTALL, FIRST, OTHER, PHOTOGRAPHS = re.findall(
 ALL = re.findall(r"```console\n(.*?)```", README, re.DOTALL)
 
 OPERATING = "".join(
-    (ROOT / "docs" / name).read_text(encoding="utf-8") for name in ("setting-up.md", "operating.md", "emergencies.md")
+    (ROOT / "docs" / name).read_text(encoding="utf-8") for name in ("setting-up.md", "operating.md")
 )
 
 
@@ -174,28 +174,7 @@ dfs-core recovery snapshot
 """
 
 
-# A thief uses an operator's laptop to delete everything, once the vault is able to restore it.
-THEFT = """
-dfs-core recovery export sheet.txt
-dfs-core join "$(dfs-core invite --role operator)" --data-dir laptop --name laptop
-until dfs-core status | grep -q "^vault backup *yes"; do sleep 0.5; done
-dfs-core recovery snapshot
-STOLEN=laptop VAULT=vault BEFORE=$(date "+%Y-%m-%d %H:%M:%S")
-sleep 1.5
-NODE=$(sed -n 's/.*"listen": *"\\([^"]*\\)".*/\\1/p' nodes | head -n 1)
-thief() { dfs-core "$@" --operator-dir laptop --connect "$NODE"; }
-thief settings grace_ms 0 --yes
-thief rm -r --purge photos
-until dfs-core held --data-dir vault --json | grep -q '"chunks": *[1-9]'; do
-    thief collect
-    sleep 0.5
-done
-dfs-core recovery snapshot
-if dfs-core cat photos/one.jpg > /dev/null; then exit 9; fi
-"""
-
-
-def test_the_commands_of_the_operations_manual_work_in_order_and_bring_the_files_back_after_a_theft(shell, tmp_path):
+def test_the_commands_of_the_operations_manual_work_in_order(shell, tmp_path):
     for name in ("systemctl", "pip"):  # services and installed programs are not changed
         (tmp_path / "bin" / name).write_text("#!/bin/sh\n")
         (tmp_path / "bin" / name).chmod(0o755)
@@ -206,14 +185,9 @@ def test_the_commands_of_the_operations_manual_work_in_order_and_bring_the_files
                 command += " --yes"
             waits = command.startswith(("dfs-core health", "dfs-core recovery drill"))  # until copies are made
             script += f"until {command}; do sleep 0.5; done\n" if waits else f"{command}\n"
-    script += THEFT
-    for block in re.findall(r"<!-- run after a theft -->\n```console\n(.*?)```", OPERATING, re.DOTALL):
-        for command in commands(block):
-            script += f"{command}{' --yes' if 'remove' in command or 'settings grace' in command else ''}\n"
-    script += "dfs-core cat photos/one.jpg | cmp - photos/one.jpg\n"
     done = run(script, shell, tmp_path / "work")
     assert done.returncode == 0, done.stderr
-    assert "look here" in done.stdout and "Traceback" not in done.stderr
+    assert "Traceback" not in done.stderr
     assert (tmp_path / "work" / "backup" / "one.jpg").stat().st_size == 3_000_000
 
 

@@ -16,6 +16,11 @@ restart)
     end $2
     $(sed -n 's/^ExecStart=//p' systemd/user/$2) > ready.$2 2> log.$2 < /dev/null &
     echo $! > pid.$2 ;;
+start)  # as if `service install` had been run with no options
+    dfs-core node > ready.$2.service 2>> log.$2.service < /dev/null &
+    echo $! > pid.$2.service ;;
+stop)
+    end $2.service ;;
 disable)
     end $3 ;;
 show)

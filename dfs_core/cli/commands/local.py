@@ -65,7 +65,7 @@ def up(nodes: int, base_port: int | None, root: Path | None, as_json: bool) -> i
             root_flag = f" --root {shell_word(str(root))}" if root else ""
             say(f"these nodes keep running: {', '.join(running)}; 'dfs-core local down{root_flag}' stops them")
         raise
-    _show(cluster, as_json)
+    _show(cluster, cluster.nodes(), as_json)
     if fresh and not as_json:
         say(
             f"the recovery sheet is in {cluster.root / SHEET_NAME}; restoring a lost cluster needs this sheet and a"
@@ -127,19 +127,23 @@ def down(root: Path | None) -> int:
 @json_option
 def status(root: Path | None, as_json: bool) -> int:
     """Show the nodes of the local cluster and whether they are running."""
-    _show(LocalCluster(root), as_json)
+    cluster = LocalCluster(root)
+    _show(cluster, run_async(cluster.checked_nodes()), as_json)
     return 0
 
 
-def _show(cluster: LocalCluster, as_json: bool) -> None:
-    nodes = cluster.nodes()
+def _show(cluster: LocalCluster, nodes: list[LocalNode], as_json: bool) -> None:
     if as_json:
         out_json(*nodes)
     elif nodes:
         out_table(("NAME", "STATE", "LISTEN", "NODE", "PID", "DATA"), [_row(node) for node in nodes])
+        for node in nodes:
+            if node.rejection:
+                say(f"{node.name}: {node.rejection}")
     else:
         out(f"no cluster in {cluster.root}; create one with 'dfs-core local up'")
 
 
 def _row(node: LocalNode) -> tuple[str, ...]:
-    return (node.name, node.state, node.listen, short_id(node.node_id), str(node.pid or ""), node.data_dir)
+    state = "removed" if node.is_removed else "rejected" if node.rejection else node.state
+    return (node.name, state, node.listen, short_id(node.node_id), str(node.pid or ""), node.data_dir)

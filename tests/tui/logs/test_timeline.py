@@ -209,3 +209,14 @@ def test_past_incidents_are_reconstructed_from_the_recorded_events_of_a_node(sta
     (incident,) = timeline.incidents
     assert (incident.title, incident.open, len(incident.steps)) == ("n3", False, 4)
     assert said(timeline)[1].startswith(f"the cluster is {state}")
+
+
+@pytest.mark.parametrize("is_listed", [False, True], ids=["it knows that it was removed", "it does not know"])
+def test_the_exit_of_a_removed_node_is_no_incident(is_listed):
+    timeline, nodes = Timeline(), (local("n1"), local("n2"), local("n3", ProcessState.FAILED))
+    timeline.observe(healthy(), 0.0, 0.0)
+    view = after(healthy(), 1.0, events.LocalNodesListed(nodes[: 2 + is_listed]), events.LinkDropped("n3"))
+    reports = [report(name) for name in ("n1", "n2")]
+    view = told(2.0, view, *(replace(each, peers=[one for one in each.peers if one.node != N3]) for each in reports))
+    timeline.observe(view, 2.0, 2.0)
+    assert said(timeline) == []

@@ -274,3 +274,9 @@ def test_the_address_of_an_unreachable_node_is_shown_once():
     view = view_of(events.SourceOpened("nas", can_run_nodes=False), events.NodeReported("node", told))
     (row,) = (row for row in node_rows(view) if row.node == N2)
     assert text_of(node_cells(row, ASCII)[">address"]) == "nas:7420  Connection refused"
+
+
+def test_a_rejected_node_shows_its_reason_and_no_advice_to_start_it():
+    nodes = (local("n1"), local("n2"), local("n3", ProcessState.REJECTED, "the cluster has rejected it"))
+    view = reduce(healthy(), events.LocalNodesListed(nodes), 1.0)
+    assert text_of(node_cells(row(view, "n3"), ASCII)[">address"]).endswith("  the cluster has rejected it")

@@ -1,0 +1,111 @@
+"""The rows of the table "What happened?", on four real nodes."""
+
+import re
+import shutil
+
+from tests.support.emergencies import FILM, eventually, follows, invitation_in
+
+
+@follows("A machine is unreachable")
+@follows("`health` reports AT RISK")
+@follows("Several machines failed within a minute")
+def test_machines_fail_and_are_started_or_removed(site):
+    desk, attic, cellar, shed = site.cluster()
+    shed.crash()
+    assert desk.reads()
+    cellar.crash()
+    problem, _, advice = desk.await_health("AT RISK").partition("→")
+    assert "cellar" in problem and "shed" in problem and advice.startswith(" start them")
+    assert desk.reads()
+    cellar.start()
+    shed.start()
+    desk.await_health()
+    shed.crash()
+    cellar.crash()
+    desk.await_health("AT RISK")
+    for name in ("shed", "cellar"):
+        desk.follow("remove", NAME=name)
+    desk.await_health("DEGRADED")
+    attic.stop()
+    assert desk.reads(), "both remaining nodes have every chunk"
+
+
+@follows("A machine is dead")
+def test_a_dead_machine_is_replaced(site):
+    desk, attic, _, _ = site.cluster()
+    desk.run("dfs-core settings out_ms 15s")  # instead of ten minutes
+    attic.crash()
+    desk.await_health("DEGRADED")
+    (new := site.machine("new")).join(invitation_in(desk.follow("invite")))
+    desk.await_health()
+    desk.follow("remove", NAME="attic")
+    desk.await_health()
+    assert new.reads() and "attic" not in desk.run("dfs-core status")
+
+
+@follows("`health` reports LOST")
+@follows("A data directory that cannot run", blocks=1)
+def test_lost_files_are_imported_from_a_former_node(site):
+    desk, _, _, shed = site.cluster(copies=1)
+    shed.crash()
+    desk.run("dfs-core remove shed --force")
+    assert "recovery import" in desk.await_health("LOST")
+    assert FILM in desk.follow("lost", code=1)
+    assert "every file can be read" in desk.follow_block("A data directory that cannot run", DIR=shed.data_dir)
+    desk.await_health()
+    assert desk.reads()
+
+
+@follows("A node exits because its disk is failing")
+def test_a_failing_disk_is_replaced(site):
+    desk, _, _, shed = site.cluster(copies=1)
+    shed.crash()
+    old_disk = shed.data_dir.rename(site.folder / "old-disk")
+    for path in old_disk.glob("*.sqlite"):
+        path.write_bytes(b"damaged")
+    shutil.rmtree(old_disk / "identity")
+    shed.join(invitation_in(desk.run("dfs-core invite")))
+    desk.follow_block("A data directory that cannot run", DIR=old_disk)
+    desk.follow("remove", NAME="shed")
+    desk.await_health()
+    assert shed.reads()
+
+
+@follows("All machines have new addresses and cannot find each other")
+def test_machines_with_new_addresses_find_each_other(site):
+    desk, *others = machines = site.cluster()
+    for machine in machines:
+        machine.stop()
+    for machine in machines:
+        machine.address = machine.environment["DFS_LISTEN"] = site.free_address()
+        machine.start()
+    desk.await_output("dfs-core status", "no majority")
+    for machine in others:
+        settings = machine.data_dir / "node.toml"
+        kept = re.sub(r"(?m)^bootstrap = .*\n", "", settings.read_text())
+        settings.write_text(f'{kept}bootstrap = ["{desk.address}"]\n')
+        machine.stop()
+        machine.start()
+    for machine in machines:
+        eventually(lambda machine=machine: sum(peer["liveness"] == "up" for peer in machine.status()["peers"]) == 3)
+    desk.await_health()
+    assert all(machine.reads() for machine in machines)
+
+
+@follows("A file cannot be decrypted although its chunks are there (`SealBroken`)")
+def test_a_node_that_lacks_a_secret_fetches_it(site):
+    desk, attic, cellar, shed = site.cluster(copies=4)
+    shed.run("cp -a node/secrets old-secrets")
+    desk.run("dfs-core rotate")
+    desk.store("newer")
+    eventually(lambda: shed.reads("newer"))
+    desk.await_health()
+    for machine in (shed, desk, attic, cellar):
+        machine.stop()
+    shed.run("rm -r node/secrets && mv old-secrets node/secrets")
+    shed.start()
+    assert "secret" in shed.attempt("dfs-core cat newer > download")[1]
+    for machine in (desk, attic, cellar):
+        machine.start()
+    eventually(lambda: desk.reads("newer"))
+    eventually(lambda: shed.reads("newer"))

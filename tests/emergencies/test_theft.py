@@ -1,0 +1,61 @@
+"""The section about a stolen machine, on three full nodes and a vault."""
+
+import json
+import time
+
+from tests.support.emergencies import FILM, eventually, follows, invitation_in
+
+THEFT = "If a machine is stolen or taken over"
+
+
+def purge_after_a_snapshot(owner, thief, vault) -> str:
+    """Let `thief` purge everything once the vault can restore it. Return a time before that, for --at."""
+    owner.run("dfs-core recovery snapshot")
+    owner.await_output("dfs-core recovery drill sheet.txt", "OK: 1 vault and this sheet can restore 1 file")
+    before = time.strftime("%Y-%m-%d %H:%M:%S")
+    time.sleep(1.5)  # --at has whole seconds
+    thief.run("dfs-core settings grace_ms 0 && dfs-core rm -r --purge photos")
+
+    def is_collected() -> bool:
+        thief.run("dfs-core collect")
+        return json.loads(vault.run("dfs-core held --json"))["chunks"] >= 40
+
+    eventually(is_collected)
+    owner.run("dfs-core recovery snapshot")
+    assert not owner.reads()
+    return before
+
+
+@follows("Files were purged by mistake")
+@follows("Somebody else has seen the recovery sheet")
+@follows(THEFT, blocks=3)
+@follows("New secrets", blocks=1)
+def test_the_files_that_a_thief_has_purged_are_recovered(site):
+    desk, attic, _, vault = site.cluster("vault")
+    attic.run("dfs-core access create backdoor")
+    before = purge_after_a_snapshot(desk, attic, vault)
+    assert "backdoor" in desk.follow_block(THEFT, 0, STOLEN="attic")
+    attic.await_output("dfs-core status", "rejected")
+    assert "look here" in desk.follow("recovery files", SHEET="sheet.txt", VAULT=vault.data_dir)
+    assert "look here" in desk.follow_block(THEFT, 1, VAULT=vault.address)
+    desk.follow_block(THEFT, 2, VAULT=vault.address, BEFORE=before)
+    assert desk.reads()
+    desk.follow_block("New secrets")
+    desk.follow("access revoke", NAME="backdoor")
+    desk.follow("access create", NAME="backup")
+    desk.store("secret")
+    desk.run("dfs-core recovery snapshot")
+    desk.await_output("dfs-core recovery drill new-sheet.txt", "OK: 1 vault and this sheet can restore 2 files")
+    assert "secret" not in desk.attempt(f"dfs-core recovery files sheet.txt --from {vault.data_dir} --at 0s")[1].split()
+
+
+@follows("What else", blocks=1)
+def test_a_cluster_whose_full_nodes_were_taken_over_is_restored(site):
+    *full_nodes, vault = site.cluster("vault")
+    before = purge_after_a_snapshot(full_nodes[0], full_nodes[1], vault)
+    for machine in full_nodes:
+        machine.crash()
+    new = site.machine("new")
+    new.follow_block("What else", VAULT=vault.address, BEFORE=before)
+    new.start()
+    eventually(new.reads)

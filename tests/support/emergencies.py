@@ -1,0 +1,248 @@
+"""The procedures of docs/emergencies.md, and machines with real nodes on which tests follow them.
+
+A procedure is a row of the page's table, a section, or a part of a section that begins with bold text. Tests name
+procedures with `follows`, and take their commands from the page. A test fails unless it has run all of them.
+"""
+
+import functools
+import json
+import os
+import re
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import psutil
+import pytest
+
+from dfs_core.limits import CHUNK_BYTES_MIN
+from tests.support.cli import BLOCK, Cli, draw_base_port
+from tests.support.shim import shim
+from tests.support.systemd import install_systemd
+
+PAGE = Path(__file__).parents[2] / "docs/emergencies.md"
+FILM = "photos/film"  # the key of the file that every cluster has
+WAIT_S = 60
+
+
+@dataclass(frozen=True)
+class Procedure:
+    """The commands of a procedure: those of each console block, and those in its text."""
+
+    blocks: list[list[str]]
+    inline: list[str]
+
+
+def procedures(page: str) -> dict[str, Procedure]:
+    """Return the procedures on `page` by their titles."""
+    parts = re.split(r"^(?:#+ (.+)|\*\*(.+?)[.,:]?\*\*|\| (.+?) \|)", page, flags=re.MULTILINE)[1:]
+    found = {}
+    for *titles, text in zip(*[iter(parts)] * 4, strict=True):
+        blocks = re.findall(r"```.*\n([^`]*)```", text)
+        inline = re.findall(r"`(dfs-core\s[^`]+)`", text)
+        found[next(filter(None, titles))] = Procedure(
+            [re.findall(r"^ *\$ (.*)", block, re.MULTILINE) for block in blocks],
+            [" ".join(command.split()) for command in inline],
+        )
+    return found
+
+
+PROCEDURES = procedures(PAGE.read_text(encoding="utf-8"))
+FOLLOWED: dict[str, int] = {}  # by title, the number of console blocks that the imported tests run
+
+
+def follows(title: str, *, blocks: int = 0) -> Callable[[Any], Any]:
+    """Declare that a test runs every command of the procedure `title`, which has `blocks` console blocks."""
+    FOLLOWED[title] = blocks
+
+    def decorate(test: Any) -> Any:
+        @functools.wraps(test)
+        def checked(site: "Site", **arguments: Any) -> None:
+            site.titles.append(title)
+            test(site, **arguments)
+            procedure = PROCEDURES[title]
+            printed = {*procedure.inline, *(line for block in procedure.blocks for line in block)}
+            assert printed <= site.executed, f"not run from {title!r}: {printed - site.executed}"
+
+        return checked
+
+    return decorate
+
+
+def eventually(condition: Callable[[], Any]) -> Any:
+    """Call `condition` until its result is true, and return that result."""
+    give_up_at = time.monotonic() + WAIT_S
+    while not (result := condition()):
+        assert time.monotonic() < give_up_at, "timed out; the output shows the last commands"
+        time.sleep(0.4)
+    return result
+
+
+def content(key: str) -> bytes:
+    """Return the content that the tests store under `key`. It has 40 chunks, so no node of four has all of them."""
+    return Random(key).randbytes(40 * CHUNK_BYTES_MIN)
+
+
+class Machine:
+    """A machine with its own home directory, in which its user types commands on a terminal."""
+
+    def __init__(self, site: "Site", name: str) -> None:
+        self.site, self.name, self.home = site, name, site.folder / name
+        self.address = site.free_address()
+        self.data_dir = self.home / "node"
+        self.home.mkdir()
+        self.environment = Cli(self.home, {"HOME": str(self.home), "XDG_CONFIG_HOME": str(self.home)}).environment
+        self.environment["PATH"] = f"{site.folder / 'bin'}{os.pathsep}{os.environ['PATH']}"
+        self.environment |= {"DFS_LISTEN": self.address, "DFS_MDNS": "off"}
+
+    def attempt(self, command: str, **variables: object) -> tuple[int, str]:
+        """Run a shell command, answer its questions with yes, and return its exit code and output."""
+        keyboard, terminal = os.openpty()
+        try:
+            os.write(keyboard, b"yes\n")
+            done = subprocess.run(
+                ["sh", "-uc", command],
+                cwd=self.home,
+                env=self.environment | {name: str(value) for name, value in variables.items()},
+                stdin=terminal,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                text=True,
+                timeout=2 * WAIT_S,
+                check=False,
+            )
+        finally:
+            os.close(keyboard)
+            os.close(terminal)
+        print(f"{time.strftime('%X')} {self.name}$ {command}\n{done.stdout[: 0 if '--json' in command else None]}")
+        assert "Traceback" not in done.stdout
+        return done.returncode, done.stdout
+
+    def run(self, command: str, *, code: int = 0, **variables: object) -> str:
+        """Run a shell command that must exit with `code`, and return its output."""
+        exit_code, output = self.attempt(command, **variables)
+        assert exit_code == code, output
+        return output
+
+    def follow(self, words: str, *, code: int = 0, **values: object) -> str:
+        """Run the command in the page's text that begins with `words`, with `values` for its placeholders."""
+        printed = [line for title in self.site.titles for line in PROCEDURES[title].inline]
+        command = min((line for line in printed if line.startswith(f"dfs-core {words}")), key=len)
+        self.site.executed.add(command)
+        return self.run(" ".join(str(values.get(word, word)) for word in command.split()), code=code)
+
+    def follow_block(self, title: str, number: int = 0, **variables: object) -> str:
+        """Run a console block of the procedure `title` with these shell variables, and return the output."""
+        block = PROCEDURES[title].blocks[number]
+        self.site.executed.update(block)
+        return "".join(self.run(command, **variables) for command in block)
+
+    def status(self) -> dict[str, Any]:
+        """Return the node's status, or an empty dictionary if it does not respond."""
+        return json.loads(self.attempt("dfs-core status --json 2> /dev/null")[1] or "{}")
+
+    def await_output(self, command: str, text: str) -> str:
+        """Repeat `command` until its output contains `text`, and return that output."""
+        return eventually(lambda: text in (output := self.attempt(command)[1]) and output)
+
+    def await_health(self, state: str = "HEALTHY") -> str:
+        return self.await_output("dfs-core health", state)
+
+    def start(self) -> None:
+        self.run("systemctl --user start dfs")
+        self.await_ready()
+
+    def await_ready(self) -> None:
+        eventually((self.home / "ready.dfs.service").read_text)
+
+    def stop(self) -> None:
+        self.run("systemctl --user stop dfs")
+
+    def process(self) -> psutil.Process:
+        return psutil.Process(self.status()["pid"])
+
+    def crash(self) -> None:
+        process = self.process()
+        process.kill()
+        eventually(lambda: not process.is_running())
+        (self.home / "pid.dfs.service").unlink()
+
+    def join(self, invitation: str) -> None:
+        self.run(f"dfs-core join {invitation.strip()} --name {self.name} --capacity 1G")
+        self.start()
+
+    def store(self, key: str) -> None:
+        (self.home / "upload").write_bytes(content(key))
+        eventually(lambda: self.attempt(f"dfs-core store upload --key {key}")[0] == 0)
+
+    def reads(self, key: str = FILM) -> bool:
+        return self.attempt(f"dfs-core cat {key} > download")[0] == 0 and self.has("download", key)
+
+    def has(self, path: str, key: str) -> bool:
+        return (self.home / path).read_bytes() == content(key)
+
+
+class Site:
+    """All machines of one test."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.machines: list[Machine] = []
+        self.titles: list[str] = []  # the procedures that the test follows
+        self.executed: set[str] = set()  # the commands that it has taken from the page
+        base = draw_base_port()
+        self._ports = iter(range(base, base + BLOCK))
+        self._sheet = ""
+
+    def free_address(self) -> str:
+        return f"127.0.0.1:{next(self._ports)}"
+
+    def machine(self, name: str) -> Machine:
+        """Add a machine that has no node yet, but a copy of the recovery sheet."""
+        self.machines.append(made := Machine(self, name))
+        if self._sheet:
+            (made.home / "sheet.txt").write_text(self._sheet)
+        return made
+
+    def cluster(self, fourth: str = "full", *, copies: int = 3) -> list[Machine]:
+        """Start the voters desk, attic and cellar, and a node `shed` with the role `fourth`. Store FILM on them."""
+        desk = self.machine("desk")
+        desk.run("dfs-core init --name desk --capacity 1G > /dev/null")
+        desk.start()
+        desk.run(f"dfs-core settings chunk_bytes {CHUNK_BYTES_MIN} && dfs-core settings copies {copies}")
+        desk.run("dfs-core recovery export sheet.txt")
+        self._sheet = (desk.home / "sheet.txt").read_text()
+        for name in ("attic", "cellar"):
+            self.machine(name).join(desk.run("dfs-core invite 2> /dev/null"))
+        eventually(lambda: len(desk.status()["voters"]) == 3)
+        self.machine("shed").join(desk.run(f"dfs-core invite --role {fourth} 2> /dev/null"))
+        eventually(lambda: sum(peer["liveness"] == "up" for peer in desk.status()["peers"]) == 3)
+        desk.store(FILM)
+        eventually(lambda: (status := desk.status())["health"] == "HEALTHY" and status["chunks"])
+        return [*self.machines]
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> Iterator[Site]:
+    (tmp_path / "bin").mkdir()
+    install_systemd(tmp_path / "bin")
+    with shim(tmp_path / "bin/dfs-core"):
+        made = Site(tmp_path)
+        try:
+            yield made
+        finally:
+            for machine in made.machines:
+                machine.stop()
+
+
+def invitation_in(output: str) -> str:
+    return re.search(r"dfs1-\S+", output)[0]
+
+
+def advised(output: str, words: str) -> str:
+    """Return the command that begins with `words` and that a message in `output` advises."""
+    return re.search(f"'(dfs-core {words}[^']*)'", " ".join(output.split()))[1]
