@@ -58,6 +58,7 @@ from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.quorum_survey import QuorumSurvey, UnreadableFile, open_survey
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.node_state import NodeState
+from dfs_core.util.format import shell_word
 
 REJOIN_WAIT_S = 30.0
 _NEXT_CATALOG = "tmp/catalog.next.sqlite"
@@ -101,7 +102,7 @@ class _OldLog:
     applied: int
     term: int
     voters: frozenset[NodeId]
-    is_whole: bool
+    counts: bool  # towards a majority: this node is a voter, and its log has lost no entries
 
 
 def force_quorum(
@@ -143,7 +144,7 @@ async def make_plan(
     """Survey the other nodes, prepare the new catalog in tmp/, and return the plan. Changes neither log nor catalog.
 
     `destroyed` must identify every other voter that does not respond, by name, id or id prefix. `last_voter` lets this
-    node continue even if its log has lost entries. `progress(done, chunks)` is called while chunks are located.
+    node continue even if it may lack log entries. `progress(done, chunks)` is called while chunks are located.
 
     Raises InvalidInput if a voter is not accounted for, if no force is needed, or if the log has lost entries.
     """
@@ -151,6 +152,11 @@ async def make_plan(
     log = _read_log(path, me, last_voter)
     with closing(CatalogReader(path / _NEXT_CATALOG)) as catalog:
         layout, known = catalog.layout(), members_in(catalog)
+    if not any(member.node == me and member.listed for member in layout.members):
+        raise InvalidInput(
+            "this node was removed from the cluster, so it cannot continue it: get its files with 'dfs-core recovery"
+            f" files SHEET --from {shell_word(str(path))}'"
+        )
     names = saved_names(path, known)
     named = {_destroyed_node(name, layout, log.voters, me, names) for name in destroyed}
     _check_other_voters(layout, log.voters - {me}, me, last_voter)
@@ -204,14 +210,15 @@ def _read_log(data_dir: Path, node: NodeId, last_voter: bool) -> _OldLog:
             applied = applier.applied_index
         loaded = log.load(applied=applied)
         voters = frozenset(map(NodeId, loaded.configurations[-1][1].voters))
-        if node not in voters:
+        if node not in voters and not last_voter:
             raise InvalidInput(
-                "this node is not a voter and may lack the newest log entries: run this on a surviving voter"
+                "this node is not a voter and may lack the newest log entries: run this on a surviving voter. If there"
+                " is none, add --last-voter"
             )
         write_snapshot(data_dir / CATALOG_NAME, data_dir / _NEXT_CATALOG)
         with closing(Applier(data_dir / _NEXT_CATALOG)) as applier:
             apply_whole_log(log, applier)
-    return _OldLog(applied, loaded.hard_state.term, voters, is_whole)
+    return _OldLog(applied, loaded.hard_state.term, voters, is_whole and node in voters)
 
 
 def _destroyed_node(name: str, layout: Layout, voters: Collection[NodeId], me: NodeId, names: NameRegistry) -> NodeId:
@@ -240,7 +247,7 @@ def _refusal(survey: QuorumSurvey, layout: Layout, log: _OldLog, named: set[Node
             " It rejoins by itself, unless it was named as destroyed"
         )
     running = log.voters.intersection(survey.reports)
-    if running and 2 * (len(running - survey.lacking_entries) + log.is_whole) > len(log.voters):
+    if running and 2 * (len(running - survey.lacking_entries) + log.counts) > len(log.voters):
         return (
             "no force is needed, because this node has a majority with the voters that are running"
             f" ({', '.join(node.short for node in sorted(running))}): start this node. To continue without them"

@@ -191,7 +191,7 @@ def test_a_survivor_that_was_offline_rejoins_later_and_keeps_lost_files_safe_unt
             await cluster.start(laptop)
         await rejoined(cluster, left, laptop, generation=2)
         await until_alarm(left, "knows 1 file")
-        assert f"'dfs-core recovery files SHEET --from {laptop.data_dir}'" in await alarms(laptop)
+        assert f"'dfs-core recovery files SHEET --from {laptop.data_dir} --from NODE'" in await alarms(laptop)
         assert left.ready.full.recovery.gc_pause_reason
         await cluster.ask(left, left.ready.full.recovery.lift())
         await kill(cluster, laptop)

@@ -2,12 +2,13 @@
 
 import os
 import shutil
+import time
 
-import pytest
-
-from tests.support.emergencies import FILM, content, eventually, follows, invitation_in
+from dfs_core.server.maintenance.catalog_check import COMPARE_INTERVAL_S
+from tests.support.emergencies import FILM, advised, content, eventually, follows, invitation_in
 
 FORCE = "Most voters are lost, and at least one is left"
+ALL_THAT_IS_LEFT = "If the rejected directory is all that is left of the cluster"
 
 
 @follows("Emergencies")
@@ -33,6 +34,28 @@ def test_every_full_node_is_lost(site):
     new.await_health()
     new.follow("health")
     assert site.machines[-1].reads() and site.machines[-1].reads("photos/newer")
+
+
+@follows("A node exits with code 15")
+@follows("A rejected node", blocks=1)
+def test_a_rejected_node_rejoins_with_the_last_copies_of_a_file(site):
+    desk, _, _, shed = site.cluster(copies=1)
+    shed.stop()
+    shed.run("cp -a node backup")
+    for _ in range(2):
+        shed.start()
+        eventually(desk.reads)
+        shed.stop()
+    shed.run("rm -r node && mv backup node")
+    for _ in range(2):
+        shed.run("dfs-core node", code=15)
+    assert "rejected" in shed.follow("status", code=13)
+    assert not desk.reads()
+    output = shed.follow_block("A rejected node", INVITATION=invitation_in(desk.follow("invite")))
+    eventually(desk.reads)
+    desk.run(advised(output, "remove"))
+    desk.await_health()
+    assert desk.reads() and shed.status()["name"] == "shed"
 
 
 @follows("If a forced recovery removed the node", blocks=1)
@@ -63,21 +86,37 @@ def test_files_that_only_a_node_named_as_destroyed_knows_are_recovered(site):
     assert desk.reads("newer")
 
 
-@pytest.mark.parametrize("name", ["desk", "shed"], ids=["voter", "learner"])
-@follows("If the rejected directory is all that is left of the cluster")
-def test_a_removed_node_is_all_that_is_left(site, name):
-    machines = site.cluster(copies=4)
-    (last,) = (machine for machine in machines if machine.name == name)
-    machines[1].run(f"dfs-core remove {name}")
-    last.await_output("dfs-core status", "rejected")
-    for machine in machines:
-        if machine is not last:
-            machine.crash()
-    (last.data_dir / "rejected").unlink()
-    last.run("dfs-core recovery force-quorum " + " ".join(f"--destroyed {m.name}" for m in machines if m is not last))
-    last.start()
-    eventually(last.reads)
-    last.store("newer")
+def test_only_a_node_that_is_no_voter_is_left(site):
+    *voters, shed = site.cluster(copies=4)
+    for machine in voters:
+        machine.crash()
+    shed.stop()
+    command = "dfs-core recovery force-quorum --destroyed desk --destroyed attic --destroyed cellar"
+    assert "add --last-voter" in shed.run(command, code=2)
+    assert "every file can be read" in shed.run(f"{command} --last-voter")
+    shed.start()
+    shed.store("newer")
+    assert shed.reads()
+
+
+@follows(ALL_THAT_IS_LEFT, blocks=1)
+def test_only_removed_nodes_are_left(site):
+    """The removal of `shed` is in its own catalog. `desk` is off while it is removed, so its catalog lacks that."""
+    desk, attic, cellar, shed = site.cluster(copies=4)
+    attic.run("dfs-core remove shed")
+    desk.stop()
+    attic.run("dfs-core remove desk")
+    desk.run("dfs-core node", code=15)
+    shed.await_output("dfs-core status", "permanently rejected")
+    attic.crash()
+    cellar.crash()
+    refusal = shed.run("rm node/rejected && dfs-core recovery force-quorum --last-voter", code=2)
+    assert "this node was removed" in refusal
+    shed.run(shed.follow("recovery files", SHEET="sheet.txt", DIR=shed.data_dir).splitlines()[-1])
+    assert shed.has(f"back/{FILM}", FILM)
+    desk.follow_block(ALL_THAT_IS_LEFT, DIR=desk.data_dir)
+    desk.store("newer")
+    assert desk.reads()
 
 
 def disk_image(data_dir, target):
@@ -87,7 +126,7 @@ def disk_image(data_dir, target):
         os.link(data_dir / name, target / name)
 
 
-@follows("Two histories")
+@follows("Two histories", blocks=2)
 def test_two_histories_are_merged(site):
     desk, attic, cellar, shed = site.cluster()
     cellar.stop()
@@ -106,7 +145,23 @@ def test_two_histories_are_merged(site):
     desk.store("second")
     attic.start()
     shed.start()
-    import time; time.sleep(12)
-    for m in site.machines:
-        m.attempt("dfs-core status"); m.attempt("dfs-core ls"); m.attempt("tail -5 log.dfs.service")
-    assert 0
+    for machine in (attic, shed):
+        machine.await_output("dfs-core status", "a node's disk was rolled back")
+    time.sleep(3 * COMPARE_INTERVAL_S)  # an outnumbered node must not take its catalog for damaged, and replace it
+    assert not desk.reads("first")
+    for machine in (attic, shed):
+        listing = machine.follow_block("Two histories", 0, DIR=machine.data_dir, NODE=desk.address)
+    if shed.attempt(listing.splitlines()[-1])[0]:
+        attic.start()
+        shed.run(listing.splitlines()[-1])
+        attic.stop()
+    assert shed.has("back/first", "first")
+    desk.run(f"dfs-core store {shed.home}/back/first")
+    for machine in (attic, shed):
+        output = machine.follow_block("Two histories", 1, INVITATION=invitation_in(desk.follow("invite")))
+        machine.await_ready()
+        desk.run(advised(output, "remove"))
+    desk.await_health()
+    for machine in site.machines:
+        assert all(machine.reads(key) for key in (FILM, "common", "first", "second"))
+        assert "rolled back" not in machine.run("dfs-core status")

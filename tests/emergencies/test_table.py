@@ -66,7 +66,7 @@ def test_a_failing_disk_is_replaced(site):
     shutil.rmtree(old_disk / "identity")
     shed.join(invitation_in(desk.run("dfs-core invite")))
     desk.follow_block("A data directory that cannot run", DIR=old_disk)
-    desk.follow("remove", NAME="shed")
+    desk.follow("remove", NAME=re.search(r"(shed-\w+).* (?:down|suspect)", desk.follow("peers"))[1])
     desk.await_health()
     assert shed.reads()
 

@@ -3,7 +3,7 @@
 import json
 import time
 
-from tests.support.emergencies import FILM, eventually, follows, invitation_in
+from tests.support.emergencies import eventually, follows
 
 THEFT = "If a machine is stolen or taken over"
 
@@ -46,7 +46,7 @@ def test_the_files_that_a_thief_has_purged_are_recovered(site):
     desk.store("secret")
     desk.run("dfs-core recovery snapshot")
     desk.await_output("dfs-core recovery drill new-sheet.txt", "OK: 1 vault and this sheet can restore 2 files")
-    assert "secret" not in desk.attempt(f"dfs-core recovery files sheet.txt --from {vault.data_dir} --at 0s")[1].split()
+    assert "cannot be decrypted" in desk.run(f"dfs-core recovery files sheet.txt --from {vault.data_dir}")
 
 
 @follows("What else", blocks=1)

@@ -18,8 +18,11 @@ import pytest
 from dfs_core.client import Client
 from dfs_core.local import LocalCluster
 from tests.support.cli import Cli, draw_base_port
+from tests.support.emergencies import site
 from tests.support.fork_server import forked_clusters
 from tests.support.programs import leave_out, left_out
+
+__all__ = ["site"]
 
 HERE = Path(__file__).parent
 

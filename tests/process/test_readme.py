@@ -42,9 +42,7 @@ INSTALL, FIRST, OTHER, PHOTOGRAPHS = re.findall(
 
 ALL = re.findall(r"```console\n(.*?)```", README, re.DOTALL)
 
-OPERATING = "".join(
-    (ROOT / "docs" / name).read_text(encoding="utf-8") for name in ("setting-up.md", "operating.md")
-)
+OPERATING = "".join((ROOT / "docs" / name).read_text(encoding="utf-8") for name in ("setting-up.md", "operating.md"))
 
 
 def commands(block: str) -> list[str]:

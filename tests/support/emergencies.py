@@ -145,9 +145,9 @@ class Machine:
         """Return the node's status, or an empty dictionary if it does not respond."""
         return json.loads(self.attempt("dfs-core status --json 2> /dev/null")[1] or "{}")
 
-    def await_output(self, command: str, text: str) -> str:
-        """Repeat `command` until its output contains `text`, and return that output."""
-        return eventually(lambda: text in (output := self.attempt(command)[1]) and output)
+    def await_output(self, command: str, pattern: str) -> str:
+        """Repeat `command` until its output contains the regular expression `pattern`, and return that output."""
+        return eventually(lambda: re.search(pattern, output := self.attempt(command)[1]) and output)
 
     def await_health(self, state: str = "HEALTHY") -> str:
         return self.await_output("dfs-core health", state)
@@ -222,7 +222,7 @@ class Site:
         self.machine("shed").join(desk.run(f"dfs-core invite --role {fourth} 2> /dev/null"))
         eventually(lambda: sum(peer["liveness"] == "up" for peer in desk.status()["peers"]) == 3)
         desk.store(FILM)
-        eventually(lambda: (status := desk.status())["health"] == "HEALTHY" and status["chunks"])
+        desk.await_output("dfs-core health", r"(?s)HEALTHY.*\nchunks +[45]\d,")
         return [*self.machines]
 
 

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 @click.command("force-quorum")
 @data_dir_option
 @click.option("--destroyed", metavar="NODE", multiple=True, help="A permanently lost node; repeat for each one.")
-@click.option("--last-voter", is_flag=True, help="Continue even if this node's log is damaged or was rolled back.")
+@click.option("--last-voter", is_flag=True, help="Continue even if this node is no voter or has lost log entries.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @json_option
 def force_majority(

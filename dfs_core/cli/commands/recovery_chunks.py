@@ -106,7 +106,8 @@ def _steps_after_rejoin(result: RejoinResult) -> Iterator[str]:
         yield (
             "the cluster went on without this node's catalog, which may list files that the cluster lacks. Get them"
             " now, before their chunks are deleted:"
-            f" 'dfs-core recovery files SHEET --from {shell_word(result.data_dir)}'"
+            f" 'dfs-core recovery files SHEET --from {shell_word(result.data_dir)} --from NODE', with the address of a"
+            " running node as NODE"
         )
 
 

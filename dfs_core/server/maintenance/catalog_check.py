@@ -112,7 +112,7 @@ class CatalogComparison:
                 continue
             others = max(count for digest, count in votes.items() if digest != own)
             alike = votes[own] + 1  # including this node
-            if others > alike:
+            if others > alike and self._follows_the_leader():
                 self._rebuild(index, [node for node, digest in digests.items() if digest != own])
             if (
                 others == alike
@@ -121,6 +121,16 @@ class CatalogComparison:
             ):
                 self._checked, self._checked_at = index, self._context.clock.now()
                 await self._check(index, [node for node, digest in digests.items() if digest != own])
+
+    def _follows_the_leader(self) -> bool:
+        """Return whether this node has applied an entry of the current leader, so that their logs are known to match.
+
+        Until then, a differing catalog may be intact and list files of another history. A rebuild would lose them,
+        because the node would no longer know which of its entries are committed, and the leader would replace them.
+        """
+        consensus = self._context.consensus
+        is_led = consensus.leader is not None and not consensus.has_other_history
+        return is_led and self._applier.applied_term == consensus.term
 
     def _rebuild(self, index: int, others: list[NodeId]) -> None:
         now = self._context.clock.now()
