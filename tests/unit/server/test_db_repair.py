@@ -211,9 +211,16 @@ class Bench:
         self.clock = ManualClock()
         self.damaged = False
         self.path = folder / "catalog.sqlite"
-        applier: Any = SimpleNamespace(digest_at=lambda index: b"own" if index in (7, 8, 9) else None)
+        applier: Any = SimpleNamespace(digest_at=lambda index: b"own" if index in (7, 8, 9) else None, applied_term=2)
+        self.consensus = SimpleNamespace(leader=A, term=2, has_other_history=False)
         self.comparison = CatalogComparison(
-            context(catalog=SimpleNamespace(check=self.check), reports=self.reports, peers=self, clock=self.clock),
+            context(
+                catalog=SimpleNamespace(check=self.check),
+                reports=self.reports,
+                peers=self,
+                clock=self.clock,
+                consensus=self.consensus,
+            ),
             self.path,
             applier,
             state,
@@ -278,6 +285,15 @@ async def test_a_node_that_differs_from_most_others_is_wrong_and_if_a_rebuild_do
     (alarm,) = await bench.told(b"x", b"x", index=8)
     assert "on only some of the nodes" in alarm
     bench.clock.advance(REBUILD_INTERVAL_S)
+    with pytest.raises(FileDamaged):
+        await bench.told(b"x", b"x")
+
+
+@pytest.mark.parametrize("doubt", [{"leader": None}, {"term": 3}, {"has_other_history": True}], ids=str)
+async def test_an_outnumbered_node_keeps_its_catalog_unless_its_log_is_known_to_match_the_leaders(bench, doubt):
+    vars(bench.consensus).update(doubt)
+    await bench.told(b"x", b"x")
+    vars(bench.consensus).update(leader=A, term=2, has_other_history=False)
     with pytest.raises(FileDamaged):
         await bench.told(b"x", b"x")
 
