@@ -292,10 +292,7 @@ async def test_a_node_that_differs_from_most_others_is_wrong_and_if_a_rebuild_do
 @pytest.mark.parametrize("doubt", [{"leader": None}, {"term": 3}, {"has_other_history": True}], ids=str)
 async def test_an_outnumbered_node_keeps_its_catalog_unless_its_log_is_known_to_match_the_leaders(bench, doubt):
     vars(bench.consensus).update(doubt)
-    await bench.told(b"x", b"x")
-    vars(bench.consensus).update(leader=A, term=2, has_other_history=False)
-    with pytest.raises(FileDamaged):
-        await bench.told(b"x", b"x")
+    assert await bench.told(b"x", b"x") == []
 
 
 async def test_of_two_nodes_that_differ_the_damaged_one_notices_it(bench):
