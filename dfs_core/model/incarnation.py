@@ -25,7 +25,8 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.raft_types import TERMS_SKIPPED
 
 REFUSED = "refused: "  # the prefix of every reason; the refused node recognises its own refusal by it
-REMOVED = f"{REFUSED}it was removed from the cluster, and its id never returns; 'dfs-core join' into an empty folder"
+WAS_REMOVED = "it was removed from the cluster"
+REMOVED = f"{REFUSED}{WAS_REMOVED}, and its id never returns; 'dfs-core join' into an empty folder"
 GIVEN_UP = "a forced recovery went on without it"  # must not change: it is also matched in reasons from older releases
 # Must not change either. A full node that finds it in a refusal rejoins, with this generation number and id.
 STILL_MEMBER = "It is still a member of generation"
@@ -145,7 +146,7 @@ def reworded(reason: str) -> str:
 
     Other releases match REMOVED and _COPY, so these are sent unchanged, although they advise to discard the directory.
     """
-    removed = with_advice("it was removed from the cluster", REJOIN_HERE(option=""))
+    removed = with_advice(WAS_REMOVED, REJOIN_HERE(option=""))
     copied = "Its data directory was copied or restored from a backup"
     return reason.replace(REMOVED.removeprefix(REFUSED), removed).replace(_COPY, copied)
 

@@ -59,6 +59,7 @@ from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.quorum_survey import QuorumSurvey, UnreadableFile, open_survey
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.node_state import NodeState
+from dfs_core.util.format import shell_word
 
 REJOIN_WAIT_S = 30.0
 _NEXT_CATALOG = "tmp/catalog.next.sqlite"
@@ -106,7 +107,7 @@ class _OldLog:
     last_index: int
     term: int
     voters: frozenset[NodeId]
-    is_whole: bool  # it is a voter's log, and has lost no entries
+    counts: bool  # towards a majority: this node is a voter, and its log has lost no entries
     generation: int  # the newest one that this node has heard of
 
 
@@ -159,6 +160,11 @@ async def make_plan(
     log = _read_log(path, me, last_voter)
     with closing(CatalogReader(path / _NEXT_CATALOG)) as catalog:
         layout, known = catalog.layout(), members_in(catalog)
+    if not any(member.node == me and member.listed for member in layout.members):
+        raise InvalidInput(
+            "this node was removed from the cluster, so it cannot continue it: get its files with 'dfs-core recovery"
+            f" files SHEET --from {shell_word(str(path))}'"
+        )
     names = saved_names(path, known)
     named = {_destroyed_node(name, layout, log.voters, me, names) for name in destroyed}
     _check_other_voters(layout, log.voters - {me}, me, last_voter)
@@ -260,7 +266,7 @@ def _refusal(survey: QuorumSurvey, layout: Layout, log: _OldLog, named: set[Node
             " It rejoins by itself, unless it was named as destroyed"
         )
     running = log.voters.intersection(survey.reports)
-    if running and 2 * (len(running - survey.lacking_entries) + log.is_whole) > len(log.voters):
+    if running and 2 * (len(running - survey.lacking_entries) + log.counts) > len(log.voters):
         return (
             "no force is needed, because this node has a majority with the voters that are running"
             f" ({', '.join(node.short for node in sorted(running))}): start this node. To continue without them"

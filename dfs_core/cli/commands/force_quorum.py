@@ -33,7 +33,7 @@ REPEAT_REVOCATIONS = (
 @click.command("force-quorum")
 @data_dir_option
 @click.option("--destroyed", metavar="NODE", multiple=True, help="A permanently lost node; repeat for each one.")
-@click.option("--last-voter", is_flag=True, help="Continue even if this node is no voter, or has lost log entries.")
+@click.option("--last-voter", is_flag=True, help="Continue even if this node is no voter or has lost log entries.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @json_option
 def force_majority(

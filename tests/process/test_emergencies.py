@@ -1,0 +1,50 @@
+"""A forced recovery as in docs/emergencies.md, on four real nodes. `make emergencies` runs the other procedures."""
+
+from importlib import import_module
+from pathlib import Path
+
+from tests.support.emergencies import FOLLOWED, PROCEDURES, advised, eventually, follows
+
+NO_PROCEDURES = ("What happened?", "What happened", "Disasters", "What cannot be saved")
+
+
+def test_every_procedure_and_console_block_of_the_page_has_a_test():
+    for path in (Path(__file__).parents[1] / "emergencies").glob("test_*.py"):
+        import_module(f"tests.emergencies.{path.stem}")
+    on_the_page = {title: len(procedure.blocks) for title, procedure in PROCEDURES.items()}
+    assert on_the_page == dict.fromkeys(NO_PROCEDURES, 0) | FOLLOWED
+
+
+@follows("Most voters are lost, and at least one is left", blocks=1)
+@follows("A node that was offline during `force-quorum`")
+def test_most_voters_are_lost_and_an_offline_survivor_knows_a_newer_file(site):
+    """Takes some seconds, because real nodes must notice that others are gone."""
+    desk, attic, cellar, shed = site.cluster()
+    desk.stop()
+    attic.run("dfs-core settings copies 4")  # so that no chunk of the next file is on the lost voters only
+    attic.store("newer")
+    attic.await_output("dfs-core health --items", r"(?m)^newer .* 3$")
+    shed.stop()
+    attic.crash()
+    cellar.crash()
+    desk.start()
+    desk.await_output("dfs-core status", "no majority of the voters can be reached")
+    output = desk.follow_block("Most voters are lost, and at least one is left")
+    assert "no reachable copy: photos/film" in output and "Type 'yes'" in output
+    desk.await_ready()
+    shed.start()
+    eventually(desk.reads)
+    assert not desk.reads("newer")
+    desk.await_output("dfs-core status", "shed knows 1 file")
+    status = shed.await_output("dfs-core status", "shed knows 1 file")
+    listing = shed.run(advised(status, "recovery files").replace("SHEET", "sheet.txt").replace("NODE", desk.address))
+    assert "catalog.given-up-1.sqlite" in listing
+    shed.run(shed.run(listing.splitlines()[-1]).splitlines()[-1])
+    assert desk.reads("newer")
+    assert "knows 1 file" in desk.follow("recovery lift")
+    eventually(lambda: not any("knows" in alarm for each in (desk, shed) for alarm in each.status()["alarms"]))
+    desk.stop()
+    desk.follow("service install")
+    assert desk.status()
+    desk.follow("service remove")
+    assert not desk.status()
