@@ -41,7 +41,7 @@ from dfs_core.local.state import (
 )
 from dfs_core.model.incarnation import WAS_REMOVED
 from dfs_core.paths import local_root
-from dfs_core.store.data_dir import MARKER_NAME, marker_of
+from dfs_core.store.data_dir import MARKER_NAME
 from dfs_core.util.format import short_id
 
 Result = TypeVar("Result")
