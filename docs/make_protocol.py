@@ -18,6 +18,7 @@ from dfs_core.encoding import (
     control_messages,
     peer_messages,
     space_messages,
+    trash_messages,
 )
 from dfs_core.encoding.message_base import Done, Failed, protocol_of
 from dfs_core.encoding.messages import ALL_MESSAGES, RAFT_MESSAGES, declared_in, senders_of, tag_of
@@ -32,6 +33,7 @@ SECTIONS: dict[str, tuple[type[msgspec.Struct], ...]] = {
     "From clients: health, layout, workers, secrets": declared_in(admin_messages),
     "Alerts": declared_in(alert_messages),
     "Space": declared_in(space_messages),
+    "Deleted files": declared_in(trash_messages),
 }
 ROLES = ("full", "vault", "operator", "local", "joiner", "recovery")
 

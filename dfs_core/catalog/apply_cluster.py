@@ -293,7 +293,8 @@ def raise_level(context: ApplyContext, command: RaiseLevel) -> Outcome:
     for added_at, tables in ADDED_TABLES.items():
         if level < added_at <= command.level:
             for table in tables:
-                context.rows.execute(table.create)
+                for statement in (table.create, *table.indexes):
+                    context.rows.execute(statement)
     context.rows.execute(f"PRAGMA user_version = {SCHEMA_VERSION + command.level}")
     return context.applied()
 

@@ -9,12 +9,13 @@ abandoned, the references in its pages are removed.
        └──────────────Abandon──▶ deleted
 
 A key's newest row, which may be a tombstone, determines its state. The table `current` contains the keys whose newest
-row is not a tombstone, so that a listing needs to read nothing else.
+row is not a tombstone, so that a listing needs to read nothing else. Purging and expiry act on a *file*, which
+includes its rows under earlier keys (`moves.py`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 from dfs_core.catalog import content_token_index
 from dfs_core.catalog.apply_context import (
@@ -27,8 +28,16 @@ from dfs_core.catalog.apply_context import (
     require_valid,
 )
 from dfs_core.catalog.apply_gc import check_gc_not_paused, clear_deletion_records, deletion_records
-from dfs_core.catalog.folder_target_copies import count_page, effective_copies, had_smaller_quorum, recount_if_changed
-from dfs_core.catalog.schema import CURRENT, HEAD, LOCKED, PAGE, UPLOAD, VERSION, Row
+from dfs_core.catalog.folder_target_copies import (
+    count_page,
+    effective_copies,
+    had_smaller_quorum,
+    recount_earlier_keys,
+    recount_if_changed,
+    schedule_recount,
+)
+from dfs_core.catalog.moves import Moves, record_move, update_links
+from dfs_core.catalog.schema import CURRENT, FOLDER_COPIES, HEAD, LOCKED, PAGE, PAGE_COPIES, UPLOAD, VERSION, Row
 from dfs_core.catalog.settings import SETTINGS
 from dfs_core.encoding.commands import Abandon, Commit, Expire, ManifestPage, Outcome, Refer, Remove
 from dfs_core.errors import ChunksCondemned, Refused
@@ -43,9 +52,10 @@ from dfs_core.limits import (
     PAGE_SEALED_BYTES_MAX,
     SEALED_BYTES_MAX,
 )
-from dfs_core.model.ids import NodeId, VersionId, check_key, split_addresses
-from dfs_core.model.layout import LEVEL_FOLDER_COPIES, LEVEL_S3
-from dfs_core.model.version_retention import Policy, VersionAge, expired
+from dfs_core.model.file_history import FileHistory, Move, expired
+from dfs_core.model.ids import NodeId, VersionId, check_key, is_hidden, split_addresses
+from dfs_core.model.layout import LEVEL_FOLDER_COPIES, LEVEL_MOVES, LEVEL_S3
+from dfs_core.model.version_retention import Policy
 
 ADDRESS_BYTES = 32
 PAGES_MAX = FILE_BYTES_MAX // (CHUNK_BYTES_MIN * PAGE_CHUNKS_MAX)
@@ -110,10 +120,21 @@ def commit(context: ApplyContext, command: Commit) -> Outcome:
     set_current(context, command.key, replaced, (number, command.size))
     context.changes.append(KeyChanged(command.key, number, removed=False))
     if command.moves:
-        source = current_of(context, command.source_key)
-        assert source is not None, "internal error: the source of a move vanished after it was checked"
-        add_tombstone(context, command.source_key, source, command.wall_ms)
+        _leave_source(context, command, number)
     return context.applied(number)
+
+
+def _leave_source(context: ApplyContext, command: Commit, arrival: int) -> None:
+    """Remove the source key of a move, and link it to the version `arrival` of the target."""
+    key = command.source_key
+    source = current_of(context, key)
+    assert source is not None, "internal error: the source of a move vanished after it was checked"
+    tombstone = add_tombstone(context, key, source, command.wall_ms)
+    # A move to a hidden key is a conditional deletion.
+    if context.rows.counter("level") >= LEVEL_MOVES and not is_hidden(key) and not is_hidden(command.key):
+        record_move(context.rows, Move(key, tombstone, source[0], command.key, arrival))
+        if context.rows.counter("recount") or effective_copies(context, key) != effective_copies(context, command.key):
+            recount_earlier_keys(context, command.key)
 
 
 def _store_version(context: ApplyContext, command: Commit, chunks: int) -> int:
@@ -182,20 +203,31 @@ def add_tombstone(context: ApplyContext, key: str, current: tuple[int, int] | No
 
 
 def _purge(context: ApplyContext, key: str, current: tuple[int, int] | None) -> Outcome:
-    rows = context.rows
-    versions = rows.execute("SELECT * FROM version WHERE key = ? ORDER BY number", (key,)).fetchall()
-    if not versions:
+    keys = _keys_by_number(Moves.applying(context.rows).file(key))
+    if not keys:
         raise Refused("missing", f"no such key: '{key}'")
-    if any(is_locked(context, version[1]) for version in versions):
+    if any(is_locked(context, number) for number in keys):
         raise Refused("locked", f"'{key}' has a locked version, so it cannot be deleted yet")
-    unreferenced: list[bytes] = []
-    for version in versions:
-        unreferenced += end_version(context, version)
+    unreferenced = _end_versions(context, keys)
     if current is not None:
         set_current(context, key, current, None)
     report_unreferenced(context, unreferenced)
     context.changes.append(KeyChanged(key, 0, removed=True))
     return context.applied()
+
+
+def _keys_by_number(file: FileHistory) -> dict[int, str]:
+    return {row.number: stretch.key for stretch in file for row in stretch.rows}
+
+
+def _end_versions(context: ApplyContext, keys: dict[int, str]) -> list[bytes]:
+    """Delete the versions with these numbers and keys, oldest first. Return the chunks that became unreferenced."""
+    unreferenced: list[bytes] = []
+    for number in sorted(keys):
+        version = context.rows.get(VERSION, keys[number], number)
+        assert version is not None, "internal error: a version in the file's history has no row"
+        unreferenced += end_version(context, version)
+    return unreferenced
 
 
 def end_version(context: ApplyContext, version: Row) -> list[bytes]:
@@ -219,6 +251,10 @@ def end_version(context: ApplyContext, version: Row) -> list[bytes]:
     rows.delete(VERSION, version)
     rows.count("versions", -1)
     rows.count("history_bytes", -version[_SIZE])
+    for dropped in update_links(rows, version[0], version[1]):
+        if rows.counter(FOLDER_COPIES.name) or rows.counter(PAGE_COPIES.name):
+            schedule_recount(context, dropped.key)
+            recount_earlier_keys(context, Moves.applying(rows).current_key(dropped.key, dropped.number))
     return unreferenced
 
 
@@ -312,6 +348,7 @@ def _check_commit(command: Commit, level: int) -> None:
 def expire(context: ApplyContext, command: Expire) -> Outcome:
     """Delete the listed versions, except those that are locked or kept by the retention policy.
 
+    The versions are those of the key itself, or those that its file has under earlier keys.
     Raises Refused("kept") if none can be deleted.
     """
     check_gc_not_paused(context)
@@ -322,24 +359,23 @@ def expire(context: ApplyContext, command: Expire) -> Outcome:
         f"malformed command: the list of versions to expire must have 1 to {EXPIRE_VERSIONS_MAX} entries",
     )
     require(all(0 < number <= INTEGER_MAX for number in numbers), "a version number must be at least 1")
-    expirable = set(expired(_history(context, command.key), _policy(context), context.log_ms))
-    ending = [number for number in sorted(expirable.intersection(numbers)) if not is_locked(context, number)]
+    moves, policy = Moves.applying(context.rows), _policy(context)
+    ending: dict[int, str] = {}
+    own = [number for number in numbers if moves.exist and context.rows.get(VERSION, command.key, number)]
+    for key in sorted({command.key, *(moves.current_key(command.key, number) for number in own)}):
+        file = moves.file(key)
+        expirable = expired(file, policy, context.log_ms).intersection(numbers) if file else set()
+        for stretch in file:
+            gone = [
+                row.number for row in stretch.rows if row.number in expirable and not is_locked(context, row.number)
+            ]
+            if stretch.move and len(gone) < len(stretch.rows):  # the tombstone links the other rows to the file
+                gone = [number for number in gone if number != stretch.move.number]
+            ending |= dict.fromkeys(gone, stretch.key)
     if not ending:
         raise Refused("kept", "no old version was deleted: the listed versions must still be kept, or are gone")
-    unreferenced: list[bytes] = []
-    for number in ending:
-        version = context.rows.get(VERSION, command.key, number)
-        assert version is not None, "internal error: a version in the key's history has no row"
-        unreferenced += end_version(context, version)
-    report_unreferenced(context, unreferenced)
+    report_unreferenced(context, _end_versions(context, ending))
     return context.applied()
-
-
-def _history(context: ApplyContext, key: str) -> list[VersionAge]:
-    found: Iterator[tuple[int, int, int]] = context.rows.execute(
-        "SELECT number, log_ms, removed FROM version WHERE key = ? ORDER BY number", (key,)
-    )
-    return [VersionAge(number, log_ms, removed == 1) for number, log_ms, removed in found]
 
 
 def _policy(context: ApplyContext) -> Policy:

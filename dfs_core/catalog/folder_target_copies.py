@@ -9,6 +9,9 @@ references that have an override; `page_copies` records under which number each 
 `SetCopies` itself changes no chunks, since a folder may have millions. It adds the folder to the table `recount`. Each
 `Recount` entry then updates a few manifest pages (the parts of a version's chunk list), until all are done. A page gets
 the number that applies to its key at that moment, so uploads, moves and further changes in the meantime do no harm.
+
+The versions that a renamed file has under earlier keys use the number of its current key. A second row in `recount`
+visits the moves into the folder, and schedules those keys.
 """
 
 from __future__ import annotations
@@ -17,15 +20,18 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from dfs_core.catalog.apply_context import ApplyContext, require, require_level, require_valid
+from dfs_core.catalog.moves import Moves
 from dfs_core.catalog.schema import CHUNK_COPIES, FOLDER_COPIES, PAGE_COPIES, RECOUNT, SETTING, Row, Rows, Table
 from dfs_core.db.connection import Connection, Cursor
 from dfs_core.encoding.commands import ManifestPage, Outcome, Recount, SetCopies
 from dfs_core.errors import Refused
 from dfs_core.limits import COPIES_DEFAULT, COPIES_MAX, PAGE_CHUNKS_MAX
 from dfs_core.model.ids import UPLOADS, check_key, partition_of, split_addresses
-from dfs_core.model.layout import LEVEL_FOLDER_COPIES
+from dfs_core.model.layout import LEVEL_FOLDER_COPIES, LEVEL_MOVES
 
 AFTER_SLASH = "0"  # the character after "/": `folder` + AFTER_SLASH sorts after all keys in the folder
+MOVED_INTO = "/"  # precedes the path of a row in `recount` that visits the moves into a folder; no key starts with it
+_KEY_COST = 4  # visiting a key counts as much as this many references
 
 NEXT = (
     "SELECT key, number, version_id, page_count FROM version"
@@ -49,6 +55,9 @@ def set_copies(context: ApplyContext, command: SetCopies) -> Outcome:
     if before != after:
         _write(context.rows, FOLDER_COPIES, before, after)
         schedule_recount(context, command.path)
+        if Moves.applying(context.rows).exist:
+            moved = MOVED_INTO + command.path
+            _write(context.rows, RECOUNT, context.rows.get(RECOUNT, moved), (moved, "", 0, 0))
         if "/" not in command.path:  # it may be a bucket, whose number applies to its multipart uploads
             schedule_recount(context, UPLOADS.rstrip("/"))
     return context.applied()
@@ -69,27 +78,60 @@ def recount(context: ApplyContext, command: Recount) -> Outcome:
     """
     require_level(context, LEVEL_FOLDER_COPIES)
     rows = context.rows
-    before: Row | None = rows.execute("SELECT * FROM recount ORDER BY path LIMIT 1").fetchone()
-    if before is None:
+    if not rows.counter(RECOUNT.name):
         raise Refused("counted", "nothing to recount: the target number of copies of every chunk is up to date")
-    path, key, number, page = before
     left = PAGE_CHUNKS_MAX  # one page of a large file, or as many small files
+    while left > 0 and (pending := rows.execute("SELECT * FROM recount ORDER BY path LIMIT 1").fetchone()):
+        step = _visit_moves if pending[0].startswith(MOVED_INTO) else _recount_pages
+        left = step(context, pending, left) - _KEY_COST
+        if rows.counter("level") < LEVEL_MOVES:  # older releases handle one path in each entry
+            break
+    return context.applied()
+
+
+def _recount_pages(context: ApplyContext, pending: Row, left: int) -> int:
+    """Advance the row `pending` of the table `recount` by about `left` references. Return how many are left."""
+    rows, moves = context.rows, Moves.applying(context.rows)
+    path, key, number, page = pending
     while left > 0:
         version = rows.execute(NEXT, (key, number, path + AFTER_SLASH)).fetchone()
         if version is None:
-            _write(rows, RECOUNT, before, None)
-            return context.applied()
+            _write(rows, RECOUNT, pending, None)
+            return left
         found_key, found_number, version_id, pages = version
         page = page + 1 if (found_key, found_number) == (key, number) else 1
         key, number = found_key, found_number
         (packed,) = rows.execute(_ADDRESSES, (version_id, page)).fetchone()
         addresses = split_addresses(packed)
-        count_page(context, version_id, page, addresses, copies_for(rows.execute, key))
+        count_page(context, version_id, page, addresses, copies_for(rows.execute, moves.current_key(key, number)))
         left -= len(addresses)
         if page == pages:
             number, page = number + 1, 0
-    _write(rows, RECOUNT, before, (path, key, number, page))
-    return context.applied()
+    _write(rows, RECOUNT, pending, (path, key, number, page))
+    return left
+
+
+def _visit_moves(context: ApplyContext, pending: Row, left: int) -> int:
+    """Schedule the earlier keys of the next file that was moved into the folder of `pending`. Return the work left."""
+    path, after = pending[0].removeprefix(MOVED_INTO), pending[1]
+    query = f"SELECT min(target) FROM move WHERE target {'>' if after else '>='} ? AND target < ?"
+    (key,) = context.rows.execute(query, (after or path, path + AFTER_SLASH)).fetchone()
+    _write(context.rows, RECOUNT, pending, None if key is None else (pending[0], key, 0, 0))
+    return left if key is None else left - recount_earlier_keys(context, key)
+
+
+def recount_earlier_keys(context: ApplyContext, key: str) -> int:
+    """Schedule a recount of the earlier keys of the file at `key`, if their versions are counted under another number.
+
+    Returns the number of rows that were checked.
+    """
+    copies, earlier = effective_copies(context, key), Moves.applying(context.rows).file(key)[1:]
+    query = "SELECT version_id, page_count FROM version WHERE key = ? AND number BETWEEN ? AND ? AND page_count > 0"
+    for stretch in earlier:
+        between = (stretch.key, stretch.rows[0].number, stretch.rows[-1].number)
+        for version_id, pages in context.rows.execute(query, between).fetchall():
+            recount_if_changed(context, stretch.key, version_id, copies, pages)
+    return sum(len(stretch.rows) for stretch in earlier)
 
 
 def copies_for(execute: Callable[[str, tuple[str]], Cursor], key: str) -> int:
@@ -151,9 +193,10 @@ def had_smaller_quorum(context: ApplyContext, pages: Sequence[ManifestPage], cop
 
 
 def recount_if_changed(context: ApplyContext, key: str, version_id: bytes, copies: int, pages: int) -> None:
-    """Schedule an update of the target number of copies for the chunks of a version that was just uploaded.
+    """Schedule an update of the target number of copies for the chunks of a version of `key`.
 
-    Does nothing unless the number of copies set for `key` changed during the upload.
+    Does nothing if all its pages are counted under `copies`, which is the case unless the number changed during the
+    upload or the file was moved.
     """
     if copies or context.rows.counter(PAGE_COPIES.name):
         query = "SELECT copies, count(*) FROM page_copies WHERE version_id = ? GROUP BY copies"

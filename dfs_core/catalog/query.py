@@ -17,17 +17,21 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from dfs_core.catalog import content_token_index
+from msgspec.structs import replace
+
+from dfs_core.catalog import content_token_index, history_queries, trash
 from dfs_core.catalog import folder_target_copies as copies
 from dfs_core.catalog.apply_context import find_outcome
 from dfs_core.catalog.folder_queries import FolderSum, changes, count_hidden, sum_folders
 from dfs_core.catalog.listing import key_range, rows_with_delimiter, select_versions, stale_multipart_parts
+from dfs_core.catalog.moves import Moves
 from dfs_core.catalog.schema import GIVEN_UP_BEFORE, LOST_BEFORE, VERSION, check_rows, open_catalog
 from dfs_core.catalog.settings import SETTINGS
 from dfs_core.db.connection import Connection, batched_in_clauses, record_damage, snapshot, translate_errors
 from dfs_core.encoding.commands import ManifestPage, Outcome
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.limits import COPIES_DEFAULT
+from dfs_core.model.file_history import FileHistory
 from dfs_core.model.file_version import Version, VersionsLost
 from dfs_core.model.ids import NodeId, split_addresses
 from dfs_core.model.layout import (
@@ -39,7 +43,6 @@ from dfs_core.model.layout import (
     Layout,
 )
 from dfs_core.model.member import STATES, Member, check_permission, check_role
-from dfs_core.model.version_retention import VersionAge
 
 _COLUMNS = ", ".join(f"version.{name}" for name in VERSION.names)
 _WITH_HEAD = f"SELECT {_COLUMNS}, head.sealed FROM version LEFT JOIN head USING (number)"
@@ -321,6 +324,61 @@ class CatalogReader:
         with self._borrowed() as connection:
             return [_as_version(row) for row in connection.execute(query, (key, before or _NUMBER_MAX, limit))]
 
+    def version_of_file(self, key: str, number: int) -> Version | None:
+        """Return a version like `version`, also if the file at `key` has it under an earlier key."""
+        if (found := self.version(key, number)) is not None:
+            return found
+        with self._borrowed() as connection:
+            return _read_version(connection, history_queries.earlier_key(connection, key, number), number)
+
+    def file_history(self, key: str, limit: int, before: int = 0, *, heads: bool = False) -> list[Version]:
+        """Return rows like `history`, but follow the file across renames (`history_queries.followed_history`)."""
+        with self._borrowed() as connection:
+            rows = (row for row in history_queries.followed_history(connection, key) if not 0 < before <= row.number)
+            return [
+                replace(version, renamed_from=row.renamed_from, renamed_to=row.renamed_to)
+                for row in islice(rows, limit)
+                if (version := _read_version(connection, row.key, row.number, heads=heads))
+            ]
+
+    def with_new_keys(self, tombstones: Iterable[Version]) -> Sequence[Version]:
+        """Return `tombstones` with `renamed_to` set in those that a move has left."""
+        with self._borrowed() as connection:
+            moves = Moves.reading(connection)
+            return [
+                replace(each, renamed_to=moves.current_key(each.key, each.number))
+                if moves.ending(each.key, each.number)
+                else each
+                for each in tombstones
+            ]
+
+    def renames(
+        self, changes: Iterable[tuple[Version | None, Version | None]], *, from_ms: int, to_ms: int = 0
+    ) -> Sequence[tuple[Version | None, Version | None]]:
+        """Return two versions for each result of `changes`, or None where the file was not renamed.
+
+        The first is the new file as it was at `from_ms`, and the second is the old file as it was at `to_ms`.
+        """
+        found = []
+        with self._borrowed() as connection:
+            for old, new in changes:
+                origin = history_queries.earlier_name(connection, new.key, new.number, from_ms) if new else None
+                later = history_queries.later_name(connection, old.key, old.number, to_ms) if old else None
+                found.append(
+                    (
+                        _read_version(connection, *origin) if origin else None,
+                        _read_version(connection, *later) if later else None,
+                    )
+                )
+        return found
+
+    def deleted(
+        self, prefix: str, before: int, limit: int, *, flat: bool = False
+    ) -> Sequence[tuple[trash.DeletedRow, Version | None]]:
+        """Return up to `limit` results of `trash.deleted`, each with the file's last version (None for a folder)."""
+        with self._borrowed() as connection, closing(trash.deleted(connection, prefix, before, flat=flat)) as rows:
+            return [(row, _read_version(connection, row.key, row.version, heads=False)) for row in islice(rows, limit)]
+
     def names(self, prefix: str, after: str, limit: int, *, at_ms: int = 0) -> Sequence[str]:
         """Return up to `limit` existing keys that start with `prefix` and follow `after`, in order.
 
@@ -335,11 +393,13 @@ class CatalogReader:
     def names_with_history(self, prefix: str, after: str, limit: int) -> Sequence[str]:
         """Return up to `limit` keys that start with `prefix` and follow `after`.
 
-        Removed keys are included as long as they have a history.
+        Removed keys are included as long as they have a history, but not the earlier keys of renamed files.
         """
         where, values = key_range(prefix, after)
-        query = f"SELECT DISTINCT key FROM version WHERE {where} ORDER BY key LIMIT ?"
         with self._borrowed() as connection:
+            if Moves.reading(connection).exist:
+                where += " AND NOT EXISTS (SELECT 1 FROM move WHERE key = version.key AND number >= version.number)"
+            query = f"SELECT DISTINCT key FROM version WHERE {where} ORDER BY key LIMIT ?"
             return [key for (key,) in connection.execute(query, (*values, limit))]
 
     def changed_ms(self, prefix: str) -> int:
@@ -413,29 +473,10 @@ class CatalogReader:
                     break
         return found
 
-    def histories(self, after: str, rows: int) -> tuple[Sequence[tuple[str, Sequence[VersionAge]]], str]:
-        """Return the complete histories of the keys following `after`, and the key to continue after ("" at the end).
-
-        One call reads about `rows` versions. Keys with a single version and no tombstone are omitted.
-        """
-        query = "SELECT key, number, log_ms, removed FROM version WHERE key > ? ORDER BY key, number LIMIT ?"
-        next_after = ""
+    def histories(self, after: str, rows: int) -> tuple[Sequence[FileHistory], str]:
+        """Return the histories of the next files, and the key to continue after (`history_queries.histories`)."""
         with self._borrowed() as connection:
-            read = connection.execute(query, (after, rows)).fetchall()
-            if len(read) == rows:  # the last key may have more versions
-                last = read[-1][0]
-                whole = [row for row in read if row[0] != last]
-                next_after = whole[-1][0] if whole else last
-                read = (
-                    whole
-                    or connection.execute(
-                        "SELECT key, number, log_ms, removed FROM version WHERE key = ? ORDER BY number", (last,)
-                    ).fetchall()
-                )
-        found: dict[str, list[VersionAge]] = {}
-        for key, number, log_ms, removed in read:
-            found.setdefault(key, []).append(VersionAge(number, log_ms, removed == 1))
-        return [(key, aged) for key, aged in found.items() if len(aged) > 1 or aged[0].removed], next_after
+            return history_queries.histories(connection, after, rows)
 
     def counts(self) -> Counts:
         """Return the catalog's totals. They come from counters; only hidden keys have to be scanned."""
@@ -715,6 +756,12 @@ def _heads(connection: Connection, rows: Iterable[tuple[Any, ...]], known: Conta
     for among, batch in batched_in_clauses(row[_NUMBER] for row in rows if row[_ID] not in known):
         found.update(connection.execute(f"SELECT number, sealed FROM head WHERE number {among}", batch))
     return found
+
+
+def _read_version(connection: Connection, key: str, number: int, *, heads: bool = True) -> Version | None:
+    rows = _WITH_HEAD if heads else f"SELECT {_COLUMNS} FROM version"
+    row = connection.execute(f"{rows} WHERE key = ? AND number = ?", (key, number)).fetchone()
+    return _as_version(row) if row else None
 
 
 def _as_version(row: tuple[Any, ...]) -> Version:

@@ -25,6 +25,7 @@ from dfs_core.model.layout import (
     LEVEL_FOLDER_COPIES,
     LEVEL_IMPORTED_SECRETS,
     LEVEL_INTERMITTENT_NODES,
+    LEVEL_MOVES,
     LEVEL_OBJECT_LOCK,
     LEVEL_PERMISSIONS,
     LEVEL_S3,
@@ -51,12 +52,14 @@ class Table:
     """The definition of a logical table of the catalog. The first `key` columns are its primary key.
 
     The last `wording` columns hold messages for users. These may differ between releases, so the digest omits them.
+    `indexes` are the statements that create SQL indexes together with a table that a feature level adds.
     """
 
     name: str
     key: int
     columns: tuple[tuple[str, str], ...]
     wording: int = 0
+    indexes: tuple[str, ...] = ()
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -71,9 +74,9 @@ class Table:
         return f"CREATE TABLE {self.name} ({columns}, PRIMARY KEY ({key})) STRICT, WITHOUT ROWID"
 
 
-def _table(name: str, key: int, columns: str, wording: int = 0) -> Table:
+def _table(name: str, key: int, columns: str, wording: int = 0, indexes: tuple[str, ...] = ()) -> Table:
     pairs = [column.split() for column in columns.split(",")]
-    return Table(name, key, tuple((column, kind) for column, kind in pairs), wording)
+    return Table(name, key, tuple((column, kind) for column, kind in pairs), wording, indexes)
 
 
 CLUSTER = _table("cluster", 1, "one INTEGER, cluster BLOB, founder BLOB, log_index INTEGER")
@@ -97,6 +100,16 @@ VERSION = _table(
     "key TEXT, number INTEGER, version_id BLOB, size INTEGER, mtime_ns INTEGER, mode INTEGER, stored_ms INTEGER,"
     " chunks INTEGER, removed INTEGER, page_count INTEGER, content_token BLOB, stored_by BLOB, log_index INTEGER,"
     " log_ms INTEGER",
+)
+
+MOVE = _table(
+    "move",
+    2,
+    "key TEXT, number INTEGER, source INTEGER, target TEXT, arrival INTEGER",
+    indexes=(
+        "CREATE INDEX move_by_target ON move (target, arrival)",
+        "CREATE INDEX version_removed ON version (number) WHERE removed = 1",
+    ),
 )
 
 HEAD = _table("head", 1, "number INTEGER, sealed BLOB")
@@ -188,6 +201,7 @@ ADDED_TABLES = {
     LEVEL_OBJECT_LOCK: (LOCKED,),
     LEVEL_FOLDER_COPIES: (FOLDER_COPIES, PAGE_COPIES, CHUNK_COPIES, RECOUNT),
     LEVEL_IMPORTED_SECRETS: (GIVEN_SECRET,),
+    LEVEL_MOVES: (MOVE,),
 }
 
 EVERY_TABLE = (*TABLES, *(table for tables in ADDED_TABLES.values() for table in tables))
@@ -229,6 +243,7 @@ COUNTERS = (
     "page_copies",
     "chunk_copies",
     "recount",
+    "move",  # the number of rows in this table
     #
     "keys",  # keys that have a current version
     "versions",  # retained versions, including tombstones

@@ -82,7 +82,8 @@ def _check_statements(path: Path) -> None:
 def _known_statements() -> frozenset[str]:
     """Return the SQL text, as stored in `sqlite_schema`, of every table and index that any release of dfs creates."""
     with closing(apsw.Connection(":memory:")) as connection:
-        for statement in (*SCHEMA, *(table.create for tables in ADDED_TABLES.values() for table in tables)):
+        added = (table for tables in ADDED_TABLES.values() for table in tables)
+        for statement in (*SCHEMA, *(each for table in added for each in (table.create, *table.indexes))):
             connection.execute(statement)
         connection.execute(_LEGACY_INDEX)
         older = {sql for (sql,) in connection.execute("SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL")}

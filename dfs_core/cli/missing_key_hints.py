@@ -43,10 +43,14 @@ async def _advice(client: Client, key: str) -> str:
     if (await client.page_keys(f"{key}/", limit=1)).entries:
         return f"it is a folder: {_folder_hint(key)}"
     if versions := await _newest_entry(client, key):
+        if versions[0].renamed_to:
+            return f"it was renamed: 'dfs-core history {shell_word(versions[0].renamed_to)}' shows it"
         if versions[0].removed:
             return f"it was removed: 'dfs-core restore {typed}' restores it"
         return f"it is a file: 'dfs-core stat {typed}' shows it"
-    if (await client.page_keys(f"{key}/", limit=1, removed=True)).entries:
+    if removals := (await client.page_keys(f"{key}/", removed=True)).entries:
+        if all(entry.renamed_to for entry in removals):
+            return f"its files were moved, for example to {removals[0].renamed_to!r}"
         return f"it was removed: 'dfs-core restore -r {typed}' restores it"
     if await asyncio.to_thread(Path(key).is_dir):
         return f"it is a local directory: {_local_directory_hint(key)}"
@@ -92,7 +96,7 @@ def empty_at_time_error(prefix: str) -> NotFound:
 async def _newest_entry(client: Client, key: str) -> list[KeyEntry]:
     """Return the newest history entry of `key` (a version or a removal) in a list, or [] if it has no history."""
     try:
-        return (await client.page_history(key, limit=1)).entries
+        return (await client.page_history(key, limit=1, follow=True)).entries
     except KeyNotFound:
         return []
 

@@ -113,6 +113,7 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         Freeable as Freeable,
         FreeableFound as FreeableFound,
     )
+    from dfs_core.encoding.trash_messages import DeletedEntry as DeletedEntry, DeletedPage as DeletedPage
     from dfs_core.errors import (
         Cancelled as Cancelled,
         ChunkCorrupt as ChunkCorrupt,
@@ -176,6 +177,7 @@ _EXPORTS = {  # module → the public names that it defines
     ),
     "dfs_core.encoding.message_base": "Message",
     "dfs_core.encoding.space_messages": "CopiesListed FolderCopies Freeable FreeableFound",
+    "dfs_core.encoding.trash_messages": "DeletedEntry DeletedPage",
     "dfs_core.errors": (
         "Cancelled ChunkCorrupt ChunkNotFound ChunksCondemned ConfigError DfsError FileChanged FileThere FileUnusable "
         "IntegrityError InvalidInput KeyNotFound NoMajority NodeNotRunning NotAdmitted NotAllowed NotEnoughCopies "

@@ -91,6 +91,7 @@ from dfs_core.encoding.control_messages import (
     WatchStarted,
 )
 from dfs_core.encoding.message_base import Done, Message
+from dfs_core.encoding.trash_messages import DeletedPage, ListDeleted
 from dfs_core.errors import (
     Cancelled,
     DfsError,
@@ -697,10 +698,10 @@ class Client(HistoryCalls, AdministrationCalls):
     ) -> KeyPage:
         """Return up to `limit` current keys that start with `prefix` and sort after `after`, in UTF-8 byte order.
 
-        With `removed`, list removed keys instead. With `copies`, count the copies of each file. With `folders`, include
-        folder entries (the special keys that represent directories). With `hashes`, include hashes and attributes,
-        unless the node is too old. With `patient`, wait a few seconds for a leader before returning a page that is
-        marked as stale.
+        With `removed`, list removed keys instead; the old names of renamed files have `renamed_to`. With `copies`,
+        count the copies of each file. With `folders`, include folder entries (the special keys that represent
+        directories). With `hashes`, include hashes and attributes, unless the node is too old. With `patient`, wait a
+        few seconds for a leader before returning a page that is marked as stale.
 
         With `at`, list the versions that were current at that time (see `version_at`), as far as they are still
         retained (see `kept_since`). Raises Refused if the node is too old for `at`.
@@ -731,6 +732,20 @@ class Client(HistoryCalls, AdministrationCalls):
         if FOLDER_PART in page.names or page.entries:
             names = [name for name in names if not is_folder_key(name)]
         return NamePage(names, page.after, page.stale)
+
+    async def page_deleted(
+        self, prefix: str = "", before: int = 0, limit: int = 1000, *, flat: bool = False
+    ) -> DeletedPage:
+        """Return up to `limit` deleted files that start with `prefix` and can still be restored, newest first.
+
+        Renamed files are not included. A deleted folder is one entry, unless `flat` is set; pass its key as `prefix` to
+        open it. `before` is that of the previous page. A node before 0.9.0 returns everything in one page.
+        """
+        if not (await self._open_link()).supports(ListDeleted):
+            from dfs_core.client.trash_fallback import list_deleted  # imported late: only older nodes need it
+
+            return await list_deleted(self, prefix, flat=flat)
+        return await self._call(ListDeleted(prefix, before, limit, flat), DeletedPage)
 
     async def list_level(
         self,
@@ -801,7 +816,8 @@ class Client(HistoryCalls, AdministrationCalls):
         """Remove one or more keys. Their history is kept, so `restore` can undo the removal.
 
         With `prefix`, each key names a folder, which is removed with everything in it. With `purge`, the history is
-        deleted too, including the history of keys that were removed earlier. A purge cannot be undone.
+        deleted too, including the history of keys that were removed earlier. A purge cannot be undone. It includes the
+        versions that a file has under earlier names, and never touches a file that was moved away from the key.
         """
         batchers = None if prefix or purge else self._batchers
         if batchers is not None and isinstance(keys, str) and len(normal_forms(check_key(keys))) == 1:
@@ -824,6 +840,7 @@ class Client(HistoryCalls, AdministrationCalls):
     async def move(self, source: str, target: str, version: int = 0, *, expects: int = -1) -> FileStored:
         """Copy `source` to `target` like `copy`, and remove `source` in the same atomic step.
 
+        The file keeps its history, and any file that it replaces adds its own.
         Raises Refused if `version` is no longer the current version of `source`.
         """
         return await self._copy(CopyKey(source, check_key(target), True, version, upload.new_upload_id(), expects))

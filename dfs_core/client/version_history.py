@@ -37,19 +37,27 @@ class HistoryCalls(Calls):
 
     # -- earlier versions
 
-    async def page_history(self, key: str, before: int = 0, limit: int = 1000, hashes: bool = False) -> VersionPage:
+    async def page_history(
+        self, key: str, before: int = 0, limit: int = 1000, hashes: bool = False, *, follow: bool = False
+    ) -> VersionPage:
         """Return up to `limit` versions of a key with numbers below `before`, newest first.
 
-        `hashes` includes hashes and attributes. Raises KeyNotFound if the key has no versions.
+        `hashes` includes hashes and attributes. `follow` follows the file across renames, as `history` does. Raises
+        KeyNotFound if the key has no versions.
         """
-        request = GetHistory(key, before, limit, hashes)
+        request = GetHistory(key, before, limit, hashes, follow)
         return await self._call(request, VersionPage)
 
-    async def history(self, key: str) -> AsyncGenerator[KeyEntry, None]:
-        """Yield all stored versions of a key, including removals, newest first."""
+    async def history(self, key: str, *, follow: bool = True) -> AsyncGenerator[KeyEntry, None]:
+        """Yield all stored versions of a file, including removals, newest first.
+
+        Each entry has the key under which it was stored. A rename is the entry with `renamed_from`. If a file was moved
+        away from `key`, a removal with `renamed_to` names its current key. With `follow=False`, the result has only
+        the versions under `key` itself, in which a rename is an upload or a removal.
+        """
         before = 0
         while True:
-            page = await self.page_history(key, before)
+            page = await self.page_history(key, before, follow=follow)
             for entry in page.entries:
                 yield entry
             if not page.before:
@@ -59,16 +67,18 @@ class HistoryCalls(Calls):
     async def version_at(self, key: str, at: datetime) -> KeyEntry:
         """Return the version of a key that was current at the time `at`.
 
-        Times are those of the nodes that stored the versions (`KeyEntry.stored_ms`). Raises NotFound if the key did not
-        exist then, or if that version has expired.
+        If no file had that key then, return the version that the file now at `key` had under its name of that time.
+        Times are those of the nodes that stored the versions (`KeyEntry.stored_ms`). Raises NotFound if the file did
+        not exist then, or if that version has expired.
         """
-        at_ms = wall_ms(at)
-        async with contextlib.aclosing(self.history(key)) as entries:
-            async for entry in entries:
-                if entry.stored_ms <= at_ms:
-                    if entry.removed:
-                        break
-                    return entry
+        at_ms, names = wall_ms(at), normal_forms(key)
+        for follow in (False, True):
+            async with contextlib.aclosing(self.history(key, follow=follow)) as entries:
+                async for entry in entries:
+                    if entry.stored_ms <= at_ms and not (follow and entry.key in names):
+                        if entry.removed:
+                            break
+                        return entry
         raise NotFound(
             f"{key!r} did not exist on {at.astimezone():%Y-%m-%d at %H:%M:%S}, or its version from that time has"
             " expired; 'dfs-core history' lists the versions"
@@ -118,9 +128,9 @@ class HistoryCalls(Calls):
     async def restore(self, key: str, version: int = 0, *, at: datetime | None = None) -> FileStored:
         """Make an older version of a key current again, as a new version. No chunks are transferred.
 
-        `at` selects the version that was current at that time. With neither `version` nor `at`, the key's removal is
-        undone; InvalidInput is raised if the key is not removed. Raises KeyNotFound, VersionNotFound or NotFound if the
-        version no longer exists.
+        The version may be from before a rename. `at` selects the version that was current at that time. With neither
+        `version` nor `at`, the key's removal is undone; InvalidInput is raised if the key is not removed. Raises
+        KeyNotFound, VersionNotFound or NotFound if the version no longer exists.
         """
         if len(normal_forms(key)) > 1:  # the cluster may have the key in the other Unicode normal form
             key = (await self.page_history(key, limit=1)).entries[0].key
@@ -129,7 +139,7 @@ class HistoryCalls(Calls):
 
     async def _before_removal(self, key: str) -> int:
         removed = False
-        async with contextlib.aclosing(self.history(key)) as entries:
+        async with contextlib.aclosing(self.history(key, follow=False)) as entries:
             async for entry in entries:
                 if not entry.removed:
                     if removed:
@@ -150,6 +160,15 @@ class HistoryCalls(Calls):
         if version:
             raise InvalidInput("specify either a version or a point in time, not both")
         return (await self.version_at(name, at)).version
+
+
+def rename_note(entry: KeyEntry, key: str) -> str:
+    """Return the words that show a rename or an earlier name in the history of `key`, or "" if `entry` has neither."""
+    if entry.renamed_to:
+        return f"the file is now {entry.renamed_to}"
+    if entry.renamed_from:
+        return f"renamed from {entry.renamed_from}" + (f" to {entry.key}" if entry.key != key else "")
+    return f"as {entry.key}" if entry.key != key else ""
 
 
 def _is_file(change: KeyChange) -> bool:

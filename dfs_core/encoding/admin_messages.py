@@ -52,10 +52,16 @@ class SumFolders(ClientRequest, frozen=True, tag="sum_folders"):
 
 
 class KeyChange(msgspec.Struct, frozen=True):
-    """The versions of a key at two points in time, with hashes. A side is None if the key did not exist then."""
+    """The versions of a key at two points in time, with hashes. A side is None if the key did not exist then.
+
+    If the file `now` was renamed in between, `origin` is its version at the earlier time. If the file `before` was
+    renamed, `destination` is its version at the later time.
+    """
 
     before: KeyEntry | None
     now: KeyEntry | None
+    origin: KeyEntry | None = None
+    destination: KeyEntry | None = None
 
 
 class ChangesListed(Message, frozen=True, tag="changes_listed"):

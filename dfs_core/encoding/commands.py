@@ -151,7 +151,8 @@ class Remove(Command, frozen=True, tag="remove"):
 class Expire(Command, frozen=True, tag="expire"):
     """Delete those of the listed versions of `key` that the retention policy no longer keeps.
 
-    `numbers` are 1 to EXPIRE_VERSIONS_MAX version numbers in ascending order, and may include tombstones.
+    `numbers` are 1 to EXPIRE_VERSIONS_MAX version numbers in ascending order, and may include tombstones and the
+    versions that the file has under earlier keys.
     """
 
     key: str

@@ -35,6 +35,8 @@ class KeyEntry(msgspec.Struct, frozen=True):
     copies: int = 0  # copies of its least replicated chunk; -1 if unknown
     attributes: dict[str, str] = {}  # set only if `hash` is set
     log_ms: int = -1  # log time at which it was stored; -1 if unknown
+    renamed_from: str = ""  # in a history: the key from which a move brought this version
+    renamed_to: str = ""  # in a history or a listing of removed keys: the current key of the file that moved away
 
 
 class FileStored(Message, frozen=True, tag="file_stored"):
@@ -437,13 +439,15 @@ class VersionPage(Message, frozen=True, tag="version_page"):
 class GetHistory(ClientRequest, frozen=True, tag="get_history"):
     """A request for the retained versions of `key`, limited to those older than version `before` if that is set.
 
-    With `hashes`, the response includes their hashes and attributes.
+    With `hashes`, the response includes their hashes and attributes. With `follow`, it has the versions of the file
+    under all its keys; nodes before 0.9.0 know no renames, and ignore it.
     """
 
     key: str
     before: int = 0
     limit: int = 1000
     hashes: bool = False
+    follow: bool = False
     reply = VersionPage
     right = "read"
 

@@ -18,6 +18,7 @@ from dfs_core.encoding import (
     control_messages,
     peer_messages,
     space_messages,
+    trash_messages,
 )
 from dfs_core.encoding.message_base import NODES, Done, Failed, Message
 from dfs_core.model.raft_types import RaftMessage
@@ -44,6 +45,7 @@ ALL_MESSAGES: tuple[type[msgspec.Struct], ...] = (
     *declared_in(alert_messages),
     *declared_in(batch_lookup_messages),
     *declared_in(space_messages),
+    *declared_in(trash_messages),
 )
 
 

@@ -15,7 +15,9 @@ async def delete_version(client: Client, bucket: Bucket, entry: KeyEntry, *, byp
     """
     numbers = [entry.version]
     if not bucket.has_id(entry.version):
-        hidden = [each.version async for each in client.history(entry.key) if not bucket.has_id(each.version)]
+        hidden = [
+            each.version async for each in client.history(entry.key, follow=False) if not bucket.has_id(each.version)
+        ]
         numbers = [*reversed([number for number in hidden if number < entry.version]), entry.version]
         if "object-lock" in bucket.documents:
             lock = await client.find_lock(entry.version)

@@ -48,6 +48,8 @@ class Version(msgspec.Struct, frozen=True):
     index: int  # index of its log entry
     log_ms: int
     head: bytes = b""
+    renamed_from: str = ""  # as in `KeyEntry`; only the queries that follow renames set these two
+    renamed_to: str = ""
 
 
 class VersionsLost(msgspec.Struct, frozen=True, order=True):

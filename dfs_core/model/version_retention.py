@@ -1,4 +1,4 @@
-"""The retention policy: which versions of a key are kept.
+"""The retention policy: which versions of a key are kept. `file_history` applies it to renamed files.
 
 Ages are measured in *log time*, a clock that advances with the log and stands still while the cluster is off.
 
@@ -19,7 +19,7 @@ entry in the same way and older releases do not know the rule.
 from __future__ import annotations
 
 import heapq
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 THINNED_ABOVE = 100  # versions of one key
@@ -46,29 +46,29 @@ class Policy(NamedTuple):
         return cls(settings["history_versions"], settings["history_ms"], settings["removed_ms"])
 
 
-def expired(rows: Sequence[VersionAge], policy: Policy, now_ms: int) -> list[int]:
+def expired(rows: Sequence[VersionAge], policy: Policy, now_ms: int, pinned: Collection[int] = ()) -> list[int]:
     """Return the numbers of the versions that the policy does not keep at log time `now_ms`, in ascending order.
 
     `rows` are all versions of one key, in ascending order. Applying the policy again to the remaining versions expires
-    nothing more.
+    nothing more. The versions in `pinned` expire only by rule 2.
     """
     if not rows:
         return []
     ended = _deleted_by_tombstone(rows, policy, now_ms)
     rest = rows[ended:]
-    fixed = _always_kept(rest, policy)
+    fixed = _always_kept(rest, policy).union(pinned)
     young = [row for row in rest if row.number in fixed or now_ms - row.log_ms < policy.age_ms]
     kept = {row.number for row in _thinned(young, fixed)}
     return [row.number for row in rows if row.number not in kept]
 
 
-def deletable(rows: Sequence[VersionAge], policy: Policy, now_ms: int) -> list[int]:
+def deletable(rows: Sequence[VersionAge], policy: Policy, now_ms: int, pinned: Collection[int] = ()) -> list[int]:
     """Return the versions of a key to propose for deletion.
 
     These are the `expired` versions, except for the one that was current `policy.age_ms` ago. That version is needed to
     restore the key as it was at that time.
     """
-    numbers = expired(rows, policy, now_ms)
+    numbers = expired(rows, policy, now_ms, pinned)
     old = sum(now_ms - row.log_ms >= policy.age_ms for row in rows)
     if old > _deleted_by_tombstone(rows, policy, now_ms):
         numbers = [number for number in numbers if number != rows[old - 1].number]

@@ -102,6 +102,7 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
             remover=KeyRemover(context, writer),
             describer=full.describer,
             lock_new=object_lock.lock_new,
+            levels=levels,
         ),
         S3Api(
             context,

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence
 from datetime import datetime
-from typing import NamedTuple
 
 import click
+import msgspec
 
 from dfs_core.cli.missing_key_hints import empty_at_time_error, report_no_keys, warn_if_expired
 from dfs_core.cli.options import KEY, POINT_IN_TIME, WholeNumber, at_option, json_option, node_options, with_node
@@ -99,7 +99,7 @@ async def _sizes(client: Client, top: str, depth: int, at: datetime | None) -> l
     return found
 
 
-class Difference(NamedTuple):
+class Difference(msgspec.Struct, frozen=True):
     """A key that differs between two points in time.
 
     `kind` is "added", "changed", "removed" or "renamed". `old_key` is the previous name of a renamed file.
@@ -134,7 +134,7 @@ def diff(key: str, since: datetime, until: datetime | None, as_json: bool, where
         found = differences([change async for change in _changes(client, key.rstrip("/"), since, until)])
         for one in found:
             if as_json:
-                out_json(KeyChange(one.before, one.now), kind=one.kind, key=one.key, old_key=one.old_key)
+                out_json(one)
             else:
                 out(f"{SIGNS[one.kind]} {_describe(one)}")
         if not found and key and not await _existed(client, key.rstrip("/"), {until, None}):
@@ -175,13 +175,12 @@ SIGNS = {"added": "+", "changed": "M", "removed": "-", "renamed": "R"}
 
 
 def _describe(one: Difference) -> str:
-    if one.old_key:
-        return f"{printable(one.old_key)} -> {printable(one.key)}"
+    name = printable(f"{one.old_key} -> {one.key}" if one.old_key else one.key)
     if one.before is None or one.now is None:
-        return printable(one.key)
+        return name
     if one.before.hash == one.now.hash:
-        return f"{printable(one.key)} (permissions)"
-    return f"{printable(one.key)} ({format_size(one.before.size)} -> {format_size(one.now.size)})"
+        return name if one.old_key else f"{name} (permissions)"
+    return f"{name} ({format_size(one.before.size)} -> {format_size(one.now.size)})"
 
 
 def _entry(change: KeyChange) -> KeyEntry:
@@ -191,10 +190,12 @@ def _entry(change: KeyChange) -> KeyEntry:
 
 
 def differences(changes: Sequence[KeyChange]) -> list[Difference]:
-    """Classify each change as added, changed, removed or renamed, keeping the order.
+    """Classify each change as added, changed, removed or renamed, and sort the results by key.
 
-    A removed file and an added file with the same non-empty content count as one rename.
+    Where the cluster has recorded no rename, a removed file and an added file with the same non-empty content count as
+    one.
     """
+    recorded, changes = _split_renames(changes)
     gone: dict[str, list[KeyEntry]] = {}
     for change in changes:
         if change.now is None and change.before is not None and change.before.size:
@@ -213,4 +214,23 @@ def differences(changes: Sequence[KeyChange]) -> list[Difference]:
             found.append(Difference("added", now.key, None, now))
         elif not now.hash or (before.hash, before.mode) != (now.hash, now.mode):
             found.append(Difference("changed", now.key, before, now))
-    return [one for one in found if one.now is not None or one.key not in renamed]
+    found = [one for one in found if one.now is not None or one.key not in renamed]
+    return sorted([*recorded, *found], key=lambda one: one.key.encode())
+
+
+def _split_renames(changes: Sequence[KeyChange]) -> tuple[list[Difference], list[KeyChange]]:
+    """Return the recorded renames in `changes`, and the changes that remain without the renamed files."""
+    renames: dict[tuple[str, str], Difference] = {}
+    rest: list[KeyChange] = []
+    for change in changes:
+        before, now = change.before, change.now
+        for old, new in ((change.origin, now), (before, change.destination)):
+            if old is not None and new is not None and old.key != new.key:
+                renames[old.key, new.key] = Difference("renamed", new.key, old, new, old.key)
+        if change.destination is not None and change.destination.key != _entry(change).key:
+            before = None
+        if change.origin is not None and change.origin.key != _entry(change).key:
+            before = now = None
+        if before or now:
+            rest.append(KeyChange(before, now))
+    return [*renames.values()], rest

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 import click
@@ -23,8 +23,10 @@ from dfs_core.cli.progress import Report, with_wait_notice
 from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.version_history import rename_note
 from dfs_core.errors import KeyNotFound, NotFound
 from dfs_core.limits import LIST_PAGE_MAX
+from dfs_core.model.ids import known_normal_form
 from dfs_core.util.format import counted, format_duration, format_size, format_wall, short_id
 
 _DAY_MS = 86_400_000
@@ -40,20 +42,37 @@ if TYPE_CHECKING:
 @click.option("-l", "long", is_flag=True, help="Also show the number of copies, size and upload time.")
 @click.option("-0", "--null", "null", is_flag=True, help="End each key with a NUL instead of a newline.")
 @click.option("--folders", is_flag=True, help="List only one level of the folder PREFIX, with subfolder totals.")
+@click.option("--deleted", is_flag=True, help="List deleted files and folders instead, newest first.")
 @at_option
 @json_option
 @node_options
 def ls(
-    prefix: str, long: bool, null: bool, folders: bool, at: datetime | None, as_json: bool, where: NodeSelector
+    prefix: str,
+    long: bool,
+    null: bool,
+    folders: bool,
+    deleted: bool,
+    at: datetime | None,
+    as_json: bool,
+    where: NodeSelector,
 ) -> int:
     """List the keys that begin with PREFIX (default: all keys), sorted by name.
 
     On a terminal, control characters in keys are shown as escapes. In a pipe, keys are written unchanged.
+
+    With --deleted, a deleted folder is one line, and 'ls --deleted FOLDER/' lists its files. Renamed files are not
+    deleted. 'dfs-core restore' brings a file back, and with -r a folder.
     """
     if long + null + as_json > 1:
         raise click.UsageError("-l, -0 and --json cannot be combined")
     if folders and (long or null):
         raise click.UsageError("--folders cannot be combined with -l or -0")
+    if deleted and (folders or at):
+        raise click.UsageError("--deleted cannot be combined with --folders or --at")
+    if deleted:
+        from dfs_core.cli.commands.deleted_files import list_deleted
+
+        return with_client(where, lambda client: list_deleted(client, prefix, null=null, as_json=as_json))
     if folders:
         from dfs_core.cli.commands.du_diff import list_folder
 
@@ -196,11 +215,7 @@ def _show(detail: KeyDetail, named: Callable[[str], str]) -> None:
         out_table(("CHUNK", "BYTES", "HOLDERS"), rows, right=frozenset((1,)))
     if len(detail.history) > 1:
         out("")
-        older = [
-            (str(past.version), "removed" if past.removed else format_size(past.size), format_wall(past.stored_ms))
-            for past in detail.history
-        ]
-        out_table(("VERSION", "SIZE", "STORED"), older, right=frozenset((0, 1)))
+        _show_versions(("VERSION", "SIZE", "STORED"), detail.history, entry.key, named)
 
 
 def _holder_rows(detail: KeyDetail, named: Callable[[str], str]) -> Iterable[tuple[str, str, str]]:
@@ -211,7 +226,9 @@ def _holder_rows(detail: KeyDetail, named: Callable[[str], str]) -> Iterable[tup
 @click.command()
 @click.argument("keys", metavar="KEY...", nargs=-1, required=True, type=KEY)
 @click.option("-r", "recursive", is_flag=True, help="Remove everything below each KEY/, or the file KEY.")
-@click.option("--purge", is_flag=True, help="Also delete the history permanently; works on removed keys too.")
+@click.option(
+    "--purge", is_flag=True, help="Also delete the history permanently, under earlier names too; works on removed keys."
+)
 @node_options
 def rm(keys: tuple[str, ...], recursive: bool, purge: bool, where: NodeSelector) -> int:
     """Remove keys. 'dfs-core restore' can undo this while their history is kept (30 days by default)."""
@@ -246,33 +263,41 @@ def rm(keys: tuple[str, ...], recursive: bool, purge: bool, where: NodeSelector)
 def history(key: str, as_json: bool, where: NodeSelector) -> int:
     """List the stored versions of KEY, newest first, even if KEY was removed.
 
+    The list follows the file across renames, and for an old name it shows where the file went.
+
     'dfs-core retrieve KEY --version N' downloads a version, and 'dfs-core restore KEY --version N' makes it current
     again. 'dfs-core settings' shows how long versions are kept.
     """
     refuse_folders(key)
 
     async def show(client: Client) -> int:
-        page = await client.page_history(key)
+        page = await client.page_history(key, follow=True)
         if page.stale:
             say(STALE)
         titles = ("VERSION", "SIZE", "STORED", "BY")
+        name = known_normal_form(key, lambda one: any(entry.key == one for entry in page.entries))
         named = short_id if as_json else await names_of(client)
         while True:
             if as_json:
                 out_json(*page.entries)
             else:
-                out_table(titles, [_version_row(entry, named) for entry in page.entries], right=frozenset((0, 1)))
+                _show_versions(titles, page.entries, name, named)
                 titles = ("", "", "", "")
             if not page.before:
                 return 0
-            page = await client.page_history(key, page.before)
+            page = await client.page_history(key, page.before, follow=True)
 
     return with_client(where, show)
 
 
-def _version_row(entry: KeyEntry, named: Callable[[str], str]) -> tuple[str, str, str, str]:
-    size = "removed" if entry.removed else format_size(entry.size)
-    return (str(entry.version), size, format_wall(entry.stored_ms), named(entry.stored_by))
+def _show_versions(titles: Sequence[str], entries: Sequence[KeyEntry], key: str, named: Callable[[str], str]) -> None:
+    """Print versions from the history of `key`. `titles` are the first columns of: number, size, time and node."""
+    rows = []
+    for entry in entries:
+        size = "renamed" if entry.renamed_to else "removed" if entry.removed else format_size(entry.size)
+        cells = (str(entry.version), size, format_wall(entry.stored_ms), named(entry.stored_by))
+        rows.append((*cells[: len(titles)], rename_note(entry, key)))
+    out_table((*titles, ""), rows, right=frozenset((0, 1)))
 
 
 @click.command()

@@ -95,10 +95,11 @@ class FileReader:
     async def find(self, key: str, number: int, *, stale: bool) -> OpenVersion:
         """Look up version `number` of `key`, or the current version if `number` is 0, and decrypt its head.
 
+        A numbered version may be one that the file has under an earlier key.
         Raises KeyNotFound or VersionNotFound if it does not exist, and NotFound if the version is a tombstone.
         """
         if number:
-            version = await self._runner.run(self.catalog.version, key, number)
+            version = await self._runner.run(self.catalog.version_of_file, key, number)
             if version is None:
                 raise VersionNotFound(key, number)
             if version.removed:

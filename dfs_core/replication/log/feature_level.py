@@ -6,6 +6,7 @@ The levels are defined in `model/layout.py`.
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 
 from dfs_core.advice import START, UPGRADE, it, with_advice
 from dfs_core.encoding.commands import RaiseLevel
@@ -25,6 +26,7 @@ class FeatureLevels:
     def __init__(self, context: FullContext) -> None:
         self._context = context
         self._known_level = 0
+        self._raising, self._has_waited = asyncio.Lock(), False
 
     async def read(self) -> tuple[Layout, int]:
         """Return the layout and the cluster's feature level from the catalog."""
@@ -54,6 +56,19 @@ class FeatureLevels:
         return with_advice(
             f"cannot tell yet whether the dfs release on {names} has the requested feature", START(it=they)
         )
+
+    async def raise_if_supported(self, level: int) -> None:
+        """Raise the cluster's feature level to `level` if every member supports that, for a request that works without.
+
+        Only the first call waits for members that have not reported their level. Other errors are those of `require`.
+        """
+        if self._known_level >= level:
+            return
+        async with self._raising:
+            if not self._has_waited or not self.why_blocked(self._context.members.layout, level):
+                self._has_waited = True
+                with suppress(Refused):
+                    await self.require(level)
 
     async def require(self, level: int) -> None:
         """Make sure that the cluster's feature level is at least `level`, raising it if every member supports that.

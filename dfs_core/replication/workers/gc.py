@@ -20,15 +20,16 @@ idle cluster, so the worker appends one itself when chunks are about to be due.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from dfs_core.catalog.query import ClusterInfo
 from dfs_core.encoding.commands import Abandon, AnyCommand, Condemn, Expire, Forget, Outcome, Remove, Tick
 from dfs_core.errors import DfsError, Refused
 from dfs_core.limits import CONDEMN_CHUNKS_MAX, EXPIRE_VERSIONS_MAX, PARTS_KEPT_MS, SEALED_BYTES_MAX
+from dfs_core.model.file_history import deletable
 from dfs_core.model.ids import Address
-from dfs_core.model.version_retention import Policy, VersionAge, deletable
+from dfs_core.model.version_retention import Policy
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.orphan_age_tracker import OrphanTracker
@@ -307,24 +308,14 @@ class ExpiryWorker:
         histories, next_after = self._catalog.histories(self._after, STEP_VERSIONS)
         commands: list[AnyCommand] = []
         before = self._after
-        for key, rows in histories:
-            numbers = deletable(rows, policy, cluster.log_ms)
-            if numbers:
-                kept = {row.number for row in rows if row.number in locked} | buckets.kept(key, rows)
-                numbers = without_kept(numbers, rows, kept)
+        for file in histories:
+            key, numbers = (
+                file[0].key,
+                sorted(buckets.without_kept(file, deletable(file, policy, cluster.log_ms), locked)),
+            )
             if numbers:
                 commands.append(Expire(self._token(ID_BYTES), key, numbers[:EXPIRE_VERSIONS_MAX]))
             if len(numbers) > EXPIRE_VERSIONS_MAX or len(commands) >= STEP_COMMANDS:
                 return commands, before if len(numbers) > EXPIRE_VERSIONS_MAX else key
             before = key
         return commands, next_after
-
-
-def without_kept(numbers: Sequence[int], rows: Sequence[VersionAge], kept: Collection[int]) -> list[int]:
-    """Return the version `numbers` that may be deleted, given that the versions in `kept` must stay.
-
-    A tombstone that is newer than a kept version stays too, or the removed file would reappear.
-    """
-    oldest = next((row.number for row in rows if row.number in kept), rows[-1].number)
-    tombstones = {row.number for row in rows if row.removed and row.number > oldest}
-    return [number for number in numbers if number not in kept and number not in tombstones]

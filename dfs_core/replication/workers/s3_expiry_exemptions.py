@@ -5,14 +5,14 @@ Only S3 clients, lifecycle rules and `rm --purge` delete such versions.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping
 
 from dfs_core.errors import IntegrityError
 from dfs_core.model.default_retention import DefaultLock, default_lock
+from dfs_core.model.file_history import FileHistory
 from dfs_core.model.file_version import Version
 from dfs_core.model.ids import FOLDER_PART, normal_forms
 from dfs_core.model.s3_versioning import CREATED, Spans, spans_of, visible
-from dfs_core.model.version_retention import VersionAge
 from dfs_core.replication.files.reader import FileReader
 
 _HISTORY_PAGE = 16
@@ -29,7 +29,21 @@ class BucketVersions:
         self._reader = reader
         self._known: dict[str, tuple[Spans, int]] = {}
 
-    def kept(self, key: str, rows: Sequence[VersionAge]) -> set[int]:
+    def without_kept(self, file: FileHistory, numbers: Collection[int], locked: Collection[int]) -> dict[int, str]:
+        """Return those of the rows `numbers` of `file` that are neither `locked` nor visible through S3, with keys.
+
+        A tombstone that is newer than a kept version of its key stays too, or the removed file would reappear.
+        """
+        found: dict[int, str] = {}
+        for key, rows, *_ in file:
+            if any(row.number in numbers for row in rows):
+                kept = {row.number for row in rows if row.number in locked} | self._kept(key)
+                oldest = next((row.number for row in rows if row.number in kept), rows[-1].number)
+                kept |= {row.number for row in rows if row.removed and row.number > oldest}
+                found |= {row.number: key for row in rows if row.number in numbers and row.number not in kept}
+        return found
+
+    def _kept(self, key: str) -> set[int]:
         """Return the numbers of the versions of `key` that must not expire, because S3 versioning makes them visible.
 
         If `key` is the bucket's own folder entry, this includes the version that holds the bucket's configuration. If
@@ -41,7 +55,8 @@ class BucketVersions:
         if bucket not in self._known:
             self._known[bucket] = self._read_spans(bucket)
         spans, entry = self._known[bucket]
-        found = visible(spans, [(row.number, row.removed) for row in reversed(rows)]) if spans else set()
+        rows = self._reader.catalog.history(key, -1) if spans else ()
+        found = visible(spans, [(row.number, row.removed) for row in rows])
         return found | {entry} if rest == FOLDER_PART else found
 
     def default_lock(self, bucket: str) -> DefaultLock | None:

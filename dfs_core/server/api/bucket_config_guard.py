@@ -69,9 +69,9 @@ class BucketGuard:
         exist.
         """
         for spelled in normal_forms(key):
-            found = self._catalog.history(spelled, 1, version + 1 if version else 0, heads=True)
-            if found and not found[0].removed:
-                return dict(self._lookup.head_of(found[0]).attributes)
+            found = self._catalog.version_of_file(spelled, version) if version else self._catalog.current(spelled)
+            if found and not found.removed:
+                return dict(self._lookup.head_of(found).attributes)
         return {}
 
     def _versions_since_config(self, entry: str) -> int:

@@ -13,7 +13,7 @@ from typing import Protocol, TypeVar
 
 import msgspec
 
-from dfs_core.catalog.query import CatalogReader
+from dfs_core.catalog.query import VERSION_MAX, CatalogReader
 from dfs_core.encoding.admin_messages import (
     ChangesListed,
     FoldersSummed,
@@ -39,6 +39,7 @@ from dfs_core.encoding.control_messages import (
     StatKey,
     VersionPage,
 )
+from dfs_core.encoding.trash_messages import DeletedEntry, DeletedPage, ListDeleted
 from dfs_core.errors import DfsError, IntegrityError, InvalidInput, KeyNotFound, VersionNotFound
 from dfs_core.limits import COMMIT_TIMEOUT_S, KEY_BYTES_MAX, LARGE_HEAD_BYTES_MAX, LIST_PAGE_MAX, MESSAGE_BYTES_MAX
 from dfs_core.model.file_version import Version
@@ -54,10 +55,12 @@ from dfs_core.model.ids import (
     normal_forms,
     split_addresses,
 )
+from dfs_core.model.layout import LEVEL_MOVES
 from dfs_core.model.manifest import Head
 from dfs_core.model.placement import holders
 from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.replication.files.version_operations import FileCopier, KeyRemover
+from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
@@ -130,6 +133,8 @@ class KeyDescriber:
             copies=UNKNOWN,
             attributes=dict(head.attributes) if head else {},
             log_ms=version.log_ms,
+            renamed_from=version.renamed_from,
+            renamed_to=version.renamed_to,
         )
 
     async def with_copies(self, versions: Sequence[Version], entries: Sequence[KeyEntry]) -> list[KeyEntry]:
@@ -198,7 +203,7 @@ class KeyDescriber:
             if chunk_list:
                 length = lengths[index]
                 chunks.append(ChunkHolders(str(address), length, here, where))
-        history = await asyncio.to_thread(self._catalog.history, version.key, HISTORY_MAX)
+        history = await asyncio.to_thread(self._catalog.file_history, version.key, HISTORY_MAX)
         return KeyDetail(
             entry=msgspec.structs.replace(self.entry(version, head), copies=least or 0),
             holders={str(node): sum(address in part for address in addresses) for node, part in held.items()},
@@ -351,6 +356,8 @@ class KeyListings:
         query = partial(self._catalog.list, heads=hashes, known=heads, removed=request.removed, at_ms=request.at_ms)
         prefix = await asyncio.to_thread(known_normal_form, request.prefix, lambda one: query(one, "", 1))
         found = await asyncio.to_thread(_visible_page, partial(query, prefix), request.after, request.limit, prefix)
+        if request.removed:
+            found = await asyncio.to_thread(self._catalog.with_new_keys, found)
         versions, more = _page_of(found, request.limit, heads)
         entries = (
             await asyncio.to_thread(self._with_hashes, versions, heads)
@@ -471,14 +478,15 @@ class KeyListings:
         found = query(prefix, request.after, request.limit)
         changes: list[KeyChange] = []
         last, size = "", 0
-        for before, now in found:
-            both = [one for one in (before, now) if one is not None]
-            size += sum(len(one.key.encode()) + ENTRY_BYTES + len(one.head) for one in both)
+        renames = self._catalog.renames(found, from_ms=request.from_ms, to_ms=request.to_ms)
+        for own, renamed in zip(found, renames, strict=True):
+            present = [one for one in (*own, *renamed) if one is not None]
+            size += sum(len(one.key.encode()) + ENTRY_BYTES + len(one.head) for one in present)
             if size > PAGE_BYTES_MAX and changes:
                 return ChangesListed(changes, last, stale)
-            last = both[0].key
+            last = present[0].key
             if is_hidden(prefix) or not is_hidden(last):
-                changes.append(KeyChange(*(self._with_hash(one, {}) if one else None for one in (before, now))))
+                changes.append(KeyChange(*(self._with_hash(one, {}) if one else None for one in (*own, *renamed))))
         return ChangesListed(changes, last if len(found) == request.limit else "", stale)
 
     @answers(FindKeys)
@@ -501,7 +509,7 @@ class KeyListings:
             raise InvalidInput("a version number must be at least 1")
         stale = not await self._log.catch_up()
         key = await asyncio.to_thread(known_normal_form, key, self._catalog.newest)
-        query = partial(self._catalog.history, heads=request.hashes)
+        query = partial(self._catalog.file_history if request.follow else self._catalog.history, heads=request.hashes)
         found = await asyncio.to_thread(query, key, request.limit, request.before)
         if not found and not request.before:
             raise KeyNotFound(key)
@@ -512,6 +520,27 @@ class KeyListings:
             else [*map(self._describer.entry, versions)]
         )
         await exchange.respond(VersionPage(entries, versions[-1].number if more else 0, stale))
+
+    @answers(ListDeleted)
+    async def _list_deleted(self, exchange: Exchange, request: ListDeleted) -> None:
+        _check_limit(request.limit)
+        if not 0 <= request.before <= VERSION_MAX:
+            raise InvalidInput("cannot continue the list of deleted files: `before` must be that of the previous page")
+        stale = not await self._log.catch_up()
+        await exchange.respond(await asyncio.to_thread(self._deleted, request, stale))
+
+    def _deleted(self, request: ListDeleted, stale: bool) -> DeletedPage:
+        prefix = known_normal_form(request.prefix, lambda one: self._catalog.names_with_history(one, "", 1))
+        found = self._catalog.deleted(prefix, request.before, request.limit, flat=request.flat)
+        entries: list[DeletedEntry] = []
+        before, size = 0, 0
+        for row, last in found:
+            size += 2 * len(row.key.encode()) + ENTRY_BYTES
+            if size > PAGE_BYTES_MAX:
+                return DeletedPage(entries, before, stale)
+            before, entry = row.number, self._describer.entry(last) if last else None
+            entries.append(DeletedEntry(row.key, row.deleted_ms, row.size, row.files, entry))
+        return DeletedPage(entries, before if len(found) == request.limit else 0, stale)
 
     @answers(StatKey)
     async def _stat_key(self, exchange: Exchange, request: StatKey) -> None:
@@ -537,11 +566,12 @@ class KeysApi(KeyListings):
         remover: KeyRemover,
         describer: KeyDescriber,
         lock_new: Callable[[FileStored], Awaitable[None]],
+        levels: FeatureLevels,
     ) -> None:
         """`lock_new(stored)` applies the bucket's default Object Lock retention to a new version."""
         super().__init__(log=context.consensus, catalog=context.catalog, lookup=lookup, describer=describer)
         self._copier, self._remover, self._token = copier, remover, context.token
-        self._lock_new = lock_new
+        self._lock_new, self._levels = lock_new, levels
 
     @answers(RemoveKeys)
     async def _remove_keys(self, exchange: Exchange, request: RemoveKeys) -> None:
@@ -609,6 +639,8 @@ class KeysApi(KeyListings):
             raise KeyNotFound(request.source)
         if request.move and opened.version.key == target:
             raise InvalidInput(f"nothing to move: the source key is already called {target!r}")
+        if request.move and not is_hidden(target):
+            await self._levels.raise_if_supported(LEVEL_MOVES)
         stored = await self._copier.copy(opened, target, version_id, move=request.move, expects=request.expects)
         await self._lock_new(stored)
         await exchange.respond(stored)
@@ -653,12 +685,13 @@ def _page_of(found: Sequence[Version], limit: int, heads: HeadCache) -> tuple[Se
     """Return the leading versions of `found` that surely fit in one message, and whether more may follow."""
     size = 0
     for index, version in enumerate(found):
-        size += len(version.key.encode()) + ENTRY_BYTES + _head_bytes(version, heads)
+        names = version.key + version.renamed_from + version.renamed_to
+        size += len(names.encode()) + ENTRY_BYTES + _head_bytes(version, heads)
         if size > PAGE_BYTES_MAX:
             return found[:index], True
     return found, len(found) == limit
 
 
-assert KEY_BYTES_MAX + ENTRY_BYTES + LARGE_HEAD_BYTES_MAX <= PAGE_BYTES_MAX, "a page must fit at least one entry"
+assert 2 * KEY_BYTES_MAX + ENTRY_BYTES + LARGE_HEAD_BYTES_MAX <= PAGE_BYTES_MAX, "a page must fit at least one entry"
 
 assert KEY_BYTES_MAX <= PAGE_CHARACTERS_MAX, "a page must fit at least one name"

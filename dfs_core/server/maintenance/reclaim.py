@@ -8,19 +8,20 @@ bucket.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from dfs_core.encoding.commands import AnyCommand, EndVersion, Remove
 from dfs_core.encoding.space_messages import Freeable, FreeableFound, FreeSpace, HeldOn
 from dfs_core.errors import InvalidInput, NoMajority, PeerTooOld, Refused
 from dfs_core.limits import ENTRY_COMMANDS_MAX
+from dfs_core.model.file_history import moved_copies
 from dfs_core.model.ids import is_hidden
 from dfs_core.model.layout import LEVEL_S3
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.replication.workers.gc import ID_BYTES, without_kept
+from dfs_core.replication.workers.gc import ID_BYTES
 from dfs_core.replication.workers.s3_expiry_exemptions import BucketVersions
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.maintenance.aborted_uploads import AbortedUploads
@@ -37,11 +38,11 @@ LEADER_TIMEOUT_S = 600.0
 
 
 class _OldVersions(NamedTuple):
-    """Deletable versions of one key: its noncurrent versions, or the history of a removed key."""
+    """Deletable versions of one file: its noncurrent versions, or the history of a removed file."""
 
     kind: str
-    key: str
-    numbers: Sequence[int]
+    keys: Mapping[int, str]  # by version number
+    versions: int  # how many they are without the rows that only record a rename
 
 
 class ReclaimApi:
@@ -109,8 +110,8 @@ class ReclaimApi:
         all_old = [*self._old_versions()]
         for kind in (REMOVED, VERSIONS):
             old = [each for each in all_old if each.kind == kind]
-            numbers = ((each.key, number) for each in old for number in each.numbers)
-            count = len(old) if kind == REMOVED else sum(len(each.numbers) for each in old)
+            numbers = ((key, number) for each in old for number, key in each.keys.items())
+            count = len(old) if kind == REMOVED else sum(each.versions for each in old)
             kinds.append(Freeable(kind, count, self._exclusive_bytes(numbers)))
         held = [
             HeldOn(str(node), report.held)
@@ -135,14 +136,14 @@ class ReclaimApi:
         locked, buckets, after = self._catalog.locked(), BucketVersions(self._reader), ""
         while True:
             histories, after = self._catalog.histories(after, PAGE_ROWS)
-            for key, rows in histories:
-                if is_hidden(key):
+            for file in histories:
+                if is_hidden(file[0].key):
                     continue
-                is_removed = rows[-1].removed
-                numbers = [row.number for row in (rows if is_removed else rows[:-1])]
-                kept = {row.number for row in rows if row.number in locked} | buckets.kept(key, rows)
-                if numbers := without_kept(numbers, rows, kept):
-                    yield _OldVersions(REMOVED if is_removed else VERSIONS, key, numbers)
+                newest = file[0].rows[-1]
+                numbers = {row.number for each in file for row in each.rows if row != newest or newest.removed}
+                if keys := buckets.without_kept(file, numbers, locked):
+                    renames = {*moved_copies(file), *(each.move.number for each in file if each.move)}
+                    yield _OldVersions(REMOVED if newest.removed else VERSIONS, keys, len(keys.keys() - renames))
             if not after:
                 return
 
@@ -158,7 +159,7 @@ class ReclaimApi:
         if REMOVED in kinds or VERSIONS in kinds:
             await self._levels.require(LEVEL_S3)
             old = await asyncio.to_thread(lambda: [each for each in self._old_versions() if each.kind in kinds])
-            numbers = [(each.key, number) for each in old for number in each.numbers]
+            numbers = [(each.keys[number], number) for each in old for number in sorted(each.keys)]
             await self._propose([EndVersion(self._context.token(ID_BYTES), key, number) for key, number in numbers])
         if COPIES in kinds:
             self._return_grace.end_grace_period()

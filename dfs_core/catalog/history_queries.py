@@ -1,0 +1,119 @@
+"""The queries that follow files across renames, for histories, comparisons and the expiry of versions."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from dfs_core.catalog.moves import NEWEST, Moves
+from dfs_core.db.connection import Connection
+from dfs_core.model.file_history import FileHistory, Move, Stretch
+from dfs_core.model.version_retention import VersionAge
+
+
+class HistoryRow(NamedTuple):
+    """A row that the history of a key shows. The last two fields are those of `KeyEntry`."""
+
+    number: int
+    key: str
+    renamed_from: str = ""
+    renamed_to: str = ""
+
+
+def followed_history(connection: Connection, key: str) -> list[HistoryRow]:
+    """Return the rows of the file at `key` under all its names, and the files that left the key, newest first.
+
+    A rename of the file is one row: the version under the new name. A file that left is shown by its tombstone. Its
+    versions under `key` are shown too, unless both it and `key` exist: an editor may rename a document, store the new
+    content under the old name, and remove the renamed file.
+    """
+    moves = Moves.reading(connection)
+    file = moves.file(key)
+    origins = {each.move.arrival: each.key for each in file if each.move and each.key != each.move.target}
+    found = [HistoryRow(row.number, each.key, origins.get(row.number, "")) for each in file for row in each.versions]
+    exists, after = bool(file) and not file[0].rows[-1].removed, 0
+    own = {each.move for each in file}
+    for move in moves.of_key(key):
+        if move not in own:
+            now = moves.current_key(key, move.number)
+            found.append(HistoryRow(move.number, key, renamed_to=now))
+            if not (exists and connection.execute("SELECT 1 FROM current WHERE key = ?", (now,)).fetchone()):
+                query = "SELECT number FROM version WHERE key = ? AND number > ? AND number < ?"
+                origins = {each.arrival: each.key for each in moves.into(key, after, move.number) if each.key != key}
+                rows = connection.execute(query, (key, after, move.number))
+                found += [HistoryRow(number, key, origins.get(number, "")) for (number,) in rows]
+        after = move.number
+    return sorted(found, reverse=True)
+
+
+def earlier_key(connection: Connection, key: str, number: int) -> str:
+    """Return the key under which the file at `key` has the row `number`, or "" if it has no such row."""
+    file = Moves.reading(connection).file(key)
+    return next((each.key for each in file if any(row.number == number for row in each.rows)), "")
+
+
+def later_name(connection: Connection, key: str, number: int, until_ms: int) -> tuple[str, int] | None:
+    """Return the key and version, at the time `until_ms` (0 for now), of the file with version `number` of `key`.
+
+    Returns None if the file was not moved until then, or did not exist then.
+    """
+    last = None
+    for move in Moves.reading(connection).onward(key, number):
+        if until_ms and _moved_ms(connection, move) > until_ms:
+            break
+        last = move
+    return _version_at(connection, last.target, last.arrival - 1, NEWEST, until_ms) if last else None
+
+
+def earlier_name(connection: Connection, key: str, number: int, at_ms: int) -> tuple[str, int] | None:
+    """Return the key and version, at the time `at_ms`, of a file that was moved since, and became version `number` of
+    `key`. Returns None if there is no such file.
+    """
+    moves = Moves.reading(connection)
+    waiting = moves.into(key, moves.start(key, number), number)
+    while waiting:
+        move = waiting.pop()
+        if _moved_ms(connection, move) > at_ms:
+            after = moves.start(move.key, move.number)
+            if found := _version_at(connection, move.key, after, move.number, at_ms):
+                return found
+            waiting += moves.into(move.key, after, move.number)
+    return None
+
+
+def _moved_ms(connection: Connection, move: Move) -> int:
+    query = "SELECT stored_ms FROM version WHERE key = ? AND number = ?"
+    return int(connection.execute(query, (move.key, move.number)).fetchone()[0])
+
+
+def _version_at(connection: Connection, key: str, after: int, before: int, at_ms: int) -> tuple[str, int] | None:
+    """Return `key` and its version at the time `at_ms` (0 for now), if that lies between `after` and `before`."""
+    row = connection.execute(
+        "SELECT number, removed FROM version WHERE key = ? AND number > ? AND number < ? AND stored_ms <= ?"
+        " ORDER BY number DESC LIMIT 1",
+        (key, after, before, at_ms or NEWEST),
+    ).fetchone()
+    return (key, row[0]) if row and not row[1] else None
+
+
+def histories(connection: Connection, after: str, rows: int) -> tuple[Sequence[FileHistory], str]:
+    """Return the histories of the files whose keys follow `after`, and the key to continue after ("" at the end).
+
+    One call covers the keys of about `rows` versions. Files with a single version and no tombstone are omitted.
+    """
+    query = "SELECT key, number, log_ms, removed FROM version WHERE key > ? ORDER BY key, number LIMIT ?"
+    read = connection.execute(query, (after, rows)).fetchall()
+    if not read:
+        return [], ""
+    moves, by_key = Moves.reading(connection), dict[str, list[VersionAge]]()
+    for key, number, log_ms, removed in read:
+        by_key.setdefault(key, []).append(VersionAge(number, log_ms, removed == 1))
+    first, last = read[0][0], read[-1][0]
+    next_after = last if len(read) == rows else ""  # that key may have more versions
+    incomplete = moves.keys_between(first, last) | {next_after}
+    files = (moves.file(key) if key in incomplete else [Stretch(key, aged)] for key, aged in by_key.items())
+    return [file for file in files if file and _has_old_rows(file)], next_after
+
+
+def _has_old_rows(file: FileHistory) -> bool:
+    return len(file) > 1 or len(file[0].rows) > 1 or file[0].rows[0].removed

@@ -1,0 +1,88 @@
+"""The query that lists deleted files, newest first, with a deleted folder as one entry.
+
+A file is deleted if the newest row of its key is a tombstone that no move has left, and the file still has a version to
+restore. A folder is deleted if no key below it exists, and the last file to leave it was deleted rather than moved.
+
+From LEVEL_MOVES on, an index holds the tombstones in the order of their numbers, so a page reads no versions of
+existing files.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from contextlib import closing
+from typing import NamedTuple
+
+from dfs_core.catalog.listing import key_range
+from dfs_core.catalog.moves import NEWEST, Moves
+from dfs_core.catalog.schema import IS_FOLDER
+from dfs_core.db.connection import Connection
+from dfs_core.model.ids import UPLOADS
+
+_NOT_MOVED = " AND NOT EXISTS (SELECT 1 FROM move WHERE move.key = gone.key AND move.number >= {})"
+_IS_FILE = f"NOT {IS_FOLDER} AND substr(key, 1, {len(UPLOADS)}) != '{UPLOADS}'"
+_LAST_CONTENT = "(SELECT max(number) FROM version WHERE key = gone.key AND removed = 0)"
+
+
+class DeletedRow(NamedTuple):
+    """A deleted file, or a deleted folder if `key` ends with a slash.
+
+    `number` and `deleted_ms` are those of the newest tombstone. `version` is a file's last version, and 0 for a folder.
+    """
+
+    key: str
+    number: int
+    deleted_ms: int
+    size: int
+    version: int
+    files: int = 1
+
+
+def deleted(connection: Connection, prefix: str, before: int, *, flat: bool) -> Generator[DeletedRow, None, None]:
+    """Yield the deleted files that start with `prefix` and have a tombstone below `before` (0 for all), newest first.
+
+    Unless `flat` is set, a deleted folder that is longer than `prefix` is yielded instead of its files.
+    """
+    has_moves = Moves.reading(connection).exist
+    folders: dict[str, DeletedRow | None] = {}
+    where, values = key_range(prefix, "") if prefix else ("1", ())
+    query = f"{_select_deleted(where, has_moves)} AND number < ? ORDER BY number DESC"
+    with closing(connection.execute(query, (*values, before or NEWEST))) as rows:
+        for key, number, deleted_ms, version in rows:
+            folder, end = None, len(prefix) - 1
+            while not flat and folder is None and (end := key.find("/", end + 1)) >= 0:
+                if (name := key[: end + 1]) not in folders:
+                    folders[name] = _deleted_folder(connection, name, has_moves)
+                folder = folders[name]
+            if folder is None:
+                size = connection.execute("SELECT size FROM version WHERE key = ? AND number = ?", (key, version))
+                yield DeletedRow(key, number, deleted_ms, size.fetchone()[0], version)
+            elif folder.number == number:
+                yield folder
+
+
+def _select_deleted(where: str, has_moves: bool) -> str:
+    """Return an SQL SELECT of the key, tombstone, time and last version of the deleted files that match `where`."""
+    return (
+        f"SELECT key, number, stored_ms, {_LAST_CONTENT} AS content FROM version AS gone WHERE removed = 1 AND {where}"
+        f"{_NOT_MOVED.format('gone.number') * has_moves} AND {_IS_FILE}"
+        " AND NOT EXISTS (SELECT 1 FROM version WHERE key = gone.key AND number > gone.number)"
+        f" AND content IS NOT NULL{_NOT_MOVED.format('content') * has_moves}"
+    )
+
+
+def _deleted_folder(connection: Connection, folder: str, has_moves: bool) -> DeletedRow | None:
+    """Return the entry of `folder`, which contains a deleted file, or None if the folder itself is not deleted."""
+    where, values = key_range(folder, "")
+    if connection.execute(f"SELECT 1 FROM current WHERE {where} LIMIT 1", values).fetchone():
+        return None
+    number, deleted_ms, size, files = connection.execute(  # SQLite takes `stored_ms` from the row with the maximum
+        f"SELECT max(each.number), each.stored_ms, total(version.size), count(*) FROM"
+        f" ({_select_deleted(where, has_moves)}) AS each JOIN version ON version.key = each.key"
+        " AND version.number = each.content",
+        values,
+    ).fetchone()
+    moved_later = f"SELECT 1 FROM move WHERE {where} AND number > ? LIMIT 1"
+    if has_moves and connection.execute(moved_later, (*values, number)).fetchone():
+        return None
+    return DeletedRow(folder, number, deleted_ms, int(size), 0, files)

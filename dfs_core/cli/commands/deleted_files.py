@@ -1,0 +1,37 @@
+"""`dfs-core ls --deleted`: list the deleted files and folders that can still be restored."""
+
+from __future__ import annotations
+
+import sys
+
+from dfs_core.cli.output import STALE, out_json, out_table
+from dfs_core.cli.terminal import out, printable, say
+from dfs_core.client import Client, DeletedEntry
+from dfs_core.util.format import format_size, format_wall
+
+
+async def list_deleted(client: Client, prefix: str, *, null: bool, as_json: bool) -> int:
+    """Print the deleted files that begin with `prefix`, newest first, and return the exit code."""
+    page = await client.page_deleted(prefix)
+    if page.stale:
+        say(STALE)
+    if not page.entries:
+        say(f"no deleted file begins with {prefix!r}" if prefix else "there are no deleted files")
+    titles = ("DELETED", "FILES", "SIZE", "KEY")
+    while page.entries:
+        if as_json:
+            out_json(*page.entries)
+        elif null:
+            for entry in page.entries:
+                out(printable(entry.key) if sys.stdout.isatty() else entry.key, end="\0")
+        else:
+            out_table(titles, map(_row, page.entries), right=frozenset((1, 2)))
+            titles = ("", "", "", "")
+        if not page.before:
+            break
+        page = await client.page_deleted(prefix, page.before)
+    return 0
+
+
+def _row(entry: DeletedEntry) -> tuple[str, str, str, str]:
+    return format_wall(entry.deleted_ms), "" if entry.last else f"{entry.files:,}", format_size(entry.size), entry.key

@@ -1,0 +1,140 @@
+"""The history of a file across renames, and the retention policy for it (docs/decisions/0031-moves.md).
+
+A move ends a *stretch* of its source key's history, and links it to a version of the target key. A file is the
+unfinished stretch of its current key, and all stretches that lead there. They form a tree, because a move may replace
+a file that has a history of its own.
+
+The rules of `version_retention` are applied to each branch, from its oldest version to the file's newest. A moved
+version and its copy under the new key count as one, and the tombstone of a move does not count.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Collection, Iterator, Sequence
+from typing import NamedTuple
+
+from dfs_core.model import version_retention
+from dfs_core.model.version_retention import THINNED_ABOVE, Policy, VersionAge
+
+
+class Move(NamedTuple):
+    """A row of the table `move`: version `source` of `key` became version `arrival` of `target`.
+
+    `number` is that of the tombstone under `key`. `source` is 0 if the file changed under a name in between, whose
+    versions have all expired.
+    """
+
+    key: str
+    number: int
+    source: int
+    target: str
+    arrival: int
+
+
+class Stretch(NamedTuple):
+    """The rows of one key that belong to one file, in ascending order.
+
+    If `move` is set, the last row is its tombstone, and `parent` is the position in the file of the stretch that it
+    leads to.
+    """
+
+    key: str
+    rows: Sequence[VersionAge]
+    move: Move | None = None
+    parent: int = -1
+
+    @property
+    def versions(self) -> Sequence[VersionAge]:
+        """The rows without the tombstone of the move."""
+        return self.rows[:-1] if self.move else self.rows
+
+
+FileHistory = Sequence[Stretch]  # the stretch of the current key comes first, and each parent before its children
+_Rule = Callable[[Sequence[VersionAge], Policy, int, Collection[int]], list[int]]
+
+
+def expired(file: FileHistory, policy: Policy, now_ms: int) -> set[int]:
+    """Return the numbers of the rows of `file` that the policy does not keep at log time `now_ms`."""
+    return _not_kept(file, policy, now_ms, version_retention.expired)
+
+
+def deletable(file: FileHistory, policy: Policy, now_ms: int) -> set[int]:
+    """Return the rows of `file` to propose for deletion. See `version_retention.deletable`."""
+    return _not_kept(file, policy, now_ms, version_retention.deletable)
+
+
+def moved_copies(file: FileHistory) -> dict[int, int]:
+    """Return the number of each moved version that still has a copy under a later name, with that of the last copy."""
+    copies: dict[int, int] = {}
+    for stretch in file:
+        if (move := stretch.move) is not None and stretch.versions and stretch.versions[-1].number == move.source:
+            following = _first_from(file[stretch.parent].versions, move.arrival)
+            if following is not None and following.number == move.arrival:
+                copies[move.source] = copies.get(move.arrival, move.arrival)
+    return copies
+
+
+def _not_kept(file: FileHistory, policy: Policy, now_ms: int, rule: _Rule) -> set[int]:
+    if len(file) == 1:
+        return set(rule(file[0].rows, policy, now_ms, ()))
+    copies = moved_copies(file)
+    arrivals = {stretch.move.arrival for stretch in file if stretch.move}
+    # If thinning deleted the first version under a new name, the file would have no name at that point in time.
+    firsts = (stretch.rows[0] for stretch in file if stretch.rows[0].number in arrivals)
+    pinned = {copies.get(row.number, row.number) for row in firsts if now_ms - row.log_ms < policy.age_ms}
+    is_gone: dict[int, bool] = {}
+    for branch in _branches(file, copies):
+        gone = set(rule(branch, policy, now_ms, pinned))
+        for row in branch:
+            is_gone.setdefault(row.number, row.number in gone)
+    numbers = {row.number for each in file for row in each.versions if is_gone[copies.get(row.number, row.number)]}
+    return numbers | _unneeded_names(file, numbers, copies, now_ms - max(policy.age_ms, policy.removed_ms))
+
+
+def _branches(file: FileHistory, copies: dict[int, int]) -> Iterator[list[VersionAge]]:
+    """Yield the versions from the start of each branch to the file's newest version, the oldest branch first.
+
+    A moved version has the number of its last copy, and the time at which it entered the branch. A branch without any
+    version of its own is left out.
+    """
+    following: dict[int, VersionAge | None] = {}
+    exits: list[VersionAge | None] = []  # the version that follows each stretch
+    for stretch in file:
+        move, parent = stretch.move, stretch.parent
+        exits.append((_first_from(file[parent].versions, move.arrival) or exits[parent]) if move else None)
+        following.update(
+            zip((row.number for row in stretch.versions), (*stretch.versions[1:], exits[-1]), strict=False)
+        )
+    seen: set[int] = set()
+    for start in sorted(stretch.versions[0] for stretch in file if stretch.versions):
+        branch: list[VersionAge] = []
+        row = None if copies.get(start.number, start.number) in seen else start
+        while row is not None:
+            number = copies.get(row.number, row.number)
+            if not branch or branch[-1].number != number:
+                branch.append(row._replace(number=number))
+                seen.add(number)
+            row = following[row.number]
+        if branch:
+            yield branch
+
+
+def _unneeded_names(file: FileHistory, gone: set[int], copies: dict[int, int], before_ms: int) -> set[int]:
+    """Return the rows of the stretches that hold nothing of their own, once the versions in `gone` are deleted.
+
+    A stretch with just the moved version serves listings of the past. It is kept if the move is later than `before_ms`
+    and among the newest THINNED_ABOVE.
+    """
+    numbers: set[int] = set()
+    for newer, stretch in enumerate(sorted(file[1:], key=lambda each: -each.rows[-1].number)):
+        left = [row.number for row in stretch.versions if row.number not in gone]
+        is_old = stretch.rows[-1].log_ms <= before_ms or newer >= THINNED_ABOVE
+        if not left or (is_old and len(left) == 1 and left[0] in copies):
+            numbers.update(left, (stretch.rows[-1].number,))
+    return numbers
+
+
+def _first_from(rows: Sequence[VersionAge], number: int) -> VersionAge | None:
+    at = bisect_left(rows, number, key=lambda row: row.number)
+    return rows[at] if at < len(rows) else None
