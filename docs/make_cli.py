@@ -13,6 +13,7 @@ from pathlib import Path
 import click
 import msgspec
 
+from dfs_core.cli.commands.du_diff import Difference
 from dfs_core.cli.commands.queue_uploads import Job
 from dfs_core.cli.main import ALIASES, SECTIONS, dfs_core_command
 from dfs_core.cli.run import EXIT_CODES, MEANINGS
@@ -28,7 +29,6 @@ from dfs_core.encoding.admin_messages import (
     HealthItem,
     HealthReport,
     HeldFound,
-    KeyChange,
     KeyVerified,
     LayoutFound,
     LayoutNode,
@@ -54,6 +54,7 @@ from dfs_core.encoding.control_messages import (
     Transfer,
 )
 from dfs_core.encoding.space_messages import FolderCopies
+from dfs_core.encoding.trash_messages import DeletedEntry
 from dfs_core.local import LocalNode
 
 PLACE = Path(__file__).with_name("cli.md")
@@ -201,6 +202,8 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "copies": "number of copies of its least replicated chunk; -1 if not counted",
         "attributes": "names and values that a program stored with the version; empty in listings",
         "log_ms": "when it was stored, in log time; -1 if unknown",
+        "renamed_from": "in a history, the key from which a rename brought this version; otherwise empty",
+        "renamed_to": "in a history, the current key of the file if this tombstone is from a rename; otherwise empty",
     },
     FolderTotal: {
         "folder": "the folder, ending in a slash; empty for the whole cluster",
@@ -215,9 +218,19 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "bytes": "total size of these files",
         "disk_bytes": "disk space that they use on all nodes, with all copies",
     },
-    KeyChange: {
+    Difference: {
         "before": "the key's version at the start time (fields as for `ls`); null if it did not exist",
         "now": "the key's version at the end time; null if it did not exist",
+        "kind": "`added`, `changed`, `removed` or `renamed`",
+        "key": "the key",
+        "old_key": "the previous key of a renamed file; otherwise empty",
+    },
+    DeletedEntry: {
+        "key": "the key of a file, or a folder that ends in a slash",
+        "deleted_ms": "when the file, or the last file of the folder, was deleted, in milliseconds since 1970",
+        "size": "size of the file, or total size of the folder's deleted files",
+        "files": "number of deleted files in the folder; 1 for a file",
+        "last": "the file's last version (fields as for `ls`); null for a folder",
     },
     KeyDetail: {
         "entry": "the version (fields as for `ls`)",
@@ -587,15 +600,8 @@ PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
     ("`ls --json`, `find --json`: one object per key; `history --json`: one object per version", KeyEntry, {}),
     ("`du --json`, folders in `ls --folders --json`: one object per folder", FolderTotal, {}),
     ("`copies --json`: one object per folder", FolderCopies, {}),
-    (
-        "`diff --json`: one object per key",
-        KeyChange,
-        {
-            "kind": "`added`, `changed`, `removed` or `renamed`",
-            "key": "the key",
-            "old_key": "the previous key of a renamed file; otherwise empty",
-        },
-    ),
+    ("`ls --deleted --json`: one object per file or folder", DeletedEntry, {}),
+    ("`diff --json`: one object per key", Difference, {}),
     ("`stat --json`: one object", KeyDetail, {}),
     ("An item of `chunks` in `stat --json`", ChunkHolders, {}),
     (

@@ -211,14 +211,14 @@ class ListActions(Controller):
             return self.app.pane.main_table().ordering
         if self.app.list_name == MACHINE:
             return self.app.local_pane.folder.index.order
-        return folders.order if folders.is_shown(index) else index.order
+        return folders.order_of(index)
 
     def sort_keys(self, order: Order) -> None:
         """Sort the active list of the Keys view: local files, the open folder or all keys. Each keeps its own order."""
         folders, index = self.bridge.folders, self.bridge.listed
         if self.app.list_name == MACHINE:
             self.app.local_pane.sort(order)
-        elif folders.is_shown(index):
+        elif folders.is_shown(index) and not index.sorts_folders:
             folders.order = order
         else:
             index.set_order(order, self.bridge.wall())

@@ -72,25 +72,30 @@ class FolderList:
         """Return whether the view shows a single folder. It does not in flat mode or while a filter is active."""
         return not self.flat and not index.filter
 
+    def order_of(self, index: KeyIndex) -> Order:
+        """Return the order in which the view shows the keys of `index`."""
+        return self.order if self.is_shown(index) and not index.sorts_folders else index.order
+
     def rows(self, index: KeyIndex) -> Sequence[str]:
         """Return the row ids of the files and subfolders in the open folder.
 
         If the folder no longer has any keys, its nearest non-empty ancestor is opened instead.
         """
-        same = (id(index), index.loading, self.path, self.order, self.target_copies) == self._cache_key
+        order = index.order if index.sorts_folders else self.order
+        same = (id(index), index.loading, self.path, order, self.target_copies) == self._cache_key
         began = time.monotonic()
         if same and (index.changes == self._changes or began < self._throttled_until):
             return self._rows
         while not (positions := index.entries.below(self.path)) and self.path and not index.loading:
             self.path = parent_of(self.path)
-        self._compute_totals(positions, index.entries)
-        self._cache_key = (id(index), index.loading, self.path, self.order, self.target_copies)
+        self._compute_totals(positions, index.entries, order)
+        self._cache_key = (id(index), index.loading, self.path, order, self.target_copies)
         self._changes = index.changes
         ended = time.monotonic()
         self._throttled_until = ended + THROTTLE_FACTOR * (ended - began) if len(positions) > THROTTLE_KEYS else 0.0
         return self._rows
 
-    def _compute_totals(self, positions: range, entries: KeyTable) -> None:
+    def _compute_totals(self, positions: range, entries: KeyTable, order: Order) -> None:
         self.totals = {}
         at, borders = positions.start, self.target_copies.borders(entries)
         while at < positions.stop:
@@ -105,14 +110,14 @@ class FolderList:
             at = found.stop
         every = [totals.size_bytes for totals in self.totals.values()]
         self.all, self.largest = Totals(len(positions), sum(every)), max(every, default=0)
-        self._rows = [*([PARENT] if self.path else []), *self._sorted()]
+        self._rows = [*([PARENT] if self.path else []), *self._sorted(order)]
 
-    def _sorted(self) -> list[str]:
-        rows = sorted(self.totals, reverse=self.order.reverse)
-        if self.order.column not in _VALUES:
+    def _sorted(self, order: Order) -> list[str]:
+        rows = sorted(self.totals, reverse=order.reverse)
+        if order.column not in _VALUES:
             return folders_first(rows)
-        descending, value = _VALUES[self.order.column]
-        return sorted(rows, key=lambda row: value(self.totals[row]), reverse=descending != self.order.reverse)
+        descending, value = _VALUES[order.column]
+        return sorted(rows, key=lambda row: value(self.totals[row]), reverse=descending != order.reverse)
 
 
 _BAR_CELLS = 10

@@ -6,7 +6,7 @@ from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.files.folder_listing import PARENT
-from dfs_tui.files.state import KeyIndex, PastListing, parent_of
+from dfs_tui.files.state import KeyIndex, Order, PastListing, parent_of
 from dfs_tui.widgets.confirm_dialogs import ask_point_in_time
 
 
@@ -77,7 +77,8 @@ class FolderNavigation(Controller):
 
     def _show_past(self, past: PastListing) -> None:
         bridge = self.bridge
-        past.keys.set_order(bridge.keys.order, bridge.wall())
+        past.keys.sorts_folders = past.deleted
+        past.keys.set_order(Order("age") if past.deleted else bridge.keys.order, bridge.wall())
         bridge.past = past
         self.app.lists.clear_marks()
         self._select("")

@@ -146,6 +146,7 @@ def _history(history: Sequence[KeyEntry], view_model: ViewModel) -> list[Cell]:
     lines: list[Cell] = [(("HISTORY", "accent"), (more, "dim"))]
     for version in history[:_VERSIONS]:
         size = "removed" if version.removed else fmt.size(version.size)
+        size = "renamed" if version.renamed_from or version.renamed_to else size
         tone: Tone = "warn" if version.removed else ""
         lines.append(
             (

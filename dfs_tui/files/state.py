@@ -128,6 +128,7 @@ class KeyIndex:
         self.visible: Sequence[str] = ()
         self.filter = Filter()
         self.order = Order()
+        self.sorts_folders = False  # whether `order` also applies while a single folder is shown
         self.loading = True
         self.locations = KeyLocations()
         self.unlocated: list[str] = []  # keys hidden by a node filter because their location is unknown

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from datetime import UTC, datetime
 from functools import partial
 from operator import methodcaller
@@ -12,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from dfs_core.client import KeyDetail, KeyEntry, KeyPage, NotFound
+from dfs_core.client import DeletedPage, KeyDetail, KeyEntry, KeyPage, NotFound
 from dfs_core.client.change_preview_text import change_of_copies, verification_summary
 from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
 from dfs_core.util.format import counted, shell_word
@@ -34,8 +33,7 @@ PREVIEW_BYTES_MAX = 64 << 20  # the most that a preview reads of an image or arc
 PART_BYTES = 1 << 20  # nodes report a larger read, or the read of a whole file, as a transfer
 VERIFY_TIMEOUT_S = 86400.0  # timeout for verifying a key, which reads every byte of every copy
 REMOVE_BATCH_KEYS = 1000  # keys per removal request
-PAST_TIMEOUT_S = 120.0  # timeout per page of a past listing; for deleted keys, each key's history must be read
-HISTORY_DEPTH = 8  # versions to fetch before a tombstone; the first is enough unless it is a tombstone too
+PAST_TIMEOUT_S = 120.0  # timeout per page of a past listing; an older node sends all deleted keys as one page
 
 
 async def _read_piece(client: Client, entry: KeyEntry, piece: PieceMissing) -> bytes:
@@ -99,15 +97,10 @@ class FileOperations:
 
     async def load_past(self, past: PastListing) -> str:
         """Load the listing of past or deleted keys into `past.keys`. Return an error message, or "" on success."""
-        after, read = "", partial(_deleted_after if past.deleted else _keys_after, at_s=past.at_s)
         try:
-            while True:
-                page = await self.bridge.source.call(partial(read, after=after), wait_s=PAST_TIMEOUT_S)
-                after = page.after
-                past.keys.apply([KeysListed(tuple(page.entries), complete=not after)], self.bridge.wall())
+            async for entries, is_last in self._deleted_pages() if past.deleted else self._pages_at(past.at_s):
+                past.keys.apply([KeysListed(tuple(entries), complete=is_last)], self.bridge.wall())
                 past.keys.refresh(self.bridge.wall())
-                if not after:
-                    break
             if past.deleted:
                 return ""
             if (since := (await self.bridge.source.call(lambda client: client.kept_since())).timestamp()) > past.at_s:
@@ -117,6 +110,23 @@ class FileOperations:
         except SourceError as error:
             return str(error)
         return ""
+
+    async def _pages_at(self, at_s: float) -> AsyncIterator[tuple[Sequence[KeyEntry], bool]]:
+        """Yield the pages of the keys at the Unix time `at_s`, each with whether it is the last."""
+        after, is_last = "", False
+        while not is_last:
+            page = await self.bridge.source.call(partial(_keys_after, after=after, at_s=at_s), wait_s=PAST_TIMEOUT_S)
+            after, is_last = page.after, not page.after
+            yield page.entries, is_last
+
+    async def _deleted_pages(self) -> AsyncIterator[tuple[Sequence[KeyEntry], bool]]:
+        """Yield pages of deleted files like `_pages_at`, newest first: their last versions, dated to the removal."""
+        before, is_last = 0, False
+        while not is_last:
+            page = await self.bridge.source.call(partial(_deleted_before, before=before), wait_s=PAST_TIMEOUT_S)
+            before, is_last = page.before, not page.before
+            entries = (replace(one.last, stored_ms=one.deleted_ms, copies=-1) for one in page.entries if one.last)
+            yield sorted(entries, key=lambda entry: entry.key), is_last
 
     async def preview(
         self, entry: KeyEntry, width: int, height: int, text_bytes: int, bytes_max: int = PREVIEW_BYTES_MAX
@@ -129,25 +139,28 @@ class FileOperations:
         return await load_preview(entry, read, width, height, text_bytes, bytes_max)
 
     async def history(self, key: str) -> list[KeyEntry] | str:
-        """Return the versions of `key`, newest first, or an error message."""
-        found = await self.bridge.result_or_error(self.bridge.source.call(lambda client: client.page_history(key)))
+        """Return the versions of the file `key` under all its names, newest first, or an error message."""
+        found = await self.bridge.result_or_error(
+            self.bridge.source.call(lambda client: client.page_history(key, follow=True))
+        )
         return found if isinstance(found, str) else found.entries
 
     async def compare(self, key: str, old: KeyEntry, new: KeyEntry) -> Comparison | str:
         """Compare two versions of `key`. Returns an error message if one of them cannot be read."""
         try:
-            one, other = await asyncio.gather(self._content(key, old), self._content(key, new))
+            one, other = await asyncio.gather(self._content(old), self._content(new))
         except SourceError as error:
             return str(error)
         return compare(key, *one, *other)
 
-    async def _content(self, key: str, version: KeyEntry) -> tuple[KeyEntry, bytes | None]:
+    async def _content(self, version: KeyEntry) -> tuple[KeyEntry, bytes | None]:
         """Return the entry of a version, with its hash, and its content.
 
         The content is None if the version is too large to compare line by line, and empty for a tombstone.
         """
         if version.removed:
             return version, b""
+        key = version.key
         detail = await self._inspect(key, version.version)
         if version.size > TEXT_BYTES_MAX:
             return detail.entry, None
@@ -309,7 +322,8 @@ class FileOperations:
         while after.startswith(folder):
             page = await self.bridge.source.call(partial(_folders_after, folder=folder, after=after, past=past))
             for entry in page.entries:
-                if entry.key.startswith(folder) and is_folder_key(entry.key) and entry.removed == deleted:
+                is_listed = entry.removed == deleted and not entry.renamed_to
+                if entry.key.startswith(folder) and is_folder_key(entry.key) and is_listed:
                     found[entry.key] = 0 if deleted else entry.version
             after = page.after
         return found
@@ -375,26 +389,8 @@ async def _keys_after(client: Client, after: str, at_s: float) -> KeyPage:
     return await client.page_keys(after=after, at=datetime.fromtimestamp(at_s, UTC))
 
 
-async def _deleted_after(client: Client, after: str, at_s: float) -> KeyPage:
-    """Return the page of deleted keys that follows the key `after`, each with its last version and deletion time."""
-    page = await client.page_keys(after=after, removed=True)
-    found: dict[str, KeyEntry] = {}
-
-    async def look_up(removal: KeyEntry) -> None:
-        with suppress(NotFound):  # only the tombstone is left
-            older = (await client.page_history(removal.key, removal.version, HISTORY_DEPTH)).entries
-            last = next((entry for entry in older if not entry.removed), None)
-            if last is not None:
-                found[removal.key] = replace(last, stored_ms=removal.stored_ms, copies=-1)
-
-    from dfs_core.client.folders.batch_listing_and_hashing import (  # imported here for a faster start
-        as_async,
-        run_concurrently,
-    )
-
-    removals = [entry for entry in page.entries if entry.removed]  # an older node returns the current keys instead
-    await run_concurrently(as_async(removals), look_up, CONCURRENCY)
-    return KeyPage([found[entry.key] for entry in removals if entry.key in found], page.after, page.stale)
+async def _deleted_before(client: Client, before: int) -> DeletedPage:
+    return await client.page_deleted(before=before, flat=True)  # the Keys view groups the files into folders
 
 
 async def _folders_after(client: Client, folder: str, after: str, past: PastListing | None) -> KeyPage:

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 import msgspec
 
 from dfs_core.client import KeyEntry
+from dfs_core.client.version_history import rename_note
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
 
@@ -23,13 +24,15 @@ def version_columns(versions: Iterable[KeyEntry]) -> tuple[Column, ...]:
     )
 
 
-def version_cells(version: KeyEntry, names: Mapping[str, str], glyphs: Glyphs, *, current: bool) -> Row:
-    """Return the cells of one row of the version list. `names` maps node ids to node names."""
+def version_cells(key: str, version: KeyEntry, names: Mapping[str, str], glyphs: Glyphs, *, current: bool) -> Row:
+    """Return the cells of one row of the version list of `key`. `names` maps node ids to node names."""
     what: Cell = ()
     if version.removed:
-        what = cell(f"{glyphs.down} removed", "warn")
+        what = cell(f"{glyphs.down} {'renamed' if version.renamed_to else 'removed'}", "warn")
     elif current:
         what = cell(f"{glyphs.up} current", "good")
+    if note := rename_note(version, key):
+        what = (*what, *cell(f"{'  ' * bool(what)}{fmt.printable(note)}", "dim"))
     return {
         "version": cell(f"#{version.version}", "dim"),
         "stored": cell(fmt.when_exactly(version.stored_ms / 1000)),

@@ -49,14 +49,14 @@ class VersionsDialog(ListDialog[VersionRequest]):
         table = VirtualTable("versions", version_columns(versions))
         super().__init__(f"History of {key}", table, glyphs, below=self._below, keys="")
         self._versions = {str(version.version): version for version in versions}
-        self._names, self._chosen = names, str(chosen)
+        self._key, self._names, self._chosen = key, names, str(chosen)
         self._marked = table.marked = set[str]()  # holds at most one row
 
     def on_mount(self) -> None:
         current = next(iter(self._versions), "")
         self.table.set_rows(
             list(self._versions),
-            lambda row: version_cells(self._versions[row], self._names, self.glyphs, current=row == current),
+            lambda row: version_cells(self._key, self._versions[row], self._names, self.glyphs, current=row == current),
         )
         self.table.select(self._chosen)
         self.box.styles.height = len(self._versions) + _FRAME_LINES
@@ -88,7 +88,8 @@ class VersionsDialog(ListDialog[VersionRequest]):
                 return
             self.dismiss(VersionRequest(what, version, self._versions[marked]))
         elif version.removed:
-            self._show_footer("This entry is a deletion and has no content; choose an older version.")
+            kind = "rename" if version.renamed_to else "deletion"
+            self._show_footer(f"This entry is a {kind} and has no content; choose an older version.")
         elif what == "restore" and row == rows[0]:
             self._show_footer("This is already the current version.")
         else:

@@ -101,7 +101,7 @@ class KeysPane(Pane):
                 )
             return found if local_table is None else {**found, **local_table.cluster_cells(row)}
 
-        order = folders.order if one_folder else index.order
+        order = folders.order_of(index)
         self.table.ordering = order.shown
         self.table.set_title(
             self._heading(view_model, one_folder=one_folder), self._subtitle(view_model, one_folder=one_folder)

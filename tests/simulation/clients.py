@@ -11,9 +11,19 @@ from dataclasses import dataclass, field
 from random import Random
 
 from dfs_core.encoding.control_messages import FileStored
-from dfs_core.errors import DfsError, FileChanged, KeyNotFound, NoMajority, NotEnoughCopies, NotFound, Refused
+from dfs_core.errors import (
+    DfsError,
+    FileChanged,
+    KeyNotFound,
+    NoMajority,
+    NotEnoughCopies,
+    NotFound,
+    OutcomeUnknown,
+    Refused,
+)
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import VersionId
+from dfs_core.model.layout import LEVEL_MOVES
 from dfs_core.replication.files.batch_writer import NewFile, write_batch
 from dfs_core.replication.files.reader import OpenVersion
 from dfs_core.replication.files.version_operations import FileCopier, KeyRemover
@@ -244,8 +254,10 @@ class SimClient:
         began = self._history.now()
         full = node.ready.full
         try:
+            if move:
+                await self._cluster.ask(node, full.levels.raise_if_supported(LEVEL_MOVES))
             opened = await self._cluster.ask(node, full.lookup.find_for_change(source))
-        except (KeyNotFound, NoMajority):
+        except (KeyNotFound, NoMajority, OutcomeUnknown):
             return
         origin = self._history.check_found(source, began, opened.version.number, opened.version.version_id, stale=False)
         attempt = self._history.begin(target, origin.content, version_id.digest)

@@ -95,7 +95,7 @@ class KeptVersions:
             raise KeyNotFound(key)
         return VersionPage(found[:limit], 0, stale=False)
 
-    async def history(self, key: str) -> AsyncIterator[KeyEntry]:
+    async def history(self, key: str, *, follow: bool) -> AsyncIterator[KeyEntry]:
         for entry in self._of(key):
             yield entry
 

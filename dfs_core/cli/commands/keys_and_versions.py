@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from datetime import datetime
 
     from dfs_core.client import Client, FileStored, KeyDetail, KeyEntry
+    from dfs_core.client.folders.restore import LeftOut
 
 
 @click.command()
@@ -334,7 +335,8 @@ def restore(
     """Make an older version of KEY current again, or undo its removal.
 
     This creates a new version, so the replaced one stays in the history. No data is copied. 'restore -r KEY' restores
-    the keys that 'rm -r KEY' removed, unless their history has expired; existing keys are not changed.
+    the keys that 'rm -r KEY' removed, unless their history has expired; existing keys are not changed. It leaves out
+    the old names of renamed files.
 
     With -r and --at, every file below KEY/ gets the content that it had at that time. Keys that were added later are
     kept, unless --delete is given.
@@ -381,27 +383,33 @@ class _RestoreReport(Report):
 
 
 async def _restore_removed(client: Client, prefix: str, since: datetime | None, *, dry_run: bool, as_json: bool) -> int:
-    from dfs_core.client import removed_below, restore_all  # `ls` starts faster without them
+    from dfs_core.client.folders.batch_listing_and_hashing import as_async  # `ls` starts faster without them
+    from dfs_core.client.folders.restore import plan_restore, removed_below, restore_all
 
     oldest_ms = 0 if since is None else int(since.timestamp() * 1000)
 
-    async def to_restore() -> AsyncIterator[KeyEntry]:
-        async for entry in removed_below(client, prefix):
-            if entry.stored_ms >= oldest_ms:
-                yield entry
-
+    removed = (entry async for entry in removed_below(client, prefix, renamed=True) if entry.stored_ms >= oldest_ms)
+    plan = await plan_restore(removed)
+    _say_old_names(plan.left_out)
     if dry_run:
-        return await _print_dry_run(to_restore(), as_json=as_json)
+        return await _print_dry_run(as_async(plan.entries), as_json=as_json)
     if since is None:
-        await _suggest_since(to_restore())
+        await _suggest_since(as_async(plan.entries))
     report = _RestoreReport(as_json)
-    await restore_all(to_restore(), report, lambda key: with_wait_notice(client, client.restore(key)))
-    if not report.keys and not report.errors:
+    await restore_all(as_async(plan.entries), report, lambda key: with_wait_notice(client, client.restore(key)))
+    if not report.keys and not report.errors and not plan.left_out:
         lately = "" if since is None else f" in the last {format_duration(time.time() - since.timestamp())}"
         raise NotFound(f"nothing was removed below {prefix}/{lately}, or its history has expired")
     if not as_json:
         out(f"restored {counted(_count_files(report.keys), 'key')} below {printable(prefix)}/")
     return exit_code_of_all(report.errors)
+
+
+def _say_old_names(left_out: Sequence[LeftOut]) -> None:
+    if renamed := [one for one in left_out if one.reason == "renamed"]:
+        first = renamed[0]
+        say(f"left out {counted(len(renamed), 'old name')} of renamed files, such as {first.key} (now {first.related})")
+        say("to get a copy under an old name, run 'dfs-core restore KEY'; --at restores all names of an earlier time")
 
 
 async def _suggest_since(removals: AsyncIterator[KeyEntry]) -> None:
@@ -412,7 +420,7 @@ async def _suggest_since(removals: AsyncIterator[KeyEntry]) -> None:
     times_ms = [entry.stored_ms async for entry in removals]
     if times_ms and max(times_ms) - min(times_ms) >= _DAY_MS:
         first, last = (format_wall(when).partition(" ")[0] for when in (min(times_ms), max(times_ms)))
-        say(f"restoring keys removed or renamed from {first} to {last}; '--since {last}' restores only the latest")
+        say(f"restoring keys removed from {first} to {last}; '--since {last}' restores only the latest")
 
 
 async def _print_dry_run(to_restore: AsyncIterator[KeyEntry], *, as_json: bool) -> int:

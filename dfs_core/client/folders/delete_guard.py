@@ -101,13 +101,12 @@ async def first_removal_time(client: Client, key: str, gone: Sequence[Step]) -> 
     """Return the time at which the first file of `gone` was removed from the cluster, or "" if that is unknown.
 
     `key` is the synced key prefix. The time is formatted for the command `restore -r --since`, which is suggested to
-    the user. Without `--since`, that command would also bring back files that were deliberately removed or renamed
-    earlier.
+    the user. Without `--since`, that command would also bring back files that were deliberately removed earlier.
     """
     keys = {step.pair.key for step in gone}
     first_ms = 0
     with contextlib.suppress(DfsError):
-        async for entry in removed_below(client, key):
+        async for entry in removed_below(client, key, renamed=True):
             if entry.key in keys:
                 first_ms = min(first_ms or entry.stored_ms, entry.stored_ms)
     return datetime.fromtimestamp(first_ms // 1000).isoformat() if first_ms else ""

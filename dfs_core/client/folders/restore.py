@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from dfs_core.client.client import Client
+from dfs_core.client.filename_key_mapping import folders_above, is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS, pages, run_concurrently
 from dfs_core.client.tree import Problem
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
@@ -19,12 +20,55 @@ class RestoreWatcher(Protocol):
     def failed(self, problem: Problem) -> None: ...
 
 
-async def removed_below(client: Client, prefix: str) -> AsyncIterator[KeyEntry]:
-    """Yield the tombstone of each removed key below the folder `prefix`, unless its history has expired."""
+async def removed_below(client: Client, prefix: str, *, renamed: bool = False) -> AsyncIterator[KeyEntry]:
+    """Yield the tombstone of each removed key below the folder `prefix`, unless its history has expired.
+
+    The old names of renamed files are included only if `renamed` is set.
+    """
     async for page in pages(client, f"{prefix}/", removed=True):
         for entry in page.entries:
-            if entry.removed:  # older nodes ignore `removed` and list the current keys
+            if entry.removed and (renamed or not entry.renamed_to):  # older nodes list the current keys instead
                 yield entry
+
+
+class LeftOut(NamedTuple):
+    """A removed key that the restore of its folder skips. It can still be restored by its name.
+
+    The `reason` "renamed" means the old name of a renamed file, and `related` is then its current key.
+    """
+
+    key: str
+    reason: str
+    related: str
+
+
+class RestorePlan(NamedTuple):
+    """The tombstones whose keys the restore of a folder brings back, and the keys that it leaves out."""
+
+    entries: list[KeyEntry]
+    left_out: list[LeftOut]
+
+
+async def plan_restore(tombstones: AsyncIterator[KeyEntry]) -> RestorePlan:
+    """Decide which of `tombstones` to restore."""
+    plan = RestorePlan([], [])
+    async for entry in tombstones:
+        if not entry.renamed_to:
+            plan.entries.append(entry)
+        elif not is_folder_key(entry.key):
+            plan.left_out.append(LeftOut(entry.key, "renamed", entry.renamed_to))
+    return _without_renamed_folders(plan)
+
+
+def _without_renamed_folders(plan: RestorePlan) -> RestorePlan:
+    """Drop the folder entries that would bring back a renamed folder as an empty one.
+
+    A synced folder that is renamed on disk moves its files, but removes its folder entries.
+    """
+    emptied = {folder for one in plan.left_out if one.reason == "renamed" for folder in folders_above(one.key)}
+    emptied -= {folder for one in plan.entries if not is_folder_key(one.key) for folder in folders_above(one.key)}
+    kept = [one for one in plan.entries if not (is_folder_key(one.key) and one.key.rpartition("/")[0] in emptied)]
+    return plan._replace(entries=kept)
 
 
 async def restore_all(

@@ -14,6 +14,7 @@ from types import SimpleNamespace
 from msgspec.structs import replace as changed
 
 from dfs_core import client as api
+from dfs_core.client.trash_fallback import list_deleted
 from dfs_core.local.recovery_sheet_builder import read_recovery_sheet
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.events import DrainsReported, KeysListed, KeysRestarted, LinkLost, LinkOpened, Noted, SourceOpened
@@ -239,7 +240,7 @@ class GeneratedClient:
         copies = [api.ChunkHolders("", CHUNK_BYTES, [""] * known.entry.copies, [])] if known and chunk_list else []
         return api.KeyDetail(entry, held, placed, copies * entry.chunks, self._cluster.past.of(key), False)
 
-    async def page_history(self, key, before=0, limit=1000, hashes=False):
+    async def page_history(self, key, before=0, limit=1000, hashes=False, *, follow=False):
         self._found(key)
         entries = [entry for entry in self._cluster.past.of(key) if not before or entry.version < before][:limit]
         return with_defaults(
@@ -327,6 +328,9 @@ class GeneratedClient:
         found = self.at(at.timestamp()) if at else (past.of(key)[0] for key in sorted(past.versions))
         wanted = [entry for entry in found if entry.removed == removed and entry.key.startswith(prefix)]
         return api.KeyPage(wanted, "", False)
+
+    async def page_deleted(self, *, before, flat):
+        return await list_deleted(self, "", flat=flat)
 
     async def page_found(self, text, after, *, folders):
         return api.KeyPage([], "", False)

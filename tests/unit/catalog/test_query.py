@@ -185,7 +185,7 @@ def test_each_history_is_returned_once_and_complete_for_any_page_size(ledger, dr
     found, after = {}, ""
     while True:
         part, after = ledger.reader.histories(after, rows)
-        for key, aged in part:
+        for ((key, aged, *_),) in part:
             assert key not in found
             found[key] = aged
         if not after:
