@@ -186,3 +186,20 @@ async def test_parts_that_the_released_program_stored_are_composed_once_all_node
             await old.start("n3")
     finally:
         await new.down()
+
+
+async def test_next_to_a_node_of_the_last_release_a_rename_is_not_recorded(tmp_path):
+    """Starts a node of each version."""
+    last = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(released(LAST_COMMIT))})
+    new = LocalCluster(tmp_path / "local")
+    try:
+        await last.up(1, base_port=draw_base_port())
+        await new.add()
+        for name in ("n2", "n1"):
+            async with await Client.connect(new.node(name).control) as client:
+                await client.store(f"{name}/old", b"content")
+                await client.move(f"{name}/old", f"{name}/new")
+                assert len([entry async for entry in client.history(f"{name}/new")]) == 1
+                assert [entry.key for entry in (await client.page_deleted(name)).entries] == [f"{name}/old"]
+    finally:
+        await new.down()

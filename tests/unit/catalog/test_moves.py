@@ -1,0 +1,161 @@
+"""A move in the catalog: retention, purging, numbers of copies and the trash follow the file."""
+
+import pytest
+
+from dfs_core.encoding.commands import EndVersion, Expire, LockVersion, Recount, SetCopies, SetSetting
+from dfs_core.model.file_history import deletable
+from dfs_core.model.ids import FOLDER_PART, UPLOADS
+from dfs_core.model.version_retention import Policy
+
+MINUTE = 60_000
+
+
+class Files:
+    """Changes the files of a catalog, which keeps two versions, and everything for a minute."""
+
+    def __init__(self, ledger, drafts):
+        self.ledger, self.drafts, self.reader = ledger, drafts, ledger.reader
+        for name, value in (("history_versions", 2), ("history_ms", MINUTE), ("removed_ms", MINUTE)):
+            self.apply(SetSetting, name, value)
+
+    def apply(self, kind, *values):
+        assert self.ledger.apply(kind(self.drafts.bytes(), *values)).reason == ""
+
+    def store(self, key, pages=()):
+        return self.ledger.apply(self.drafts.commit(key, pages), elapsed_ms=1).version
+
+    def move(self, old, new):
+        source = self.reader.current(old).number
+        return self.ledger.apply(self.drafts.commit(new, source_key=old, source_version=source, moves=True)).version
+
+    def remove(self, key, purge=False):
+        return self.ledger.apply(self.drafts.remove(key, purge)).reason
+
+    def expire(self, after_ms=MINUTE):
+        self.ledger.apply(self.drafts.tick(), elapsed_ms=after_ms)
+        cluster = self.reader.cluster()
+        for file in self.reader.histories("", 1000)[0]:
+            if numbers := deletable(file, Policy.of(cluster.settings), cluster.log_ms):
+                self.ledger.apply(Expire(self.drafts.bytes(), file[0].key, sorted(numbers)))
+
+    def history(self, key):
+        return [version.number for version in self.reader.file_history(key, 1000)]
+
+    def trash(self, prefix="", before=0, limit=100):
+        return [row.key for row, _ in self.reader.deleted(prefix, before, limit)]
+
+
+@pytest.fixture
+def files(raised, drafts):
+    return Files(raised, drafts)
+
+
+def test_renames_use_up_no_kept_version_and_expired_names_leave_the_chain_whole(files):
+    _, older, newest = (files.store("a") for _ in range(3))
+    for old, new in ("ab", "bc", "cd"):
+        current = files.move(old, new)
+    files.expire()
+    assert files.history("d") == [current, newest, older]
+    assert files.reader.file_history("d", 1)[0].renamed_from == "a"
+    assert files.history("b") == files.history("c") == files.trash() == []
+    later = [files.store("d") for _ in range(2)]
+    files.expire()
+    assert files.history("d") == later[::-1]
+    assert files.ledger.execute("SELECT count(*) FROM move") == [(0,)]
+
+
+def test_the_old_name_of_an_unchanged_file_is_kept_for_listings_of_the_past_and_then_freed(files):
+    first, moved = files.store("a"), files.move("a", "b")
+    files.expire(MINUTE - 1)
+    assert files.history("b") == [moved, first]
+    files.expire(1)
+    assert files.history("b") == [moved] and files.reader.counts().versions == 1
+
+
+def test_a_file_that_replaces_another_pushes_out_only_one_of_its_versions(files):
+    _, replaced = (files.store("document") for _ in range(2))
+    _, draft, final = (files.store("draft") for _ in range(3))
+    saved = files.move("draft", "document")
+    files.expire()
+    assert files.history("document") == [saved, final, draft, replaced]
+
+
+def test_a_document_that_is_renamed_to_a_backup_and_written_again_shows_its_history(files):
+    first = files.store("document")
+    files.move("document", "document~")
+    second = files.store("document")
+    files.remove("document~")
+    assert [each.number for each in files.reader.file_history("document", 9) if not each.removed] == [second, first]
+
+
+def test_thinning_keeps_the_first_version_under_a_new_name(files):
+    for key in "aa":
+        files.store(key)
+    moved = files.move("a", "b")
+    for _ in range(150):
+        files.store("b")
+    files.expire(1)
+    assert moved in files.history("b") and len(files.history("b")) < 110
+
+
+def test_a_lock_under_an_old_name_prevents_the_purge(files):
+    files.apply(LockVersion, "a", files.store("a"), "compliance", 1, 10 * MINUTE)
+    files.move("a", "b")
+    files.expire()
+    assert files.remove("b", purge=True) == "locked" and len(files.history("b")) == 2
+
+
+@pytest.mark.parametrize("ended", ["tombstone", "arrival"])
+def test_the_old_key_is_on_its_own_once_s3_deletes_a_side_of_the_move(files, ended):
+    first, arrival = files.store("a"), files.move("a", "b")
+    files.apply(EndVersion, *(("a", arrival + 1) if ended == "tombstone" else ("b", arrival)))
+    files.remove("b", purge=True)
+    assert first in files.history("a") and files.trash() == ["a"] * (ended == "arrival")
+
+
+def test_a_move_to_a_hidden_key_is_a_deletion(files):
+    files.store("a")
+    files.move("a", f"{UPLOADS}sync/removed")
+    files.remove(f"{UPLOADS}sync/removed", purge=True)
+    assert files.trash() == ["a"]
+
+
+def test_below_the_level_a_move_is_a_deletion(ledger, drafts):
+    files = Files(ledger, drafts)
+    files.store("a")
+    moved = files.move("a", "b")
+    assert files.history("b") == [moved] and files.trash() == ["a"]
+
+
+def test_old_versions_have_the_number_of_copies_of_the_current_key(files, drafts):
+    def copies():
+        while files.reader.is_recounting():
+            files.apply(Recount)
+        return files.reader.copies_of([page.addresses]).get(page.addresses, 0)
+
+    page = drafts.page()
+    files.store("old/a", [page])
+    files.store("old/a")
+    files.apply(SetCopies, "new", 5)
+    files.move("old/a", "between/a")
+    files.move("between/a", "new/a")
+    assert copies() == 5
+    files.apply(SetCopies, "old", 1)
+    assert copies() == 5
+    files.apply(SetCopies, "new", 4)
+    assert copies() == 4
+    files.move("new/a", "a")
+    assert copies() == 0
+
+
+def test_the_trash_has_a_deleted_folder_once_and_no_renamed_one(files):
+    for key in ("gone/a", "gone/sub/b", f"gone/{FOLDER_PART}", "kept/a", "kept/b", "old/a", "old/b"):
+        files.store(key)
+    for key in ("gone/a", "kept/a", "old/a", "gone/sub/b", f"gone/{FOLDER_PART}"):
+        files.remove(key)
+    files.move("old/b", "new/b")
+    assert files.trash() == ["gone/", "old/a", "kept/a"]
+    ((folder, _),) = files.reader.deleted("", 0, 1)
+    assert (folder.files, folder.size) == (2, 2000)
+    assert files.trash(before=folder.number) == ["old/a", "kept/a"]
+    assert files.trash("gone/") == ["gone/sub/", "gone/a"]

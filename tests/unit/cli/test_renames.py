@@ -1,0 +1,83 @@
+"""The commands that show and restore earlier states follow a file across renames."""
+
+import asyncio
+import json
+from datetime import UTC, datetime
+
+import pytest
+
+from dfs_core.client import KeyNotFound
+from dfs_core.client.trash_fallback import list_deleted
+from dfs_core.model.ids import FOLDER_PART
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+
+
+async def now():
+    """Return a time that lies between the changes before and after it."""
+    await asyncio.sleep(0.003)
+    found = datetime.now(UTC)
+    await asyncio.sleep(0.003)
+    return found
+
+
+async def test_versions_from_before_a_rename_are_shown_and_read_by_the_new_name(world):
+    old, new, client = world.key("old"), world.key("new"), world.client
+    first = (await client.store(old, b"first")).version
+    then = await now()
+    await client.store(old, b"second")
+    await client.move(old, new)
+    for command in ("history", "stat"):
+        shown = (await world.run(command, new))[1]
+        assert f"renamed from {old}" in shown and shown.count(f"as {old}") == 2
+    assert f"the file is now {new}" in (await world.run("history", old))[1]
+    assert "it was renamed" in (await world.run("stat", old))[1]
+    assert await client.retrieve(new, at=then) == await client.retrieve(old, version=first) == b"first"
+    assert (await world.run("restore", new, "--version", str(first)))[0] == 0
+    assert await client.retrieve(new) == b"first" and await world.names() == ["new"]
+
+
+async def test_purging_an_old_folder_leaves_the_renamed_files_their_history(world):
+    await world.put("old/a", "old/a", "old/b")
+    await world.client.move(world.key("old/a"), world.key("new/a"))
+    assert await world.run("rm", "-r", "--purge", world.key("old")) == (0, "purged 1 key\n")
+    assert len([entry async for entry in world.client.history(world.key("new/a"))]) == 3
+    await world.run("rm", "-r", "--purge", world.key("new"))
+    with pytest.raises(KeyNotFound):
+        await world.client.page_history(world.key("old/a"))
+
+
+async def test_diff_shows_renames_with_changes_swaps_and_moves_across_the_border_of_the_folder(world):
+    await world.put("in/edited", "in/one", "in/two", "in/leaves", "enters", "in/saved")
+    then = await now()
+    await world.put("in/edited", "in/saved.tmp", data=b"longer")
+    moves = (
+        "in/edited in/new, in/one t, in/two in/one, t in/two, in/leaves left, enters in/entered, in/saved.tmp in/saved"
+    )
+    for move in moves.split(", "):
+        await world.client.move(*map(world.key, move.split()))
+    shown = (await world.run("diff", world.key("in"), "--from", then.isoformat()))[1]
+    assert shown.replace(world.key(), "").splitlines()[:-1] == [
+        "R enters -> in/entered",
+        "R in/edited -> in/new (1 B -> 6 B)",
+        "R in/two -> in/one",
+        "M in/saved (1 B -> 6 B)",
+        "R in/one -> in/two",
+        "R in/leaves -> left",
+    ]
+
+
+async def test_only_deleted_files_are_listed_and_restored(world):
+    await world.put("old/a", f"old/{FOLDER_PART}", "gone/a", "gone/b", "note")
+    await world.client.move(world.key("old/a"), world.key("new/a"))
+    for name in (f"old/{FOLDER_PART}", "gone/a", "gone/b", "note"):
+        await world.client.remove(world.key(name))
+    listed = map(json.loads, (await world.run("ls", "--deleted", "--json", world.key()))[1].splitlines())
+    assert [(one["key"], one["files"]) for one in listed] == [(world.key("note"), 1), (world.key("gone/"), 2)]
+    first = await world.client.page_deleted(world.key(), limit=1)
+    second = await world.client.page_deleted(world.key(), first.before)
+    assert [*first.entries, *second.entries] == (await list_deleted(world.client, world.key(), flat=False)).entries[:2]
+    code, said = await world.run("restore", "-r", world.folder, "--since", "2h")
+    assert code == 0 and "left out 1 old name" in said and "dfs-core restore KEY" in said
+    assert await world.names() == ["gone/a", "gone/b", "new/a", "note"]
+    assert not (await world.client.page_keys(world.key("old/"), folders=True)).entries

@@ -1,0 +1,164 @@
+"""Random changes to a real node and to a model in which files have identities: history, trash and `--at` must agree.
+
+`DFS_HISTORY_SEEDS=200` runs a longer search.
+"""
+
+import asyncio
+import os
+import random
+import time
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+
+import pytest
+
+from dfs_core.replication.workers.gc import ExpiryWorker
+
+KEYS = [f"{folder}/{name}" for folder in "xyz" for name in "ab"]
+KEPT = 3
+STEPS = 70
+
+
+@dataclass(eq=False)
+class State:
+    """One content of a file, or its deletion if `content` is None. Each rename adds a version number."""
+
+    content: bytes | None
+    numbers: list[int]
+    successor: "State | None" = None
+
+    def later(self):
+        state = self
+        while state := state.successor:
+            yield state
+
+
+@dataclass(eq=False)
+class File:
+    states: list[State] = field(default_factory=list)  # the newest is last
+
+    @property
+    def content(self):
+        return self.states[-1].content
+
+    def add(self, state):
+        if self.states:
+            self.states[-1].successor = state
+        self.states.append(state)
+
+
+class Both:
+    """Applies each change to the node and to the model."""
+
+    def __init__(self, world, seed):
+        self.world, self.client, self.random = world, world.client, random.Random(seed)
+        self.files: dict[str, File] = {}  # by current name, including deleted files
+        self.past: list[tuple[datetime, dict[str, int]]] = []  # since the last expiry
+
+    def existing(self):
+        return {key: file.states[-1].numbers[-1] for key, file in sorted(self.files.items()) if file.content}
+
+    async def store(self):
+        key, content = self.random.choice(KEYS), self.random.randbytes(8)
+        self.files.setdefault(key, File()).add(State(content, [(await self.client.store(key, content)).version]))
+
+    async def rename(self, old, new):
+        number = (await self.client.move(old, new)).version
+        file = self.files.pop(old)
+        file.states[-1].numbers.append(number)
+        if replaced := self.files.get(new):
+            replaced.states[-1].successor = file.states[-1]
+            file.states[:0] = replaced.states
+        self.files[new] = file
+
+    async def move(self):
+        old = self.random.choice([*self.existing()])
+        await self.rename(old, self.random.choice([key for key in KEYS if key != old]))
+
+    async def move_folder(self):
+        old = self.random.choice([*self.existing()])[0]
+        new = self.random.choice([folder for folder in "xyz" if folder != old])
+        for key in [key for key in self.existing() if key[0] == old]:
+            await self.rename(key, new + key[1:])
+
+    async def swap(self):
+        one, other = self.random.sample([*self.existing()], 2)
+        for old, new in ((one, "temporary"), (other, one), ("temporary", other)):
+            await self.rename(old, new)
+
+    async def delete(self):
+        key = self.random.choice([*self.existing()])
+        await self.client.remove(key)
+        self.files[key].add(State(None, [(await self.client.page_history(key, limit=1)).entries[0].version]))
+
+    async def restore(self):
+        key = self.random.choice(sorted(self.files))
+        state = self.random.choice([state for state in self.files[key].states if state.content])
+        stored = await self.client.restore(key, state.numbers[-1])
+        assert await self.client.retrieve(key) == state.content
+        self.files[key].add(State(state.content, [stored.version]))
+
+    async def purge(self):
+        key = self.random.choice(KEYS)
+        assert bool((await self.client.remove(key, purge=True)).removed) == bool(self.files.pop(key, None))
+        self.past.clear()
+
+    async def expire(self, *, deleted=False):
+        """Keep only the newest versions for a moment. With `deleted`, let all deletions and renames grow old first."""
+        await asyncio.sleep(1.05 * deleted)
+        before = {setting.name: setting.value for setting in (await self.client.settings()).settings}
+        short = {"history_versions": KEPT, "history_ms": 0} | ({"removed_ms": 1000} if deleted else {})
+        for name, value in short.items():
+            await self.client.change_setting(name, value)
+        worker = ExpiryWorker(self.world.node.full.context, self.world.node.full.reader)
+        while await worker.step():
+            pass
+        for name in short:
+            await self.client.change_setting(name, before[name])
+        for key, file in [*self.files.items()]:
+            file.states = [state for state in file.states if is_kept(state, deleted)]
+            if not file.states:
+                del self.files[key]
+        self.past.clear()
+
+    async def check(self):
+        for key, file in self.files.items():
+            own = {state.numbers[-1] for state in file.states if state.content}
+            names = {number for state in file.states for number in state.numbers}
+            others = {number for each in self.files.values() for state in each.states for number in state.numbers}
+            shown = [entry async for entry in self.client.history(key) if not entry.removed]
+            assert own <= {entry.version for entry in shown}, f"{key} has lost a version"
+            for entry in shown:  # the versions of an earlier file with this name may be shown too
+                assert entry.version in (others if entry.key == key else names), f"{key} has a foreign version"
+        gone = sorted((-file.states[-1].numbers[-1], key) for key, file in self.files.items() if not file.content)
+        assert [entry.key for entry in (await self.client.page_deleted(flat=True)).entries] == [key for _, key in gone]
+        await asyncio.sleep(0.002)  # `--at` counts in milliseconds
+        self.past.append((datetime.fromtimestamp(time.time(), UTC), self.existing()))
+        await asyncio.sleep(0.002)
+        at, expected = self.random.choice(self.past)
+        assert {entry.key: entry.version async for entry in self.client.keys(at=at)} == expected
+
+
+def is_kept(state, deletions_expire):
+    later = [each.content for each in state.later()]
+    if deletions_expire and None in (state.content, *later):
+        return False
+    return state.content is None or sum(map(bool, later)) < KEPT
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("DFS_HISTORY_SEEDS", "2"))))
+async def test_history_trash_and_past_listings_agree_with_the_model(own_world, seed):
+    """Takes over a second, which is the shortest time for which a deleted file can be kept."""
+    both = Both(own_world, seed)
+    changes = (both.store, both.move, both.move_folder, both.swap, both.delete, both.restore, both.purge, both.expire)
+    for step in range(STEPS):
+        (change,) = both.random.choices(changes, (16, 8, 3, 3, 4, 4, 1, 2))
+        await (change if len(both.existing()) > 1 else both.store)()
+        if step == STEPS * 2 // 3:
+            await both.expire(deleted=True)
+        await both.check()
+    for key in both.files:
+        await both.client.remove(key, purge=True)
+    catalog = own_world.node.full.context.catalog
+    assert catalog.counts().versions == 0, "a purge by the current name leaves nothing under earlier names"
+    catalog.check()
