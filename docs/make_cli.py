@@ -108,7 +108,9 @@ On a terminal, control characters and invisible characters in names are shown as
 are written unchanged; use `ls -0` if they may contain newlines. JSON output is ASCII with escapes.
 
 If a result may be out of date, the command warns on standard error:
-`this result may be stale: no leader has confirmed it`.
+`this result may be stale: no leader has confirmed it`. Commands that would change or compare files because of such a
+result fail instead, such as `sync`, `check`, `restore`, `import` and `share`. `sync --down` first fetches the files
+that are missing locally.
 
 ## Paths and keys
 
@@ -417,6 +419,9 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "exact": "true if the numbers were calculated from all chunks; otherwise they are estimates",
         "refused": "why the change is not possible; empty if it is",
         "storing_after": "number of nodes that would store chunks; -1 from an older node",
+        "lost_files": "for a removal, up to 100 versions that would have no reachable copy, as in `health --items`",
+        "more_lost": "true if there may be more such versions",
+        "lost_unknown": "why these versions could not be determined; empty if they could",
     },
     SettingEntry: {
         "name": "name of the setting",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from dfs_core.cli.output import STALE, out_json, out_table
+from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client import Client, DeletedEntry
 from dfs_core.util.format import format_size, format_wall
@@ -13,8 +13,6 @@ from dfs_core.util.format import format_size, format_wall
 async def list_deleted(client: Client, prefix: str, *, null: bool, as_json: bool) -> int:
     """Print the deleted files that begin with `prefix`, newest first, and return the exit code."""
     page = await client.page_deleted(prefix)
-    if page.stale:
-        say(STALE)
     if not page.entries:
         say(f"no deleted file begins with {prefix!r}" if prefix else "there are no deleted files")
     titles = ("DELETED", "FILES", "SIZE", "KEY")

@@ -5,7 +5,7 @@ from dfs_tui.cluster.state import ClusterView, reduce
 from dfs_tui.cluster.trends import SHOWN_S, CounterTrends, copy_counts, key_counts
 from dfs_tui.nodes.state import node_counts
 from tests.tui.values import replace
-from tests.tui.worlds import healthy, report
+from tests.tui.worlds import IDS, healthy, picture_of, report
 
 
 def test_only_chunks_of_reachable_nodes_are_counted():
@@ -47,3 +47,11 @@ def test_a_count_read_for_the_first_time_has_no_direction():
     assert changes.direction("a", 2.0) == 0
     changes.observe({"a": 101}, 3.0)
     assert changes.direction("a", 3.0) == 1
+
+
+def test_lists_from_the_catalog_are_marked_while_no_node_has_a_leader():
+    view = healthy()
+    for name in IDS:
+        assert picture_of(view).catalog_note == ""
+        view = reduce(view, events.NodeReported(name, report(name, leader="")), 1.0)
+    assert picture_of(view).catalog_note == "stale: no leader"
