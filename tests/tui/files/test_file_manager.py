@@ -7,7 +7,9 @@ from dfs_core.client.filename_key_mapping import FOLDER_PART
 from dfs_core.encoding.control_messages import TransferReported
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.files.state import KeyIndex, PastListing
+from dfs_tui.files.version_list_and_diff import version_cells
 from dfs_tui.keymap import VIEWS
+from dfs_tui.widgets.cells import UNICODE
 from dfs_tui.widgets.table import VirtualTable
 from tests.tui.app_driver import Drive, dashboard
 from tests.tui.worlds import HandClock, RealSource
@@ -121,6 +123,30 @@ async def test_a_preview_is_not_shown_as_a_transfer(size, bridge, world):
     while not isinstance(event := await watcher.next(), TransferReported) or event.transfer.direction != "retrieve":
         pass
     assert event.transfer.key == world.key("whole"), "nodes tell of no earlier one"
+
+
+async def test_a_renamed_file_is_not_in_the_trash_and_keeps_its_history(bridge, world):
+    old, new = world.key("draft"), world.key("final")
+    for data in (b"first", b"second"):
+        await world.client.store(old, data)
+    await world.client.move(old, new)
+    past = PastListing(0.0, KeyIndex(), deleted=True)
+    assert await bridge.files.load_past(past) == "" and old not in past.keys.entries
+    renamed, _, first = await bridge.files.history(new)
+    assert (f"renamed from {old}", "dim") in version_cells(new, renamed, {}, UNICODE, current=False)["what"]
+    assert (await bridge.files.compare(new, first, renamed)).text[-2:] == ("-first", "+second")
+    assert await bridge.files.restore(new, first.version) and await world.client.retrieve(new) == b"first"
+
+
+async def test_the_trash_shows_the_latest_deletion_first():
+    async with dashboard(folders=True, keys=0) as drive:
+        await opened(drive, "trips/a", "trips/b", "trips/c", "trips/stays")
+        for name in "bac":
+            drive.cluster.remove(f"trips/{name}")
+            await drive.pass_time(1.0)
+        await drive.press("d")
+        await drive.until(lambda: len(drive.app.bridge.listed.entries) == 3)
+        assert drive.app.bridge.folders.rows(drive.app.bridge.listed)[1:] == ["trips/c", "trips/a", "trips/b"]
 
 
 async def test_a_deleted_folder_comes_back_with_its_permissions(bridge, world):

@@ -1,0 +1,25 @@
+"""S3 shows the versions of a key, and nothing that a renamed file was under another name."""
+
+from .test_stale_reads import gateway
+
+
+async def test_an_access_key_reaches_no_version_from_outside_its_bucket_and_the_old_key_keeps_its_own(own_world):
+    client = own_world.client
+    async with gateway(own_world) as send:
+        secret = (await client.store("private/draft", b"secret")).version
+        await client.store("private/draft", b"public")
+        await client.move("private/draft", "box/final")
+        assert await client.retrieve("box/final", version=secret) == b"secret"
+        assert (await send("GET", f"/box/final?versionId={secret}"))[0] == 404
+        assert (await send("PUT", "/box/copy", headers={"x-amz-copy-source": f"box/final?versionId={secret}"}))[
+            0
+        ] == 404
+        listed = (await send("GET", "/box?versions&prefix=final"))[2]
+        assert listed.count(b"<Version>") == 1 and b"private" not in listed
+
+        monday = (await client.stat("box/a")).entry.version
+        await client.move("box/a", "box/b")
+        await client.free_space(["versions", "removed"])
+        assert (await send("GET", f"/box/a?versionId={monday}"))[2] == b"Monday"
+        assert [entry.version async for entry in client.history("box/b")][-1] == monday
+        assert len([entry async for entry in client.history("box/final")]) == 1, "no bucket keeps these versions"
