@@ -19,7 +19,7 @@ async def test_an_access_key_reaches_no_version_from_outside_its_bucket_and_the_
 
         monday = (await client.stat("box/a")).entry.version
         await client.move("box/a", "box/b")
-        await client.free_space(["versions", "removed"])
+        await client.free(["versions", "removed"])
         assert (await send("GET", f"/box/a?versionId={monday}"))[2] == b"Monday"
         assert [entry.version async for entry in client.history("box/b")][-1] == monday
         assert len([entry async for entry in client.history("box/final")]) == 1, "no bucket keeps these versions"
