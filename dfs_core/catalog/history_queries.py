@@ -108,11 +108,13 @@ def histories(connection: Connection, after: str, rows: int) -> tuple[Sequence[F
     moves, by_key = Moves.reading(connection), dict[str, list[VersionAge]]()
     for key, number, log_ms, removed in read:
         by_key.setdefault(key, []).append(VersionAge(number, log_ms, removed == 1))
-    first, last = read[0][0], read[-1][0]
-    next_after = last if len(read) == rows else ""  # that key may have more versions
-    incomplete = moves.keys_between(first, last) | {next_after}
+    is_cut = len(read) == rows  # the last key may have more versions
+    if is_cut and len(by_key) > 1:
+        by_key.popitem()
+    first, last = read[0][0], next(reversed(by_key))
+    incomplete = moves.keys_between(first, last) | ({read[-1][0]} if is_cut else set())
     files = (moves.file(key) if key in incomplete else [Stretch(key, aged)] for key, aged in by_key.items())
-    return [file for file in files if file and _has_old_rows(file)], next_after
+    return [file for file in files if file and _has_old_rows(file)], last if is_cut else ""
 
 
 def _has_old_rows(file: FileHistory) -> bool:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from dfs_core.client.folders.batch_listing_and_hashing import as_async, run_concurrently
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.encoding.trash_messages import DeletedEntry, DeletedPage
 from dfs_core.errors import NotFound
@@ -30,8 +30,9 @@ async def list_deleted(client: Client, prefix: str, *, flat: bool) -> DeletedPag
     after, stale = "", False
     while True:
         page = await client.page_keys(prefix, after, removed=True)
-        removals = (entry for entry in page.entries if entry.removed)  # the first releases list the current keys
-        await run_concurrently(as_async(removals), look_up, METADATA_OPS_IN_FLIGHT)
+        removals = [entry for entry in page.entries if entry.removed]  # the first releases list the current keys
+        for start in range(0, len(removals), METADATA_OPS_IN_FLIGHT):
+            await asyncio.gather(*map(look_up, removals[start : start + METADATA_OPS_IN_FLIGHT]))
         after, stale = page.after, stale or page.stale
         if not after:
             break

@@ -149,19 +149,18 @@ class FileOperations:
     async def compare(self, key: str, old: KeyEntry, new: KeyEntry) -> Comparison | str:
         """Compare two versions of `key`. Returns an error message if one of them cannot be read."""
         try:
-            one, other = await asyncio.gather(self._content(old), self._content(new))
+            one, other = await asyncio.gather(self._content(key, old), self._content(key, new))
         except SourceError as error:
             return str(error)
         return compare(key, *one, *other)
 
-    async def _content(self, version: KeyEntry) -> tuple[KeyEntry, bytes | None]:
+    async def _content(self, key: str, version: KeyEntry) -> tuple[KeyEntry, bytes | None]:
         """Return the entry of a version, with its hash, and its content.
 
         The content is None if the version is too large to compare line by line, and empty for a tombstone.
         """
         if version.removed:
             return version, b""
-        key = version.key
         detail = await self._inspect(key, version.version)
         if version.size > TEXT_BYTES_MAX:
             return detail.entry, None

@@ -387,7 +387,7 @@ async def _restore_removed(client: Client, prefix: str, since: datetime | None, 
         await _suggest_since(as_async(plan.entries))
     report = _RestoreReport(as_json)
     await restore_all(as_async(plan.entries), report, lambda key: with_wait_notice(client, client.restore(key)))
-    if not report.keys and not report.errors and not plan.left_out:
+    if not report.keys and not report.errors and all(one.reason == "renamed" for one in plan.left_out):
         lately = "" if since is None else f" in the last {format_duration(time.time() - since.timestamp())}"
         raise NotFound(f"nothing was removed below {prefix}/{lately}, or its history has expired")
     if not as_json:

@@ -125,6 +125,8 @@ def full(ledger, drafts):
     node = ledger.reader.layout().members[0].node.digest
     assert ledger.apply(SetPresence(drafts.bytes(), node, 1000)).reason == ""
     assert ledger.apply(LockVersion(drafts.bytes(), "a", 1, "governance", 1, 1)).reason == ""
+    source = ledger.apply(drafts.commit("old")).version
+    assert ledger.apply(drafts.commit("new", source_key="old", source_version=source, moves=True)).reason == ""
     copies = [SetCopies(drafts.bytes(), "a", 2), Recount(drafts.bytes()), SetCopies(drafts.bytes(), "b", 2)]
     assert not any(each.outcome.reason for each in ledger.results(*copies))
     ledger.entries.append(LogEntry(len(ledger.entries) + 1, 1, CONFIGURATION, Configuration.of([bytes(32)]).encode()))

@@ -289,7 +289,7 @@ async def test_a_key_in_another_normal_form_is_found_by_every_command(world, sto
     assert await world.names() == ["copy", "moved"]
     await client.store(stored, b"again")
     assert (await client.remove([typed])).removed == [stored]
-    assert (await client.remove([typed], purge=True)).removed == [stored]
+    assert (await client.remove([typed, moved], purge=True)).removed == [stored, moved]
     with pytest.raises(KeyNotFound):
         await client.page_history(typed)
 
