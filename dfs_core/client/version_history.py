@@ -166,15 +166,6 @@ class HistoryCalls(Calls):
         return (await self.version_at(name, at)).version
 
 
-def rename_note(entry: KeyEntry, key: str) -> str:
-    """Return the words that show a rename or an earlier name in the history of `key`, or "" if `entry` has neither."""
-    if entry.renamed_to:
-        return f"the file is now {entry.renamed_to}"
-    if entry.renamed_from:
-        return f"renamed from {entry.renamed_from}" + (f" to {entry.key}" if entry.key != key else "")
-    return f"as {entry.key}" if entry.key != key else ""
-
-
 def _is_file(change: KeyChange) -> bool:
     entry = change.before or change.now
     return entry is None or not is_folder_key(entry.key)

@@ -24,7 +24,7 @@ from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.read_scope import confirmed_reads
-from dfs_core.client.version_history import rename_note
+from dfs_core.client.rename_text import rename_note
 from dfs_core.errors import KeyNotFound, NotFound
 from dfs_core.limits import LIST_PAGE_MAX
 from dfs_core.model.ids import known_normal_form
