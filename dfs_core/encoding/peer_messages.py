@@ -421,6 +421,7 @@ class Redeem(Message, frozen=True, tag="redeem"):
     level: int = 0
     name: bytes = b""
     away_ms: int = 0  # as in MemberRecord
+    cluster: bytes = b""  # if set, the only cluster that the node may join, because it has chunks of that one
     reply = Admitted
     senders = JOINER
 
@@ -539,6 +540,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     held: int = 0  # bytes in this vault's deletion hold
     waiting: list[str] = []  # client machines on which a synced folder waits for the user's confirmation
     abandoned_files: int = 0  # files that were lost in a forced recovery, but that one of its old catalogs lists
+    awaited: list[RawId] = []  # nodes that it must reach before it votes, because its log may lack entries
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):

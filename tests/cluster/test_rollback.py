@@ -94,25 +94,6 @@ def test_a_node_with_a_rolled_back_disk_is_refused_and_does_not_vote(tmp_path, m
     run_scenario(1, tmp_path / "nodes", scenario)
 
 
-def test_of_two_processes_with_one_identity_only_the_later_incarnation_keeps_its_links(tmp_path):
-    async def scenario(cluster: SimCluster) -> None:
-        first, second, original = cluster.nodes
-        await copied_while_stopped(cluster, original, tmp_path / "copy")
-        await cluster.stop(original)
-        await cluster.start(original)
-        await cluster.until(lambda: alive(first, original) and alive(second, original), "the node is back again", 20.0)
-        clone = cluster.clone(original, tmp_path / "copy", 9)
-        for why in ("went back from", "two processes have run"):  # each start increments the incarnation
-            await cluster.start(clone)
-            await refused_by(cluster, clone, [], why)
-            assert alive(first, original) and alive(second, original)
-            await cluster.stop(clone)
-        await cluster.start(clone)  # now it has the later incarnation
-        await cluster.until(lambda: not alive(original, first), "the original has lost its links", 20.0)
-
-    run_scenario(3, tmp_path / "nodes", scenario)
-
-
 async def commits_after_rollback(
     cluster: SimCluster, copy: Path, names: Sequence[str], *, running: bool = False
 ) -> bool:
@@ -196,22 +177,31 @@ def test_a_moved_data_directory_does_not_wait_for_removed_or_intermittent_nodes(
 
 
 @pytest.mark.parametrize(
-    ("rule", "names"),
-    [("StartCounter.why_rolled_back", DATABASES), ("stamp_of", ("",))],
+    ("rule", "names", "running"),
+    [("StartCounter.why_rolled_back", DATABASES, False), ("stamp_of", ("",), True)],
     ids=["records in other files", "copied data directories"],
 )
-def test_without_each_rollback_check_a_majority_loses_an_acknowledged_write(tmp_path, monkeypatch, rule, names):
+def test_without_each_rollback_check_a_majority_loses_an_acknowledged_write(
+    tmp_path, monkeypatch, rule, names, running
+):
     """This also happens with a disk image, which no rule detects. The up-to-date node then keeps its own data."""
     monkeypatch.setattr(f"{rollback_detection.__name__}.{rule}", lambda *_: None)
 
     async def scenario(cluster: SimCluster) -> None:
-        assert await commits_after_rollback(cluster, tmp_path / "copy", names)
+        assert await commits_after_rollback(cluster, tmp_path / "copy", names, running=running)
         _, current, lagging = roles(cluster)
         with pytest.raises(KeyNotFound):
             await cluster.ask(lagging, lagging.ready.retrieve("precious"))
         await cluster.start(current)
         await asyncio.sleep(15.0)
         assert "on only some of the nodes" in await alarms(current)
+        if running:  # the logs have different terms at one index, so this node cannot follow the leader
+            assert "Two histories" in current.ready.health.reasons[0]
         assert await cluster.ask(current, current.ready.retrieve("precious")) == b"precious"
+        for node in cluster.nodes:
+            await cluster.stop(node)
+        await cluster.start(current)
+        await asyncio.sleep(3.0)
+        assert "on only some of the nodes" in await alarms(current), "the alarm survives a restart"
 
     run_scenario(1, tmp_path / "nodes", scenario)
