@@ -95,6 +95,10 @@ MAKE_KEY = Advice("'dfs-core access create NAME' creates one")
 
 # disks and files of this machine
 FREE_SPACE = Advice("'dfs-core free' shows what can be deleted; or add a disk, or a node ('dfs-core invite')")
+KEEP_COPIES = Advice("to keep {copies}, run 'dfs-core copies {path} {copies}'")
+FINISH_MOVE = Advice(
+    "finish it with 'dfs-core mv -r {folders}', or leave the files where they are: 'dfs-core mv -r --give-up {folders}'"
+)
 FREE_DISK = Advice("delete other files on this node's disk; the node then resumes by itself")
 FIT_CAPACITY = Advice("correct the layout: 'dfs-core layout set {node} --capacity {mib}M'")
 SEE_HELD = Advice(

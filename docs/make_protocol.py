@@ -16,6 +16,7 @@ from dfs_core.encoding import (
     alert_messages,
     batch_lookup_messages,
     control_messages,
+    folder_move_messages,
     peer_messages,
     space_messages,
 )
@@ -32,6 +33,7 @@ SECTIONS: dict[str, tuple[type[msgspec.Struct], ...]] = {
     "From clients: health, layout, workers, secrets": declared_in(admin_messages),
     "Alerts": declared_in(alert_messages),
     "Space": declared_in(space_messages),
+    "Folder moves": declared_in(folder_move_messages),
 }
 ROLES = ("full", "vault", "operator", "local", "joiner", "recovery")
 

@@ -29,6 +29,7 @@ from typing import Any
 from dfs_core.catalog import (
     apply_cluster,
     apply_files,
+    apply_folder_moves,
     apply_gc,
     apply_object_lock,
     content_token_index,
@@ -57,10 +58,12 @@ from dfs_core.encoding.commands import (
     Admit,
     AnyCommand,
     BeginGeneration,
+    BeginMove,
     Commit,
     Condemn,
     ConfirmSheet,
     DropSnapshot,
+    EndMove,
     EndVersion,
     Expire,
     Forget,
@@ -129,6 +132,8 @@ _HANDLERS: dict[type[Any], Callable[[ApplyContext, Any], Outcome]] = {
     LockVersion: apply_object_lock.lock_version,
     SetCopies: folder_target_copies.set_copies,
     Recount: folder_target_copies.recount,
+    BeginMove: apply_folder_moves.begin_move,
+    EndMove: apply_folder_moves.end_move,
 }
 
 

@@ -31,6 +31,7 @@ from dfs_core.limits import COPIES_DEFAULT
 from dfs_core.model.file_version import Version, VersionsLost
 from dfs_core.model.ids import NodeId, split_addresses
 from dfs_core.model.layout import (
+    LEVEL_FOLDER_MOVES,
     LEVEL_IMPORTED_SECRETS,
     LEVEL_INTERMITTENT_NODES,
     LEVEL_OBJECT_LOCK,
@@ -50,6 +51,15 @@ _AHEAD = 10**6  # no node lags this many versions behind the others
 VERSION_MAX = 2**53 - 1  # the largest integer that all JSON parsers read exactly
 _PAGES_PER_READ = 16  # manifest pages per read: at most 3 MB
 _FORGET_BATCH = 4096  # roughly how many deletion records one log entry drops
+
+
+class RecordedMove(NamedTuple):
+    """A folder move that has begun and not ended. `started_ms` is the wall-clock time of its latest attempt."""
+
+    source: str
+    target: str
+    started_by: NodeId
+    started_ms: int
 
 
 class CatalogReader:
@@ -538,6 +548,20 @@ class CatalogReader:
             if not counter(connection, "folder_copies"):
                 return {}
             return dict(connection.execute("SELECT path, copies FROM folder_copies ORDER BY path"))
+
+    def has_own_copies(self, path: str) -> bool:
+        """Return whether a number of copies is set for exactly this key or folder."""
+        with self._borrowed() as connection:
+            query = "SELECT 1 FROM folder_copies WHERE path = ?"
+            return bool(counter(connection, "folder_copies") and connection.execute(query, (path,)).fetchone())
+
+    def folder_moves(self, limit: int) -> Sequence[RecordedMove]:
+        """Return up to `limit` unfinished folder moves, the most recently started first."""
+        with self._borrowed() as connection:
+            if counter(connection, "level") < LEVEL_FOLDER_MOVES:
+                return ()
+            rows = connection.execute("SELECT * FROM folder_move ORDER BY started_ms DESC LIMIT ?", (limit,))
+            return [RecordedMove(source, target, NodeId(by), started_ms) for source, target, by, started_ms in rows]
 
     def with_one_copy(self, limit: int = 10) -> Sequence[str]:
         """Return the first `limit` folders and keys that are set to a single copy."""

@@ -23,6 +23,7 @@ from dfs_core.model.ids import FOLDER_PART, partition_of
 from dfs_core.model.layout import (
     FEATURE_LEVEL,
     LEVEL_FOLDER_COPIES,
+    LEVEL_FOLDER_MOVES,
     LEVEL_IMPORTED_SECRETS,
     LEVEL_INTERMITTENT_NODES,
     LEVEL_OBJECT_LOCK,
@@ -155,6 +156,8 @@ CHUNK_COPIES = _table("chunk_copies", 2, "address BLOB, copies INTEGER, count IN
 
 RECOUNT = _table("recount", 1, "path TEXT, key TEXT, number INTEGER, page INTEGER")
 
+FOLDER_MOVE = _table("folder_move", 2, "source TEXT, target TEXT, started_by BLOB, started_ms INTEGER")
+
 GIVEN_SECRET = _table("given_secret", 1, "access_key_id TEXT, sealed BLOB")
 
 VOTING = _table("voting", 1, "one INTEGER, configuration BLOB, log_index INTEGER")
@@ -188,6 +191,7 @@ ADDED_TABLES = {
     LEVEL_OBJECT_LOCK: (LOCKED,),
     LEVEL_FOLDER_COPIES: (FOLDER_COPIES, PAGE_COPIES, CHUNK_COPIES, RECOUNT),
     LEVEL_IMPORTED_SECRETS: (GIVEN_SECRET,),
+    LEVEL_FOLDER_MOVES: (FOLDER_MOVE,),
 }
 
 EVERY_TABLE = (*TABLES, *(table for tables in ADDED_TABLES.values() for table in tables))

@@ -17,6 +17,7 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
     from dfs_core.client.download_destination import IfExists as IfExists, Place as Place
     from dfs_core.client.download import Retrieval as Retrieval, Retrieved as Retrieved
     from dfs_core.client.excludes import Excluded as Excluded, Rules as Rules
+    from dfs_core.client.folders.folder_transfer import transfer_folder as transfer_folder
     from dfs_core.client.folders.restore import (
         RestoreWatcher as RestoreWatcher,
         removed_below as removed_below,
@@ -103,6 +104,7 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         StoreSettled as StoreSettled,
         Transfer as Transfer,
         TransferReported as TransferReported,
+        UnfinishedMove as UnfinishedMove,
         VersionPage as VersionPage,
         WatchedFolder as WatchedFolder,
     )
@@ -154,6 +156,7 @@ _EXPORTS = {  # module → the public names that it defines
     "dfs_core.client.download_destination": "IfExists Place",
     "dfs_core.client.download": "Retrieval Retrieved",
     "dfs_core.client.excludes": "Excluded Rules",
+    "dfs_core.client.folders.folder_transfer": "transfer_folder",
     "dfs_core.client.folders.restore": "RestoreWatcher removed_below restore_all",
     "dfs_core.client.folders.retrieve": "RetrieveWatcher retrieve_folder",
     "dfs_core.client.folders.store": "StoreWatcher store_roots",
@@ -172,7 +175,7 @@ _EXPORTS = {  # module → the public names that it defines
         "ChunkDamaged ChunkHolders CollectReported EventRecorded EventsDropped FileStored FileVersion Invited "
         "KeyChanged KeyDetail KeyEntry KeyPage KeysRemoved LevelPage Load NodeStatus OperatorStatus PeerConnected "
         "PeerLost PeerStatus PendingFree Repair SettingEntry SettingsListed SmallContent SmallFile StatusReported "
-        "StoreSettled Transfer TransferReported VersionPage WatchedFolder"
+        "StoreSettled Transfer TransferReported UnfinishedMove VersionPage WatchedFolder"
     ),
     "dfs_core.encoding.message_base": "Message",
     "dfs_core.encoding.space_messages": "CopiesListed FolderCopies Freeable FreeableFound",

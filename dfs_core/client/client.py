@@ -118,6 +118,7 @@ if TYPE_CHECKING:
 
 Result = TypeVar("Result")
 WATCH_S_MAX = 60.0  # the longest report interval that a node accepts
+_PREPARE_TIMEOUT_S = 600.0  # the node may have to add up the chunks of millions of files
 
 
 class NamePage(NamedTuple):
@@ -356,7 +357,7 @@ class Client(HistoryCalls, AdministrationCalls):
         """
         await self._announce(Watch(WATCH_S_MAX, WATCH_S_MAX, folder=folder))
 
-    async def _announce(self, request: Watch) -> None:
+    async def _announce(self, request: Message) -> None:
         link = await self._open_link()
         with label_link_errors(link):
             exchange = await link.open(request, timeout_s=REQUEST_TIMEOUT_S)
@@ -364,7 +365,7 @@ class Client(HistoryCalls, AdministrationCalls):
                 while await exchange.interim() is not None:
                     pass  # an older node sends events
             finally:
-                await exchange.reset(Cancelled("the client ended the registration of its S3 gateway or synced folder"))
+                await exchange.reset(Cancelled("the client ended the registration of its gateway, folder or move"))
 
     # -- uploads
 
@@ -815,18 +816,45 @@ class Client(HistoryCalls, AdministrationCalls):
         return [key not in missing for key in keys]
 
     async def copy(self, source: str, target: str, version: int = 0, *, expects: int = -1) -> FileStored:
-        """Create a version of `target` with the content of `source`. No chunks are transferred.
+        """Create a version of `target` with the content of `source`. Both share their chunks.
 
-        `expects` applies to `target`; see `store_path`.
+        If `target` has a higher number of copies, the node first checks the space and makes as many copies durable as an
+        upload would, or raises NotEnoughCopies. `expects` applies to `target`; see `store_path`.
         """
         return await self._copy(CopyKey(source, check_key(target), False, version, upload.new_upload_id(), expects))
 
     async def move(self, source: str, target: str, version: int = 0, *, expects: int = -1) -> FileStored:
         """Copy `source` to `target` like `copy`, and remove `source` in the same atomic step.
 
-        Raises Refused if `version` is no longer the current version of `source`.
+        A number of copies that is set for the file moves with it. Raises Refused if `version` is no longer the current
+        version of `source`.
         """
         return await self._copy(CopyKey(source, check_key(target), True, version, upload.new_upload_id(), expects))
+
+    async def prepare_folder_copy(self, source: str, target: str, *, move: bool = False, record: bool = False) -> None:
+        """Prepare to copy or move each file of the folder `source` to `target`. `transfer_folder` calls this.
+
+        With `move`, the numbers of copies in `source` are also set in `target`. With `record`, `status` lists the move
+        until `end_folder_move`. Raises NotEnoughCopies if the files need more copies in `target` than there is space for.
+        """
+        from dfs_core.encoding.folder_move_messages import PrepareFolderCopy  # imported late: `ls` does not need it
+
+        await self._call(PrepareFolderCopy(source, target, move, record), Done, timeout_s=_PREPARE_TIMEOUT_S)
+
+    async def announce_folder_move(self, source: str, target: str) -> None:
+        """Make `status` show a recorded folder move as running, until this call is cancelled."""
+        from dfs_core.encoding.folder_move_messages import AnnounceFolderMove
+
+        await self._announce(AnnounceFolderMove(source, target))
+
+    async def end_folder_move(self, source: str, target: str, *, give_up: bool = False) -> None:
+        """End the move of a folder, and remove the numbers of copies from the empty `source`.
+
+        Raises Refused if `source` still has keys, unless `give_up` is set. All files then stay where they are.
+        """
+        from dfs_core.encoding.folder_move_messages import EndFolderMove
+
+        await self._call(EndFolderMove(source, target, give_up), Done)
 
     async def _copy(self, request: CopyKey) -> FileStored:
         check_str_fields(request)

@@ -350,6 +350,25 @@ class Recount(Command, frozen=True, tag="recount"):
     """Apply changed per-folder numbers of copies to the next batch of chunk references. Needs feature level 6."""
 
 
+class BeginMove(Command, frozen=True, tag="begin_move"):
+    """Record that the folder `source` is being moved to `target`. Needs feature level 8.
+
+    `started_by` is the id of the operator, or of the node on whose machine the client runs.
+    """
+
+    source: str
+    target: str
+    started_by: bytes
+    wall_ms: int
+
+
+class EndMove(Command, frozen=True, tag="end_move"):
+    """Delete the record of a folder move that is complete or was given up. Needs feature level 8."""
+
+    source: str
+    target: str
+
+
 class Settle(Command, frozen=True, tag="settle"):
     """Find out for certain whether the command with the id `target` took effect.
 
@@ -391,6 +410,8 @@ AnyCommand = (
     | LockVersion
     | SetCopies
     | Recount
+    | BeginMove
+    | EndMove
     | Settle
     | Tick
 )

@@ -613,6 +613,16 @@ class WatchedFolder(msgspec.Struct, frozen=True):
     waits_on: str = ""  # the name of its machine, if the sync is waiting there for the user's confirmation
 
 
+class UnfinishedMove(msgspec.Struct, frozen=True):
+    """A folder move that has begun and not ended. Unless it is `running`, it was interrupted and must be repeated."""
+
+    source: str
+    target: str
+    started_by: str  # the name of the operator, or of the node on whose machine the client ran
+    started_ms: int  # wall-clock time of the latest attempt
+    running: bool
+
+
 class NodeStatus(Message, frozen=True, tag="node_status"):
     """The status of the responding node, and of the cluster as that node sees it."""
 
@@ -670,6 +680,7 @@ class NodeStatus(Message, frozen=True, tag="node_status"):
     held: HeldHere = HeldHere()
     versions_lost: list[VersionsLost] = msgspec.field(default_factory=list)  # in order
     room: Room = Room()
+    unfinished_moves: list[UnfinishedMove] = msgspec.field(default_factory=list)  # the newest first
 
 
 class GetStatus(ClientRequest, frozen=True, tag="get_status"):

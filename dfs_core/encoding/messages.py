@@ -16,6 +16,7 @@ from dfs_core.encoding import (
     alert_messages,
     batch_lookup_messages,
     control_messages,
+    folder_move_messages,
     peer_messages,
     space_messages,
 )
@@ -44,6 +45,7 @@ ALL_MESSAGES: tuple[type[msgspec.Struct], ...] = (
     *declared_in(alert_messages),
     *declared_in(batch_lookup_messages),
     *declared_in(space_messages),
+    *declared_in(folder_move_messages),
 )
 
 

@@ -142,7 +142,8 @@ LEVEL_INTERMITTENT_NODES = 4  # intermittent nodes and witnesses; raised on firs
 LEVEL_OBJECT_LOCK = 5  # object lock, and tombstones for keys that do not exist
 LEVEL_FOLDER_COPIES = 6  # folders with their own number of copies; raised on first use
 LEVEL_IMPORTED_SECRETS = 7  # access keys whose secret was imported from another service; raised on first use
-FEATURE_LEVEL = LEVEL_IMPORTED_SECRETS
+LEVEL_FOLDER_MOVES = 8  # the record of unfinished folder moves; raised on first use
+FEATURE_LEVEL = LEVEL_FOLDER_MOVES
 
 
 def needed_level(layout: Layout) -> int:

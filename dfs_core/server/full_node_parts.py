@@ -20,6 +20,7 @@ from dfs_core.encoding.peer_messages import CatalogDigest
 from dfs_core.limits import CHUNK_BYTES_DEFAULT
 from dfs_core.model.health import LatestSnapshot
 from dfs_core.model.ids import NodeId
+from dfs_core.replication.files.copy_durability import AddedCopies
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.version_operations import FileCopier
 from dfs_core.replication.files.writer import FileWriter
@@ -63,6 +64,7 @@ class FullParts:
     writer: FileWriter
     reader: FileReader
     copier: FileCopier
+    added_copies: AddedCopies
     lookup: Lookup
     describer: KeyDescriber
     levels: FeatureLevels
@@ -191,6 +193,7 @@ def build_full_parts(
         aborted_uploads.free_up_space,
         partial(_aborted_upload_bytes, aborted_uploads, writer),
     )
+    added_copies = AddedCopies(context.catalog, writer, reservations.reserve)
     describer = KeyDescriber(
         catalog=context.catalog, chunks=chunks, members=context.members, full_nodes_up=partial(_full_nodes_up, context)
     )
@@ -246,7 +249,8 @@ def build_full_parts(
         replica=replica,
         writer=writer,
         reader=reader,
-        copier=FileCopier(reader=reader, writer=writer),
+        copier=FileCopier(reader=reader, writer=writer, added_copies=added_copies),
+        added_copies=added_copies,
         lookup=lookup,
         describer=describer,
         levels=levels,

@@ -9,6 +9,7 @@ from functools import partial
 from dfs_core.replication.files.version_operations import FileRepairer, KeyRemover
 from dfs_core.server.api.dispatch import Dispatcher
 from dfs_core.server.api.file_transfers import FilesApi
+from dfs_core.server.api.folder_moves import FolderMovesApi
 from dfs_core.server.api.key_operations import KeysApi
 from dfs_core.server.api.node_names import NamesApi
 from dfs_core.server.api.object_lock import ObjectLockApi
@@ -82,7 +83,11 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
     """Return a full node's handlers for files, keys and versions."""
     context, writer, reader, lookup, levels = full.context, full.writer, full.reader, full.lookup, full.levels
     object_lock = ObjectLockApi(context, reader=reader, writer=writer, levels=levels)
+    folder_moves = FolderMovesApi(
+        context, writer=writer, levels=levels, added_copies=full.added_copies, running=parts.local.info.moving
+    )
     return [
+        folder_moves,
         FilesApi(
             context,
             writer=writer,
@@ -102,6 +107,7 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
             remover=KeyRemover(context, writer),
             describer=full.describer,
             lock_new=object_lock.lock_new,
+            moving_file=folder_moves.moving_file,
         ),
         S3Api(
             context,

@@ -16,7 +16,7 @@ from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import VersionId
 from dfs_core.replication.files.batch_writer import NewFile, write_batch
 from dfs_core.replication.files.reader import OpenVersion
-from dfs_core.replication.files.version_operations import FileCopier, KeyRemover
+from dfs_core.replication.files.version_operations import KeyRemover
 from dfs_core.replication.files.writer import BytesSource, UploadRequest
 from dfs_core.server.full_node_parts import FullParts
 from tests.simulation.cluster import NodeDied, SimCluster, SimNode
@@ -251,7 +251,7 @@ class SimClient:
         attempt = self._history.begin(target, origin.content, version_id.digest)
         # The removal has no id of its own. It succeeds or fails together with the new version.
         removal = self._history.begin(source, None, b"moved" + version_id.digest) if move else None
-        copier = FileCopier(reader=full.reader, writer=full.writer)
+        copier = full.copier
         try:
             stored = await self._cluster.ask(node, copier.copy(opened, target, version_id, move=move))
         except (DfsError, NodeDied) as error:

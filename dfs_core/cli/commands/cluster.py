@@ -38,6 +38,7 @@ from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, line_width, out, say
 from dfs_core.client.change_preview_text import UNDRAIN_NOTE, changed_shares, effects_of
+from dfs_core.client.unfinished_move_text import describe_move
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import BAN_S_DEFAULT
 from dfs_core.paths import local_cluster_of
@@ -96,6 +97,8 @@ def _show_status(found: NodeStatus) -> None:
     )
     for gap in found.gaps:
         out(f"! {gap}")
+    for move in found.unfinished_moves:
+        out(f"! {printable(describe_move(move))}")
     if found.durability != "durable":
         out("! durability is relaxed: a power cut may lose files that were just stored")
     if found.damaged:

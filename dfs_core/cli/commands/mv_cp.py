@@ -3,23 +3,26 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from typing import Any
 
 import click
 
+from dfs_core.advice import with_advice
 from dfs_core.cli.missing_key_hints import refuse_folders
 from dfs_core.cli.options import KEY, WholeNumber, node_options
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
-from dfs_core.client import Client, DfsError, FileStored, Problem
+from dfs_core.client import Client, DfsError, FileStored, NotFound, Problem, Refused, UnfinishedMove
+from dfs_core.client.connection import is_node_unreachable
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS, as_async, pages, run_concurrently
 from dfs_core.client.folders.delete_guard import stale_listing_error
-from dfs_core.errors import InvalidInput
+from dfs_core.client.folders.folder_transfer import copies_notices, numbers_of_copies, target_keys, transfer_folder
+from dfs_core.client.unfinished_move_text import finish_advice
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
-from dfs_core.model.ids import check_key
+from dfs_core.model.ids import normal_forms
 from dfs_core.util.format import counted, shell_word
 
 Transfer = Callable[[str, str], Coroutine[Any, Any, FileStored]]  # moves or copies a source key to a target key
@@ -29,14 +32,24 @@ Transfer = Callable[[str, str], Coroutine[Any, Any, FileStored]]  # moves or cop
 @click.argument("old", type=KEY)
 @click.argument("new", type=KEY)
 @click.option("-r", "recursive", is_flag=True, help="Rename everything below OLD/ to NEW/.")
+@click.option(
+    "--give-up", is_flag=True, help="With -r: forget an interrupted move, and leave the files where they are."
+)
 @node_options
-def mv(old: str, new: str, recursive: bool, where: NodeSelector) -> int:
+def mv(old: str, new: str, recursive: bool, give_up: bool, where: NodeSelector) -> int:
     """Rename the key OLD to NEW atomically: readers never see both keys or neither.
 
     If NEW ends with '/', OLD is moved into that folder under its own name. With -r, each file below OLD/ is renamed
-    separately. After an interruption, repeat the command.
+    separately. After an interruption, 'dfs-core status' mentions the move until you repeat the command.
+
+    A number of copies that is set for OLD, or for anything in it, moves too. A folder that already has files keeps its
+    number.
     """
-    return with_client(where, lambda client: _transfer(client, client.move, "moved", old, new, recursive=recursive))
+    if give_up and not recursive:
+        raise click.UsageError("--give-up needs -r")
+    if give_up:
+        return with_client(where, lambda client: _give_up(client, *_names(old, new)))
+    return with_client(where, lambda client: _transfer(client, client.move, old, new, move=True, recursive=recursive))
 
 
 @click.command()
@@ -46,7 +59,7 @@ def mv(old: str, new: str, recursive: bool, where: NodeSelector) -> int:
 @click.option("--version", "version", type=WholeNumber(1), help="Copy this older version of OLD.")
 @node_options
 def cp(old: str, new: str, recursive: bool, version: int | None, where: NodeSelector) -> int:
-    """Copy the key OLD to NEW. Both keys share the same chunks, so no data is transferred.
+    """Copy the key OLD to NEW. Both keys share the same chunks, so this takes no space unless NEW has more copies.
 
     If NEW ends with '/', OLD is copied into that folder under its own name.
     """
@@ -57,23 +70,32 @@ def cp(old: str, new: str, recursive: bool, version: int | None, where: NodeSele
         def one(source: str, target: str) -> Coroutine[Any, Any, FileStored]:
             return client.copy(source, target, version or 0)
 
-        return _transfer(client, one, "copied", old, new, recursive=recursive)
+        return _transfer(client, one, old, new, move=False, recursive=recursive)
 
     return with_client(where, copy)
 
 
-async def _transfer(client: Client, transfer: Transfer, done: str, old: str, new: str, *, recursive: bool) -> int:
-    """Copy or move a key or a folder, and return the exit code. `done` is "copied" or "moved", for the output."""
+def _names(old: str, new: str) -> tuple[str, str]:
+    """Return the source and target for the arguments OLD and NEW."""
+    old = old.rstrip("/")
+    return old, new + old.rpartition("/")[2] if new.endswith("/") else new
+
+
+async def _transfer(client: Client, transfer: Transfer, old: str, new: str, *, move: bool, recursive: bool) -> int:
+    """Copy or move a key or a folder, and return the exit code."""
     if not recursive:
         refuse_folders(old)
-    old = old.rstrip("/")
-    if new.endswith("/"):
-        new += old.rpartition("/")[2]
+    old, new = _names(old, new)
     if recursive and (keys := await _keys_below(client, old)):
-        return await _transfer_folder(client, keys, transfer, done, old, new)
+        stored_name = "/".join(keys[0].split("/")[: old.count("/") + 1])  # it may be in another Unicode normal form
+        return await _transfer_folder(client, keys, transfer, stored_name, new, move=move)
+    if recursive and move and (unfinished := await _unfinished(client, old, new)):  # interrupted after the last file
+        return await _transfer_folder(client, [], transfer, unfinished.source, unfinished.target, move=True)
+    before = await with_wait_notice(client, numbers_of_copies(client))
     outcome = await with_wait_notice(client, transfer(old, new))
-    out(f"{done} {printable(old)} to {printable(outcome.key)}")
+    out(f"{'moved' if move else 'copied'} {printable(old)} to {printable(outcome.key)}")
     with contextlib.suppress(DfsError):  # the operation succeeded, even if the queries for these hints fail
+        await _say_changed_copies(client, before, {old: outcome.key}, move=move)
         for replaced in (await client.page_history(outcome.key, outcome.version, 1)).entries:
             if not replaced.removed:
                 command = f"dfs-core restore {shell_word(outcome.key)} --version {replaced.version}"
@@ -92,32 +114,71 @@ async def _keys_below(client: Client, folder: str) -> list[str]:
     return keys
 
 
+async def _unfinished(client: Client, old: str, new: str) -> UnfinishedMove | None:
+    """Return the record of the unfinished move of the folder `old` to `new`, or None."""
+    moves = (await client.status()).unfinished_moves
+    return next((one for one in moves if one.source in normal_forms(old) and one.target in normal_forms(new)), None)
+
+
+async def _give_up(client: Client, old: str, new: str) -> int:
+    move = await _unfinished(client, old, new)
+    if move is None:
+        raise NotFound(f"no move of {old}/ to {new}/ is unfinished; 'dfs-core status' lists the unfinished moves")
+    if move.running:
+        raise Refused("running", f"the move of {old}/ to {new}/ is still running on {move.started_by}; stop it first")
+    await with_wait_notice(client, client.end_folder_move(move.source, move.target, give_up=True))
+    out(f"gave up the move of {printable(old)}/ to {printable(new)}/; all files stay where they are")
+    return 0
+
+
+async def _say_changed_copies(
+    client: Client, before: Mapping[str, int], keys: Mapping[str, str], *, move: bool
+) -> None:
+    if len(before) > 1:
+        for notice in copies_notices(before, await numbers_of_copies(client), keys, move=move):
+            say(notice)
+
+
 async def _transfer_folder(
-    client: Client, keys: Sequence[str], transfer: Transfer, done: str, old: str, new: str
+    client: Client, keys: Sequence[str], transfer: Transfer, old: str, new: str, *, move: bool
 ) -> int:
     """Copy or move `keys` from the folder `old` to the folder `new`, and return the exit code.
 
     `keys` is everything below `old`, listed before the first key is moved.
     """
-    if f"{old}/".startswith(f"{check_key(new)}/") or new.startswith(f"{old}/"):
-        raise InvalidInput(f"{old!r} and {new!r} are the same folder, or one contains the other")
-    # Count components, not characters: the stored name may be in another Unicode normal form, with another length.
-    depth = old.count("/") + 1
-    existing = set(await _keys_below(client, new))
-    files, replaced, errors = 0, 0, list[DfsError]()
+    targets = target_keys(old, new, keys)
+    existing, before = set(await _keys_below(client, new)), await numbers_of_copies(client)
+    done: dict[str, str] = {}
+    errors: list[DfsError] = []
 
     async def one(key: str) -> None:
-        nonlocal files, replaced
         try:
-            stored = await with_wait_notice(client, transfer(key, f"{new}/{key.split('/', depth)[depth]}"))
-            files += not is_folder_key(key)
-            replaced += stored.key in existing and not is_folder_key(key)
+            await with_wait_notice(client, transfer(key, targets[key]))
+            if not is_folder_key(key):
+                done[key] = targets[key]
         except PER_FILE_ERRORS as error:
             errors.append(error)
             say(Problem(key, error).text)
 
-    await run_concurrently(as_async(keys), one, METADATA_OPS_IN_FLIGHT)
-    out(f"{done} {counted(files, 'file')} from {printable(old)}/ to {printable(new)}/")
-    if replaced:
+    folders, has_begun = f"from {printable(old)}/ to {printable(new)}/", False
+    try:
+        async with transfer_folder(client, old, new, move=move):
+            has_begun = True
+            await run_concurrently(as_async(keys), one, METADATA_OPS_IN_FLIGHT)
+    except DfsError as error:
+        if not has_begun:
+            raise
+        errors += [] if errors and isinstance(error, Refused) else [error]
+        say(str(error))
+    if errors:
+        progress = f"{len(done):,} of {counted(sum(not is_folder_key(key) for key in keys), 'file')}"
+        problem = f"the {'move' if move else 'copy'} {folders} is not complete, after {progress}"
+        say(with_advice(problem, finish_advice(old, new) if move else ""))
+    else:
+        out(f"{'moved' if move else 'copied'} {counted(len(done), 'file')} {folders}")
+    if replaced := len(existing.intersection(done.values())):
         say(f"overwrote {counted(replaced, 'existing file')}; 'dfs-core history KEY' lists older versions")
+    if not any(map(is_node_unreachable, errors)):
+        with contextlib.suppress(DfsError):  # the notices do not change the result
+            await _say_changed_copies(client, before, done, move=move)
     return exit_code_of_all(errors)

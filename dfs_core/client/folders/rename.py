@@ -15,6 +15,7 @@ import stat
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from pathlib import Path
+from typing import NamedTuple
 
 from dfs_core.client.filename_key_mapping import is_below, key_part
 from dfs_core.client.folders.batch_listing_and_hashing import (
@@ -26,48 +27,76 @@ from dfs_core.client.folders.batch_listing_and_hashing import (
 )
 from dfs_core.client.folders.change_detection import attributes_match
 from dfs_core.client.folders.plan import Step, SyncAction
+from dfs_core.client.folders.renamed_folder_copies import RenamedFolderCopies
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.local_writer import SameContent, substitute_name
-from dfs_core.client.tree import Found
+from dfs_core.client.tree import Found, Problem
 from dfs_core.encoding.control_messages import KeyEntry
-from dfs_core.errors import InvalidInput
+from dfs_core.errors import InvalidInput, NotEnoughCopies
 from dfs_core.limits import FILES_IN_FLIGHT, METADATA_OPS_IN_FLIGHT
 
 
-async def rename_keys(run: SyncRun, steps: list[Step]) -> list[Step]:
+class _Match(NamedTuple):
+    """A new local file, its key, and a stored version with the same content. `moves` is false if the old key stays."""
+
+    key: str
+    found: Found
+    entry: KeyEntry
+    moves: bool
+
+
+async def rename_keys(run: SyncRun, steps: list[Step], copies: RenamedFolderCopies) -> list[Step]:
     """Avoid uploading new files whose content the cluster has under another key: move or copy that key instead.
 
     Returns the steps that remain to be done.
     """
+    matches = await _match_new_files(run, steps)
+    await copies.prepare(steps, {match.entry.key: match.key for match in matches if match.moves})
+    done: set[str] = set()
+    moved: dict[str, str] = {}
+
+    async def rename(match: _Match) -> None:
+        try:
+            await _copy_key(run, match.key, match.found, match.entry, moves=match.moves)
+            if match.moves:
+                moved[match.entry.key] = match.key
+        except PER_FILE_ERRORS:  # fall back to an upload
+            return
+        except NotEnoughCopies as error:  # an upload would fail too, so the file must keep its old key for now
+            run.failed(Problem(match.found.path, error))
+        done.update([match.key, match.entry.key] if match.moves else [match.key])
+
+    await run_concurrently(as_async(matches), rename, METADATA_OPS_IN_FLIGHT)
+    await copies.report(moved)
+    return [step for step in steps if step.pair.key not in done]
+
+
+async def _match_new_files(run: SyncRun, steps: list[Step]) -> list[_Match]:
+    """Return the new local files whose content the cluster has under a key that has no local file."""
     stored: defaultdict[int, list[Step]] = defaultdict(list)
     for step in steps:
         if step.pair.found is None and step.size and step.pair.key not in run.planner.unreadable_keys:
             stored[step.size].append(step)
-    done: set[str] = set()
+    matches: list[_Match] = []
+    moved: set[str] = set()
     reading = asyncio.Semaphore(FILES_IN_FLIGHT)
 
-    async def rename(step: Step) -> None:
+    async def match(step: Step) -> None:
         found = step.pair.found
         assert found is not None
-        keys: set[str] = set()
-        try:
+        with contextlib.suppress(*PER_FILE_ERRORS):  # fall back to an upload
             candidate = await _find_same_content(run, found, stored[found.facts.st_size], reading)
-            entry = candidate.pair.entry if candidate is not None else None
-            if candidate is None or entry is None:
-                return
-            moves = candidate.action is SyncAction.REMOVE and entry.key not in done
-            keys = {step.pair.key, entry.key} if moves else {step.pair.key}
-            done.update(keys)
-            await _copy_key(run, step.pair.key, found, entry, moves=moves)
-        except PER_FILE_ERRORS:  # fall back to an upload
-            done.difference_update(keys)
+            if candidate is not None and (entry := candidate.pair.entry) is not None:
+                moves = candidate.action is SyncAction.REMOVE and entry.key not in moved
+                moved.add(entry.key)
+                matches.append(_Match(step.pair.key, found, entry, moves))
 
     def is_new(step: Step) -> bool:
         pair = step.pair
         return step.action is SyncAction.STORE and pair.entry is None and not step.is_folder and step.size in stored
 
-    await run_concurrently(as_async(filter(is_new, steps)), rename, METADATA_OPS_IN_FLIGHT)
-    return [step for step in steps if step.pair.key not in done]
+    await run_concurrently(as_async(filter(is_new, steps)), match, METADATA_OPS_IN_FLIGHT)
+    return matches
 
 
 async def _find_same_content(

@@ -29,6 +29,7 @@ from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.folders.plan import ComparisonSummary, Step, SyncAction, SyncOptions
 from dfs_core.client.folders.readonly_dirs import ReadOnlyDirs
 from dfs_core.client.folders.rename import find_on_disk, rename_keys
+from dfs_core.client.folders.renamed_folder_copies import RenamedFolderCopies
 from dfs_core.client.folders.retrieve import folder_of, retrieve_entries
 from dfs_core.client.folders.safe_replace import prepare_overwrites, resolve_name_clashes
 from dfs_core.client.folders.state_db import StatCache, SyncBase
@@ -291,7 +292,8 @@ class _SyncPass:
                 had = base is not None and base.shared and base.version == entry.version
                 run.mark_synced(key, entry.version, found, shared=run.marks_shared or had)
         steps = await prepare_overwrites(run, steps)
-        steps = await rename_keys(run, steps)
+        copies = RenamedFolderCopies(run)
+        steps = await rename_keys(run, steps, copies)
         steps = await find_on_disk(run, steps)
         run.watcher.begins(sum(step.size for step in steps if step.action in (SyncAction.RETRIEVE, SyncAction.STORE)))
         steps = await delete_files(run, steps)
@@ -300,6 +302,7 @@ class _SyncPass:
         await remove_empty(run)  # directories that renames have left empty
         await self._store([step for step in steps if step.action is SyncAction.STORE])
         await remove_keys(run, [step for step in steps if step.action is SyncAction.REMOVE])
+        await copies.finish()
 
     async def _retrieve(self, steps: Sequence[Step]) -> None:
         run = self._run

@@ -39,6 +39,16 @@ class TargetCopies:
         found = await asyncio.to_thread(catalog.copies_of, [address.digest for address in addresses])
         return {Address(address): copies for address, copies in found.items()}
 
+    async def of_each(self, keys: Sequence[str]) -> list[int]:
+        """Return the target number of copies of each key. Unlike in `for_keys`, the cluster's setting is spelled out."""
+        catalog, default = self._catalog(), self._layout().copies
+        found = await asyncio.to_thread(catalog.copies_for, keys) if catalog is not None else [0] * len(keys)
+        return [copies or default for copies in found]
+
+    async def has_own_number(self, path: str) -> bool:
+        """Return whether a number of copies is set for exactly this key or folder."""
+        return (catalog := self._catalog()) is not None and await asyncio.to_thread(catalog.has_own_copies, path)
+
     async def for_keys(self, keys: Sequence[str]) -> int:
         """Return the target number of copies for a batch of new files: the highest among `keys`.
 

@@ -30,6 +30,7 @@ from dfs_core.model.ids import Address, VersionId, is_hidden
 from dfs_core.model.manifest import ChunkRef, Head, Part, check_parts, encode_page
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.files.chunk_batch import Progress
+from dfs_core.replication.files.copy_durability import AddedCopies
 from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.replication.files.writer import ByteSource, FileWriter, UploadRequest, refusal_error
 from dfs_core.replication.log.node_context import FullContext
@@ -52,8 +53,8 @@ class _PendingPage(NamedTuple):
 class FileCopier:
     """Creates new versions from the chunks of existing ones, for copying, moving and composing files."""
 
-    def __init__(self, *, reader: FileReader, writer: FileWriter) -> None:
-        self._reader, self._writer = reader, writer
+    def __init__(self, *, reader: FileReader, writer: FileWriter, added_copies: AddedCopies) -> None:
+        self._reader, self._writer, self._added_copies = reader, writer, added_copies
 
     async def copy(
         self, source: OpenVersion, target: str, version_id: VersionId, *, move: bool, expects: int = -1
@@ -119,12 +120,18 @@ class FileCopier:
     ) -> FileStored:
         """Commit a new version that reuses the chunks of `sources`. `change` may modify the commit command first."""
         epoch, chunks = self._writer.epoch, 0
+        raised = await self._added_copies.raised_to([source.version for source in sources], request.key)
+        if raised:
+            await self._added_copies.check_space([(source.version, raised) for source in sources], request.key)
+        pin_owner = object()
         last: _PendingPage | None = None  # the last page is part of the commit command
         waiting: list[_PendingPage] = []
         try:
             if head.inline is None:
                 async for pending in self._pending_pages(request, sources, epoch):
                     chunks += len(pending.page.addresses) // Address.size
+                    if raised:
+                        pending = await self._with_quorum(pending, pin_owner, raised)
                     waiting += [last] if last else []
                     last = pending
                     if len(waiting) == REFER_BATCH_PAGES:
@@ -141,6 +148,8 @@ class FileCopier:
             if head.pages > 1:
                 self._writer.abandon(request.version_id)
             raise
+        finally:
+            self._writer.chunks.pins.unpin(pin_owner)
         return FileStored(
             key=request.key,
             version=outcome.version,
@@ -149,8 +158,17 @@ class FileCopier:
             chunks=chunks,
             new_chunks=0,
             sent_bytes=0,
-            copies=0,
+            copies=self._writer.write_quorum(copies=raised) if raised else 0,
         )
+
+    async def _with_quorum(self, pending: _PendingPage, pin_owner: object, copies: int) -> _PendingPage:
+        """Bring the chunks of a manifest page to the write quorum for `copies` copies, now and at each recount."""
+        reach_quorum = partial(self._added_copies.reach_quorum, pin_owner, pending.page.addresses, copies)
+
+        async def recount() -> int:
+            return min(await pending.recount(), await reach_quorum())
+
+        return _PendingPage(pending.page, min(pending.as_of, await reach_quorum()), recount)
 
     async def _refer(self, request: UploadRequest, pages: Sequence[_PendingPage]) -> None:
         """Record these manifest pages in the log, which protects their chunks from garbage collection until the

@@ -537,11 +537,15 @@ class KeysApi(KeyListings):
         remover: KeyRemover,
         describer: KeyDescriber,
         lock_new: Callable[[FileStored], Awaitable[None]],
+        moving_file: Callable[[str, str], contextlib.AbstractAsyncContextManager[None]],
     ) -> None:
-        """`lock_new(stored)` applies the bucket's default Object Lock retention to a new version."""
+        """`lock_new(stored)` applies the bucket's default Object Lock retention to a new version.
+
+        `moving_file` is the method of `FolderMovesApi` that moves a file's own number of copies with it.
+        """
         super().__init__(log=context.consensus, catalog=context.catalog, lookup=lookup, describer=describer)
         self._copier, self._remover, self._token = copier, remover, context.token
-        self._lock_new = lock_new
+        self._lock_new, self._moving_file = lock_new, moving_file
 
     @answers(RemoveKeys)
     async def _remove_keys(self, exchange: Exchange, request: RemoveKeys) -> None:
@@ -609,7 +613,8 @@ class KeysApi(KeyListings):
             raise KeyNotFound(request.source)
         if request.move and opened.version.key == target:
             raise InvalidInput(f"nothing to move: the source key is already called {target!r}")
-        stored = await self._copier.copy(opened, target, version_id, move=request.move, expects=request.expects)
+        async with self._moving_file(opened.version.key, target) if request.move else contextlib.nullcontext():
+            stored = await self._copier.copy(opened, target, version_id, move=request.move, expects=request.expects)
         await self._lock_new(stored)
         await exchange.respond(stored)
 

@@ -16,7 +16,7 @@ import msgspec
 
 from dfs_core import __version__
 from dfs_core.advice import ALLOW, with_advice
-from dfs_core.catalog.query import Counts
+from dfs_core.catalog.query import Counts, RecordedMove
 from dfs_core.encoding.admin_messages import AllowPeer, BanPeer, DisconnectPeer, HealthFound
 from dfs_core.encoding.control_messages import (
     CancelTransfer,
@@ -30,6 +30,7 @@ from dfs_core.encoding.control_messages import (
     PeerStatus,
     PendingFree,
     StatusReported,
+    UnfinishedMove,
     Watch,
     WatchedFolder,
     WatchStarted,
@@ -50,6 +51,7 @@ from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.file_transfers import Transfers
 from dfs_core.server.api.node_names import NameRegistry
 from dfs_core.server.api.settings import SharedSettings
+from dfs_core.server.api.unfinished_moves import MOVES_MAX, is_running
 from dfs_core.server.cluster_space import cluster_capacity
 from dfs_core.server.config import NodeConfig
 from dfs_core.store.base import ChunkStore, Usage
@@ -89,6 +91,7 @@ class NodeInfo:
     alerts: str = ""  # as in NodeReport
     operators: dict[NodeId, float] = field(default_factory=dict)  # wall-clock time of each one's last request
     folders: list[WatchedFolder] = field(default_factory=list)  # folders that clients are currently syncing
+    moving: list[bytes] = field(default_factory=list)  # as in NodeReport
     load: Load = field(default_factory=Load)
 
     def count_bytes(self, stored: int, served: int) -> None:
@@ -233,6 +236,7 @@ class StatusSource:
             coming=coming,
             left_over=self._left_over(),
             held=usage.held_bytes,
+            moving=info.moving[-MOVES_MAX:],
             waiting=sorted({folder.waits_on[:ADDRESS_LENGTH_MAX] for folder in info.folders if folder.waits_on})[
                 :FOLDERS_MAX
             ],
@@ -252,7 +256,7 @@ class StatusSource:
         """Return the current status of this node, and of the cluster as this node sees it."""
         info, consensus, layout = self._info, self._consensus, self._members.layout
         usage, pending = await self._store.usage(), await asyncio.to_thread(self._pending)
-        counts = await asyncio.to_thread(self._catalog.counts) if self._catalog else None
+        counts, moves = await asyncio.to_thread(self._read_catalog) if self._catalog else (None, ())
         reports = info.all_reports()  # read once, so that the free space and the node list are consistent
         room = await asyncio.to_thread(cluster_capacity, layout, reports)
         health, missing, named = self._health(), self._broken_links(), info.names.in_text
@@ -312,7 +316,26 @@ class StatusSource:
             folders=info.folders[:FOLDERS_MAX],
             held=HeldHere(info.hold_s, usage.held_chunks, usage.held_bytes),
             room=room,
+            unfinished_moves=self._unfinished(moves),
         )
+
+    def _read_catalog(self) -> tuple[Counts, Sequence[RecordedMove]]:
+        assert self._catalog is not None
+        return self._catalog.counts(), self._catalog.folder_moves(MOVES_MAX)
+
+    def _unfinished(self, moves: Sequence[RecordedMove]) -> list[UnfinishedMove]:
+        info, alive, wall_ms = self._info, self._mesh.alive(), int(self._clock.wall() * 1000)
+        reported = set(info.moving).union(*(report.moving for node, report in info.reports.items() if node in alive))
+        return [
+            UnfinishedMove(
+                move.source,
+                move.target,
+                info.names.label(move.started_by),
+                move.started_ms,
+                running=is_running(move, reported, info.node, wall_ms),
+            )
+            for move in moves
+        ]
 
     def _peer(self, member: Member, usage: Usage, report: NodeReport | None, missing: list[BrokenLink]) -> PeerStatus:
         info, consensus = self._info, self._consensus

@@ -5,6 +5,7 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.query import CatalogReader
@@ -16,6 +17,7 @@ from dfs_core.errors import DfsError
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import Address, ClusterId, NodeId, VersionId
 from dfs_core.model.raft_types import COMMAND, Configuration, LogEntry
+from dfs_core.replication.files.copy_durability import AddedCopies
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.version_operations import FileCopier, KeyRemover
 from dfs_core.replication.files.writer import ByteSource, BytesSource, FileWriter, UploadRequest
@@ -80,7 +82,9 @@ class Files:
             fetch_many=self.world.chunks.fetch_many,
         )
         self.told: list[tuple[int, frozenset[NodeId], int]] = []  # the progress reports of uploads
-        self.copier = FileCopier(reader=self.reader, writer=self.writer)
+        self.copier = FileCopier(
+            reader=self.reader, writer=self.writer, added_copies=AddedCopies(self.catalog, self.writer, AsyncMock())
+        )
         self.remover = KeyRemover(self.context, self.writer)
 
     async def found(self) -> None:

@@ -1,0 +1,102 @@
+"""Move or copy a folder within the cluster as one operation, for the commands, the dashboard and synced folders.
+
+The files are moved one at a time. Before the first, the node checks the space, sets the folder's numbers of copies at
+the target and records the move; after the last, it ends the record. A node of an older release does none of this, and
+the files are then moved all the same.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import posixpath
+from collections import defaultdict
+from collections.abc import AsyncIterator, Iterable, Mapping
+from functools import partial
+from typing import TYPE_CHECKING
+
+from dfs_core.advice import KEEP_COPIES, with_advice
+from dfs_core.client.connection import with_reconnect
+from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.gateway_sync_registration import keep_announced
+from dfs_core.errors import PeerTooOld
+from dfs_core.model.folder_move import check_folders, copies_at
+from dfs_core.model.ids import check_key
+from dfs_core.util.format import counted, shell_word
+
+if TYPE_CHECKING:
+    from dfs_core.client.client import Client
+
+
+def target_keys(source: str, target: str, keys: Iterable[str]) -> dict[str, str]:
+    """Return the key in the folder `target` for each of `keys` in the folder `source`.
+
+    Raises InvalidInput if one folder contains the other, or a new key would be too long.
+    """
+    check_folders(source, target)
+    # Count components, not characters: the stored name may be in another Unicode normal form, with another length.
+    depth = source.count("/") + 1
+    return {key: check_key(f"{target}/{key.split('/', depth)[depth]}") for key in keys}
+
+
+@contextlib.asynccontextmanager
+async def transfer_folder(client: Client, source: str, target: str, *, move: bool) -> AsyncIterator[None]:
+    """Make the `with` block, which moves or copies each key of the folder `source` to `target`, one operation.
+
+    Raises NotEnoughCopies before the block if the files need more copies in `target` than there is space for, and
+    Refused after it if a move has left keys in `source`. If a move does not complete, `Client.status` lists it as
+    interrupted until it is repeated or given up.
+    """
+    announce = partial(client.announce_folder_move, source, target)
+    announcing = [asyncio.create_task(keep_announced(announce))] if move else []
+    try:
+        with contextlib.suppress(PeerTooOld):
+            await with_reconnect(partial(client.prepare_folder_copy, source, target, move=move, record=move))
+        yield
+        if move:
+            with contextlib.suppress(PeerTooOld):
+                await with_reconnect(partial(client.end_folder_move, source, target))
+    finally:
+        for task in announcing:
+            task.cancel()
+        await asyncio.gather(*announcing, return_exceptions=True)
+
+
+async def numbers_of_copies(client: Client) -> dict[str, int]:
+    """Return every number of copies that is set, by path, and the cluster's setting under "".
+
+    Returns an empty dict if the node's release has no numbers per folder.
+    """
+    try:
+        listed = await with_reconnect(partial(client.copies, sizes=False))
+    except PeerTooOld:
+        return {}
+    return {one.path: one.copies for one in listed.folders}
+
+
+def copies_notices(
+    before: Mapping[str, int], after: Mapping[str, int], keys: Mapping[str, str], *, move: bool
+) -> list[str]:
+    """Return a message for each change of the number of copies among the files that were moved or copied.
+
+    `keys` maps their old keys to the new ones. `before` and `after` are results of `numbers_of_copies`. A copy with a
+    lower number is not mentioned, because its source keeps the higher one.
+    """
+    changes: defaultdict[tuple[int, int], list[str]] = defaultdict(list)
+    for old_key, new_key in keys.items() if before and after else ():
+        if not is_folder_key(old_key):
+            changes[copies_at(before, old_key), copies_at(after, new_key)].append(new_key)
+    notices = []
+    for (old, new), files in sorted(changes.items()):
+        if new == old or (new < old and not move):
+            continue
+        path = posixpath.commonpath(files)
+        subject = (
+            f"{path} now has" if len(files) == 1 else f"{len(files):,} files{f' in {path}/' * bool(path)} now have"
+        )
+        change = f"{subject} a target of {counted(new, 'copy')} instead of {old}"
+        if new > old:
+            notices.append(f"{change}; copies beyond the write quorum are pending, and are made in the background")
+        else:
+            notices.append(with_advice(change, KEEP_COPIES(path=shell_word(path) if path else "FOLDER", copies=old)))
+    return notices

@@ -1,0 +1,102 @@
+"""Let numbers of copies follow the directories that were renamed in a synced folder.
+
+A sync sees a renamed directory only as files that vanished and files that appeared. A directory with a number of its own
+counts as renamed if it is gone, and most of its files appeared with the same relative names in one other directory.
+Equal names suffice for a number above that of the new place. A lower number also requires equal contents, so that it
+never lands on unrelated files.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Mapping, Sequence
+
+from dfs_core.client.filename_key_mapping import folders_above, is_below
+from dfs_core.client.folders.folder_transfer import copies_notices, numbers_of_copies
+from dfs_core.client.folders.plan import Step, SyncAction
+from dfs_core.client.folders.sync_pass_state import SyncRun
+from dfs_core.errors import InvalidInput, NotEnoughCopies, PeerTooOld, Refused
+from dfs_core.model.folder_move import copies_at
+
+
+class RenamedFolderCopies:
+    """Moves the numbers of copies for one pass of a sync, and reports the renamed files whose number changes."""
+
+    def __init__(self, run: SyncRun) -> None:
+        self._run = run
+        self._before: dict[str, int] = {}
+        self._renamed: dict[str, str] = {}  # the new name of each folder whose number was set at the target
+
+    async def prepare(self, steps: Sequence[Step], moves: Mapping[str, str]) -> None:
+        """Set the numbers of renamed directories at their new names. Call this before the first key is moved.
+
+        `moves` maps old keys to new ones, for the files whose content is the same.
+        """
+        run = self._run
+        removed = [step.pair.key for step in steps if step.action is SyncAction.REMOVE and not step.is_folder]
+        added = [
+            step.pair.key
+            for step in steps
+            if step.action is SyncAction.STORE and step.pair.entry is None and not step.is_folder
+        ]
+        if run.dry_run or not removed or not added:
+            return
+        self._before = await numbers_of_copies(run.client)
+        for folder, keys in sorted(self._by_folder(removed).items()):
+            if not await asyncio.to_thread(self._is_gone, folder):
+                continue
+            if target := self._new_name(folder, keys, added, moves):
+                # Each file checks the space again when it is moved, and reports the error.
+                with contextlib.suppress(PeerTooOld, InvalidInput, NotEnoughCopies):
+                    await run.client.prepare_folder_copy(folder, target, move=True)
+                    self._renamed[folder] = target
+
+    def _by_folder(self, keys: Iterable[str]) -> dict[str, list[str]]:
+        """Return the `keys` below each subfolder of the synced folder that has a number of copies of its own."""
+        found = defaultdict(list)
+        for key in keys:
+            for folder in folders_above(key):
+                if folder in self._before and is_below(folder, self._run.root.key):
+                    found[folder].append(key)
+        return found
+
+    def _is_gone(self, folder: str) -> bool:
+        """Return whether no directory is spelled exactly like `folder`, on any kind of disk. Does blocking I/O."""
+        try:
+            path = self._run.path(folder)
+            return path.name not in os.listdir(path.parent)  # noqa: PTH208
+        except (InvalidInput, OSError):
+            return True
+
+    def _new_name(self, folder: str, keys: Sequence[str], added: Collection[str], moves: Mapping[str, str]) -> str:
+        """Return the folder in which most of `keys`, the removed files of `folder`, have reappeared, or ""."""
+        names = {key: key.removeprefix(folder) for key in keys}
+        same = Counter(
+            moves[key].removesuffix(name) for key, name in names.items() if moves.get(key, "").endswith(name)
+        )
+        for target, count in same.most_common(1):
+            if 2 * count > len(keys):
+                return target
+        relative = set(names.values())
+        alike = Counter(above for key in added for above in folders_above(key) if key[len(above) :] in relative)
+        for target, count in alike.most_common(1):
+            if 2 * count > len(keys) and self._before[folder] > copies_at(self._before, target):
+                return target
+        return ""
+
+    async def report(self, moved: Mapping[str, str]) -> None:
+        """Tell the watcher about the files in `moved`, old keys with their new ones, whose number has changed."""
+        if len(self._before) < 2 or not moved:
+            return
+        run, after = self._run, await numbers_of_copies(self._run.client)
+        for notice in copies_notices(self._before, after, moved, move=True):
+            run.watcher.noted(str(run.folder), notice)
+
+    async def finish(self) -> None:
+        """Remove the numbers from the old names. Call this after the last key was moved or removed."""
+        for folder, target in self._renamed.items():
+            with contextlib.suppress(Refused):  # a file is left in the folder, and needs its number
+                await self._run.client.end_folder_move(folder, target)

@@ -1,0 +1,46 @@
+"""Requests that begin and end the move or copy of a whole folder. The client then sends one `CopyKey` for each file."""
+
+from __future__ import annotations
+
+from dfs_core.encoding.control_messages import WatchStarted
+from dfs_core.encoding.message_base import ClientRequest, Done
+
+
+class PrepareFolderCopy(ClientRequest, frozen=True, tag="prepare_folder_copy"):
+    """A request to check that the files of the folder `source` fit with the numbers of copies that apply in `target`.
+
+    With `move`, the numbers of copies that are set in `source` are also set in `target`. With `record`, the move is
+    listed as unfinished until `EndFolderMove`.
+    """
+
+    source: str
+    target: str
+    move: bool = False
+    record: bool = False
+    reply = Done
+    right = "store"
+    protocol = 11
+
+
+class AnnounceFolderMove(ClientRequest, frozen=True, tag="announce_folder_move"):
+    """A request that stays open while the client moves a folder, so that the move is not reported as interrupted."""
+
+    source: str
+    target: str
+    reply = WatchStarted
+    right = "store"
+    protocol = 11
+
+
+class EndFolderMove(ClientRequest, frozen=True, tag="end_folder_move"):
+    """A request to stop listing a move as unfinished, and to remove the numbers of copies from the empty `source`.
+
+    It is refused while `source` has keys, unless `give_up` is set.
+    """
+
+    source: str
+    target: str
+    give_up: bool = False
+    reply = Done
+    right = "store"
+    protocol = 11

@@ -1,0 +1,22 @@
+"""Rules for moving and copying folders that clients and nodes share."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from dfs_core.errors import InvalidInput
+from dfs_core.model.ids import check_key
+
+
+def check_folders(source: str, target: str) -> None:
+    """Raise InvalidInput unless `source` and `target` are valid names of folders, of which neither contains the other."""
+    one, other = f"{check_key(source)}/", f"{check_key(target)}/"
+    if one.startswith(other) or other.startswith(one):
+        raise InvalidInput(f"{source!r} and {target!r} are the same folder, or one contains the other")
+
+
+def copies_at(numbers: Mapping[str, int], key: str) -> int:
+    """Return the number of copies of `key` or of its nearest folder in `numbers`, which has the default under ""."""
+    while key not in numbers:
+        key = key.rpartition("/")[0]
+    return numbers[key]

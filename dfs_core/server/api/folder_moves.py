@@ -1,0 +1,164 @@
+"""Handlers that begin and end the move of a folder, and the rules by which numbers of copies follow moved files.
+
+Invariant: a number of copies is set at the target before the first file moves, and removed from the source after the
+last, so that no chunk's target drops in between. The node does both, because an operator who may move files need not be
+allowed to set numbers. For the same reason a move never lowers the number of files that are already at the target.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+
+from dfs_core.encoding.commands import AnyCommand, BeginMove, EndMove, SetCopies
+from dfs_core.encoding.control_messages import WatchStarted
+from dfs_core.encoding.folder_move_messages import AnnounceFolderMove, EndFolderMove, PrepareFolderCopy
+from dfs_core.errors import DfsError, Refused
+from dfs_core.limits import ENTRY_COMMANDS_MAX, LIST_PAGE_MAX
+from dfs_core.model.file_version import Version
+from dfs_core.model.folder_move import check_folders, copies_at
+from dfs_core.model.ids import FOLDER_PART, check_key, is_hidden
+from dfs_core.model.layout import LEVEL_FOLDER_MOVES
+from dfs_core.replication.files.copy_durability import AddedCopies
+from dfs_core.replication.files.writer import FileWriter, refusal_error
+from dfs_core.replication.log.feature_level import FeatureLevels
+from dfs_core.replication.log.node_context import FullContext
+from dfs_core.server.api.dispatch import answers
+from dfs_core.server.api.key_operations import catch_up_or_fail
+from dfs_core.server.api.unfinished_moves import move_id
+from dfs_core.transport.exchange import Exchange
+
+
+class FolderMovesApi:
+    """Prepares and ends folder moves, and moves numbers of copies. Each full node has one instance."""
+
+    def __init__(
+        self,
+        context: FullContext,
+        *,
+        writer: FileWriter,
+        levels: FeatureLevels,
+        added_copies: AddedCopies,
+        running: list[bytes],
+    ) -> None:
+        """`running` receives the `move_id` of each move that a client of this node is carrying out."""
+        self._context, self._catalog, self._writer = context, context.catalog, writer
+        self._levels, self._added_copies, self._running = levels, added_copies, running
+
+    @answers(AnnounceFolderMove)
+    async def _announce(self, exchange: Exchange, request: AnnounceFolderMove) -> None:
+        id_ = move_id(request.source, request.target)
+        self._running.append(id_)
+        try:
+            await exchange.event(WatchStarted())
+            await asyncio.Event().wait()
+        finally:
+            self._running.remove(id_)
+
+    @answers(PrepareFolderCopy)
+    async def _prepare(self, exchange: Exchange, request: PrepareFolderCopy) -> None:
+        source, target = request.source, request.target
+        check_folders(source, target)
+        await catch_up_or_fail(self._context.consensus)
+        before = await asyncio.to_thread(self._numbers)
+        moved = _at_or_below(before, source) if request.move else []
+        carried = await asyncio.to_thread(self._carried, before, moved, source, target)
+        if len(before) > 1:
+            await self._added_copies.check_space(self._raised(source, target, before, before | carried), f"{target}/")
+        commands = self._set_copies(carried)
+        if request.move and await self._raise_level() and request.record:
+            by, wall_ms = exchange.link.peer or self._context.node, int(self._context.clock.wall() * 1000)
+            commands.append(BeginMove(self._writer.command_id(), source, target, by.digest, wall_ms))
+        await self._propose(commands)
+
+    @answers(EndFolderMove)
+    async def _end(self, _: Exchange, request: EndFolderMove) -> None:
+        source, target = request.source, request.target
+        check_folders(source, target)
+        await catch_up_or_fail(self._context.consensus)
+        left = await asyncio.to_thread(self._catalog.names, f"{source}/", "", 1)
+        if left and not request.give_up:
+            raise Refused("unfinished", f"{left[0]!r} is still in the old folder")
+        if await asyncio.to_thread(self._catalog.level) >= LEVEL_FOLDER_MOVES:
+            paths = [] if left else _at_or_below(await asyncio.to_thread(self._numbers), source)
+            unused = await asyncio.to_thread(self._unused, paths)
+            await self._propose([*self._set_copies(unused), EndMove(self._writer.command_id(), source, target)])
+
+    @contextlib.asynccontextmanager
+    async def moving_file(self, source: str, target: str) -> AsyncIterator[None]:
+        """Give `target` the number of copies that is set for the file `source`, which the `with` block moves there.
+
+        The number is then removed from `source`. A move to a hidden key is a deletion, and is ignored.
+        """
+        if is_hidden(target) or not await self._writer.chunks.target_copies.has_own_number(source):
+            yield
+            return
+        numbers = await asyncio.to_thread(self._numbers)
+        carried = await asyncio.to_thread(self._carried, numbers, [source] if source in numbers else [], source, target)
+        await self._propose(self._set_copies(carried))
+        yield
+        if await asyncio.to_thread(self._catalog.level) >= LEVEL_FOLDER_MOVES:
+            with contextlib.suppress(DfsError):  # the file has moved, and a number without files does no harm
+                await self._propose(self._set_copies(await asyncio.to_thread(self._unused, [source])))
+
+    async def _raise_level(self) -> bool:
+        """Raise the feature level so that moves are recorded. Returns False if not every member supports that."""
+        try:
+            await self._levels.require(LEVEL_FOLDER_MOVES)
+        except Refused:
+            return False
+        return True
+
+    def _numbers(self) -> dict[str, int]:
+        """Return every number of copies by its path, and the cluster's setting under "". Does blocking I/O."""
+        return {"": self._catalog.layout().copies} | self._catalog.folder_copies()
+
+    def _carried(self, numbers: Mapping[str, int], paths: Sequence[str], source: str, target: str) -> dict[str, int]:
+        """Return the numbers to set when `paths`, at or below `source`, move to `target`. Does blocking I/O.
+
+        A folder that has files keeps its number. An existing file, or a name that has a number already, gets the higher
+        of the two.
+        """
+        carried = {}
+        for path in paths:
+            new = check_key(target + path.removeprefix(source))
+            if not self._has_files(new):
+                is_taken = new in numbers or self._catalog.current(new) is not None
+                carried[new] = max(numbers[path], copies_at(numbers, new) if is_taken else 0)
+        return {path: copies for path, copies in carried.items() if numbers.get(path) != copies}
+
+    def _unused(self, paths: Sequence[str]) -> dict[str, int]:
+        """Return those of `paths` that name neither a file nor a folder with files, each with 0. Does blocking I/O."""
+        return {path: 0 for path in paths if self._catalog.current(path) is None and not self._has_files(path)}
+
+    def _has_files(self, folder: str) -> bool:
+        return any(not version.key.endswith(f"/{FOLDER_PART}") for version in self._versions_below(folder, 16))
+
+    def _versions_below(self, folder: str, page_size: int = LIST_PAGE_MAX) -> Iterator[Version]:
+        after = ""
+        while page := self._catalog.list(f"{folder}/", after, page_size):
+            yield from page
+            after = page[-1].key
+
+    def _raised(
+        self, source: str, target: str, before: Mapping[str, int], after: Mapping[str, int]
+    ) -> Iterator[tuple[Version, int]]:
+        """Yield each file below `source` that gets more copies in `target`, with that number. Does blocking I/O."""
+        for version in self._versions_below(source):
+            copies = copies_at(after, target + version.key.removeprefix(source))
+            if copies > copies_at(before, version.key):
+                yield version, copies
+
+    def _set_copies(self, numbers: Mapping[str, int]) -> list[AnyCommand]:
+        return [SetCopies(self._writer.command_id(), path, copies) for path, copies in numbers.items()]
+
+    async def _propose(self, commands: Sequence[AnyCommand]) -> None:
+        for start in range(0, len(commands), ENTRY_COMMANDS_MAX):
+            for outcome in await self._context.consensus.propose_all(commands[start : start + ENTRY_COMMANDS_MAX]):
+                if outcome.reason:
+                    raise refusal_error(outcome)
+
+
+def _at_or_below(numbers: Mapping[str, int], folder: str) -> list[str]:
+    return [path for path in numbers if f"{path}/".startswith(f"{folder}/")]
