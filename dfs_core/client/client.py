@@ -818,8 +818,8 @@ class Client(HistoryCalls, AdministrationCalls):
     async def copy(self, source: str, target: str, version: int = 0, *, expects: int = -1) -> FileStored:
         """Create a version of `target` with the content of `source`. Both share their chunks.
 
-        If `target` has a higher number of copies, the node first checks the space and makes as many copies durable as an
-        upload would, or raises NotEnoughCopies. `expects` applies to `target`; see `store_path`.
+        If `target` has a higher number of copies, the node first checks the space and makes as many copies durable as
+        an upload would, or raises NotEnoughCopies. `expects` applies to `target`; see `store_path`.
         """
         return await self._copy(CopyKey(source, check_key(target), False, version, upload.new_upload_id(), expects))
 
@@ -835,7 +835,7 @@ class Client(HistoryCalls, AdministrationCalls):
         """Prepare to copy or move each file of the folder `source` to `target`. `transfer_folder` calls this.
 
         With `move`, the numbers of copies in `source` are also set in `target`. With `record`, `status` lists the move
-        until `end_folder_move`. Raises NotEnoughCopies if the files need more copies in `target` than there is space for.
+        until `end_folder_move`. Raises NotEnoughCopies if the additional copies in `target` do not fit.
         """
         from dfs_core.encoding.folder_move_messages import PrepareFolderCopy  # imported late: `ls` does not need it
 

@@ -9,7 +9,7 @@ from dfs_core.model.ids import check_key
 
 
 def check_folders(source: str, target: str) -> None:
-    """Raise InvalidInput unless `source` and `target` are valid names of folders, of which neither contains the other."""
+    """Raise InvalidInput unless `source` and `target` are valid folders, and neither contains the other."""
     one, other = f"{check_key(source)}/", f"{check_key(target)}/"
     if one.startswith(other) or other.startswith(one):
         raise InvalidInput(f"{source!r} and {target!r} are the same folder, or one contains the other")

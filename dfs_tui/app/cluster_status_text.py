@@ -9,7 +9,8 @@ import msgspec
 from rich.cells import cell_len
 
 from dfs_core.advice import ADD_VAULT
-from dfs_core.client import NodeStatus
+from dfs_core.client import NodeStatus, UnfinishedMove
+from dfs_core.client.unfinished_move_text import finish_advice
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.empty_view_placeholders import brief
 from dfs_tui.cluster.events import Noted
@@ -270,6 +271,9 @@ def status_lines(view_model: ViewModel, width: int, *, graph: bool = False) -> l
         lines += _throughput(view_model, width, quiet)
     restrictions = (*describe_paused(view), *describe_bans(view))
     lines += [cell(text, "warn") for note in restrictions for text in fmt.wrap_to(note, width, 2, more)]
+    for move in report.unfinished_moves:
+        if not move.running:
+            lines += [cell(text, "warn") for text in fmt.wrap(fmt.printable(_interrupted(move)), width)]
     if report.damaged:
         lines.append(cell(f"{fmt.plural(report.damaged, 'damaged copy', 'damaged copies')} quarantined", "warn"))
     if view_model.guided:  # advice on vaults and the recovery sheet waits until the guide is finished
@@ -279,6 +283,10 @@ def status_lines(view_model: ViewModel, width: int, *, graph: bool = False) -> l
         key = " (E)" if view_model.changeable else ""
         lines += [cell(text, "warn") for text in fmt.wrap(f"Keep the recovery sheet safe{key}.", width)]
     return lines
+
+
+def _interrupted(move: UnfinishedMove) -> str:
+    return f"The move of {move.source}/ was interrupted: {finish_advice(move.source, move.target)}."
 
 
 def _vault_summary(report: NodeStatus) -> str:

@@ -15,12 +15,13 @@ from msgspec.structs import replace
 from dfs_core.client import KeyDetail, KeyEntry, KeyPage, NotFound
 from dfs_core.client.change_preview_text import change_of_copies, verification_summary
 from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
+from dfs_core.client.folders.folder_transfer import copies_notices, numbers_of_copies
 from dfs_core.util.format import counted, shell_word
 from dfs_tui.cluster.events import CopiesChosen, KeyRemoved, KeysListed
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import NoResponse, SourceError, fetch_folder_copies
 from dfs_tui.files.state import PastListing
-from dfs_tui.files.undo import CONCURRENCY, Group, made, removed, run_for_each
+from dfs_tui.files.undo import CONCURRENCY, COPY_TIMEOUT_S, Group, folder_transfers, made, removed, run_for_each
 from dfs_tui.files.version_list_and_diff import TEXT_BYTES_MAX, Comparison, compare
 from dfs_tui.widgets import format as fmt
 
@@ -258,7 +259,8 @@ class FileOperations:
         `named` maps each new name to a pair: the old name, and the keys to move (for a folder, all keys below it).
         """
         did = f"{'move' if moves else 'copy'} of {fmt.names_or_count([old for old, _ in named.values()])}"
-        with self.bridge.steps.record_changes(did) as changes:
+        folders = [(old.rstrip("/"), new) for new, (old, _) in named.items() if moves and old.endswith("/")]
+        with self.bridge.steps.record_changes(did, folders) as changes:
             await asyncio.gather(*(self._transfer(new, *old, moves, changes) for new, old in named.items()))
 
     async def _transfer(self, new: str, old: str, keys: Sequence[str], moves: bool, changes: list[Group]) -> None:
@@ -272,6 +274,8 @@ class FileOperations:
             if not new or f"{new}/".startswith(old if folder else f"{old}/") or f"{new}/" == old:
                 raise SourceError("the destination is the same as the source, or inside it")
             names = [*keys, *(await self._folder_entries(old))] if folder else [old]
+            before = await self.bridge.source.call(numbers_of_copies)
+            done: dict[str, str] = {}
             unanswered: dict[str, int] = {}  # keys whose request is unanswered, with the version that a move removes
 
             async def one(client: Client, name: str) -> None:
@@ -279,12 +283,13 @@ class FileOperations:
                 replaced = await _current(client, target)
                 unanswered[name] = await _current(client, name) if moves else 0
                 stored = await (client.move if moves else client.copy)(name, target)
-                before = unanswered.pop(name)
-                changes.append({name: removed(before)} if moves else {})
+                version, done[name] = unanswered.pop(name), target
+                changes.append({name: removed(version)} if moves else {})
                 changes[-1][target] = made(stored.version, replaced)
 
             try:
-                await run_for_each(self.bridge, action, did, names, one)
+                async with folder_transfers(self.bridge, [(old.rstrip("/"), new)] * folder, move=moves):
+                    await run_for_each(self.bridge, action, did, names, one, wait_s=COPY_TIMEOUT_S)
             except NoResponse:
                 changes += [{name: removed(version)} for name, version in unanswered.items() if version]
                 if unanswered:
@@ -297,6 +302,15 @@ class FileOperations:
                 raise
             action.outcome = f"{fmt.plural(len(keys), 'key')} {did}"
             action.message = f"{did.capitalize()} {old} to {new}{'/' * folder}; z undoes it"
+            for notice in await self._copies_notices(before, done, moves=moves):
+                action.message, action.level = f"{action.message}. {notice}", Level.WARNING
+
+    async def _copies_notices(self, before: Mapping[str, int], keys: Mapping[str, str], *, moves: bool) -> list[str]:
+        """Return the messages about changed numbers of copies. `keys` maps the old keys to the new ones."""
+        with suppress(SourceError):  # the files have arrived, even if this query fails
+            if len(before) > 1:
+                return copies_notices(before, await self.bridge.source.call(numbers_of_copies), keys, move=moves)
+        return []
 
     async def _folder_entries(self, folder: str, past: PastListing | None = None) -> dict[str, int]:
         """Return the folder entries below `folder`, as a mapping from key to version.

@@ -5,14 +5,16 @@ Every request names the version that must be current (`expects`), so the node re
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from functools import partial
 from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
-from dfs_core.client import FileVersion, KeyEntry, NotFound, VersionChanged
+from dfs_core.client import DfsError, FileVersion, KeyEntry, NotFound, Refused, VersionChanged
+from dfs_core.client.folders.folder_transfer import transfer_folder
 from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.cluster.source import NoResponse, SourceError
+from dfs_tui.cluster.source import CALL_S, NoResponse, SourceError, to_source_error
 from dfs_tui.widgets import format as fmt
 
 if TYPE_CHECKING:
@@ -23,6 +25,7 @@ UNDO_MAX = 20
 CONCURRENCY = 256  # concurrent requests; the log commits this many in one batch
 PROGRESS_EVERY = 100  # a bulk action reports its progress after every this many keys
 SKIPPED_NAMED = 20  # keys listed by name when an undo skips some; the rest are only counted
+COPY_TIMEOUT_S = 3600.0  # per file: in a folder with more copies, its chunks are replicated first
 Item = TypeVar("Item")
 
 
@@ -54,10 +57,14 @@ Group = dict[str, Change]  # changes that are undone together, such as the sourc
 
 
 class Step(NamedTuple):
-    """One entry of the undo or redo stack. `description` names the action in messages, as in "move of a.txt"."""
+    """One entry of the undo or redo stack. `description` names the action in messages, as in "move of a.txt".
+
+    `folders` has the old and new name of each folder that the step moved.
+    """
 
     description: str
     changes: Sequence[Group]
+    folders: Sequence[tuple[str, str]] = ()
 
     @property
     def keys(self) -> tuple[str, ...]:
@@ -92,6 +99,8 @@ class Reversal:
             raise
         inverse: Group = {}
         self.changes.append(inverse)
+        if len(plan) == 2 and await self._move_back(client, group, dict(plan), inverse):
+            return
         # Restore keys before removing others, so that a moved file exists under some name at all times.
         for key, before in sorted(plan, key=lambda planned: planned[1] is None):
             # Record the removal in advance. If the response is lost, the opposite step checks whether it happened.
@@ -109,6 +118,30 @@ class Reversal:
             if before is not None:
                 self.copied[key, before.version] = inverse[key].now
             del group[key]
+
+    async def _move_back(
+        self, client: Client, group: Group, plan: Mapping[str, KeyEntry | None], inverse: Group
+    ) -> bool:
+        """Revert a move by moving the file back, so that its history and its number of copies follow it.
+
+        Returns False, and changes nothing, if the move has replaced a file, which must be restored too.
+        """
+        old, new = sorted(group, key=lambda key: group[key].now)
+        before = plan[old]
+        if before is None or plan[new] is not None or group[old].now:
+            return False
+        inverse[new] = removed(group[new].now)  # in advance, as in `revert`
+        try:
+            stored = await client.move(new, old, group[new].now, expects=0)
+        except Refused as error:
+            inverse.clear()
+            if error.reason not in ("changed", "moved", "source"):
+                raise
+            self.skipped.append(old if isinstance(error, VersionChanged) else new)
+        else:
+            inverse[old], self.copied[old, before.version] = made(stored.version), stored.version
+        group.clear()
+        return True
 
     async def _plan(self, client: Client, group: Group) -> list[tuple[str, KeyEntry | None]]:
         """Return the keys of `group` that need reverting, each with the entry to restore (None to remove the key).
@@ -255,10 +288,10 @@ class UndoStack:
             self._running.remove(message)
 
     @contextmanager
-    def record_changes(self, description: str) -> Iterator[list[Group]]:
+    def record_changes(self, description: str, folders: Sequence[tuple[str, str]] = ()) -> Iterator[list[Group]]:
         """Record an action as one undoable step. The `with` block appends its changes to the yielded list.
 
-        The changes made so far can be undone even if the block fails. `description` names the action in messages.
+        The changes made so far can be undone even if the block fails. The arguments are those of `Step`.
         """
         done: list[Group] = []
         with self.running(f"The {description} is still running; press z when it is done."):
@@ -266,7 +299,7 @@ class UndoStack:
                 yield done
             finally:
                 if done:
-                    self.push(Step(description, done))
+                    self.push(Step(description, done, folders))
 
     def push(self, step: Step) -> None:
         self._steps.append(step)
@@ -318,13 +351,15 @@ class UndoStack:
             self.bridge.note(Level.WARNING, self.busy_message or "Nothing is left to undo or redo")
             return
         step, reversal = steps.pop(), Reversal()
+        back = [(new, old) for old, new in step.folders]
         did = "undone" if steps is self._steps else "redone"
         with (
             self.running(f"The {step.description} is still being {did}."),
             self.bridge.track_action(line, f"The {step.description} was not {did}") as action,
         ):
             try:
-                await run_for_each(self.bridge, action, did, step.changes, reversal.revert)
+                async with folder_transfers(self.bridge, back, move=True, may_leave_files=True):
+                    await run_for_each(self.bridge, action, did, step.changes, reversal.revert, wait_s=COPY_TIMEOUT_S)
             except SourceError as error:
                 if isinstance(error, NoResponse):
                     action.error_prefix = (
@@ -336,7 +371,7 @@ class UndoStack:
             finally:
                 reversal.renumber(steps)
                 if done := [group for group in reversal.changes if group]:
-                    others.append(step._replace(changes=done))
+                    others.append(step._replace(changes=done, folders=back))
                 if left := [group for group in step.changes if group]:
                     steps.append(step._replace(changes=left))
             if reversal.skipped and not done and not reversal.copied:
@@ -350,12 +385,34 @@ class UndoStack:
                 action.message = f"The {step.description} is already {did}: no key had to be changed"
 
 
+@asynccontextmanager
+async def folder_transfers(
+    bridge: Bridge, folders: Sequence[tuple[str, str]], *, move: bool, may_leave_files: bool = False
+) -> AsyncIterator[None]:
+    """Run the `with` block within `transfer_folder` for each source and target in `folders`. Raises SourceError."""
+
+    async def begin(client: Client, source: str, target: str) -> None:
+        await stack.enter_async_context(
+            transfer_folder(client, source, target, move=move, may_leave_files=may_leave_files)
+        )
+
+    try:
+        async with AsyncExitStack() as stack:
+            for source, target in folders:
+                await bridge.source.call(partial(begin, source=source, target=target), wait_s=COPY_TIMEOUT_S)
+            yield
+    except DfsError as error:
+        raise to_source_error(error, str(error)) from error
+
+
 async def run_for_each(
     bridge: Bridge,
     action: RunningAction,
     did: str,
     items: Sequence[Item],
     operation: Callable[[Client, Item], Awaitable[object]],
+    *,
+    wait_s: float = CALL_S,
 ) -> None:
     """Run `operation` concurrently for all `items` and report the progress. `did` is its verb, such as "moved".
 
@@ -373,7 +430,7 @@ async def run_for_each(
     async def one(item: Item) -> None:
         nonlocal done, kind
         try:
-            await bridge.source.call(lambda client: operation(client, item))
+            await bridge.source.call(lambda client: operation(client, item), wait_s=wait_s)
         except SourceError as error:
             failed.append(str(error))
             kind = NoResponse if isinstance(error, NoResponse) else kind

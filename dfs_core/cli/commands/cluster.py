@@ -36,7 +36,7 @@ from dfs_core.cli.options import (
 from dfs_core.cli.output import STALE, names_of, out_fields, out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, with_client
-from dfs_core.cli.terminal import StatusLine, confirmed, line_width, out, say
+from dfs_core.cli.terminal import StatusLine, confirmed, line_width, out, printable, say
 from dfs_core.client.change_preview_text import UNDRAIN_NOTE, changed_shares, effects_of
 from dfs_core.client.unfinished_move_text import describe_move
 from dfs_core.errors import InvalidInput

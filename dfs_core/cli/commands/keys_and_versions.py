@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 import click
@@ -28,11 +28,13 @@ from dfs_core.limits import LIST_PAGE_MAX
 from dfs_core.util.format import counted, format_duration, format_size, format_wall, short_id
 
 _DAY_MS = 86_400_000
+_LEFT_OUT_NAMED = 20  # `restore -r` only counts the other files that it leaves out
 
 if TYPE_CHECKING:
     from datetime import datetime
 
     from dfs_core.client import Client, FileStored, KeyDetail, KeyEntry
+    from dfs_core.client.folders.restore import LeftOut
 
 
 @click.command()
@@ -309,7 +311,8 @@ def restore(
     """Make an older version of KEY current again, or undo its removal.
 
     This creates a new version, so the replaced one stays in the history. No data is copied. 'restore -r KEY' restores
-    the keys that 'rm -r KEY' removed, unless their history has expired; existing keys are not changed.
+    the keys that 'rm -r KEY' removed, unless their history has expired; existing keys are not changed. It leaves out
+    journals and lock files, unless they were removed together with their main file.
 
     With -r and --at, every file below KEY/ gets the content that it had at that time. Keys that were added later are
     kept, unless --delete is given.
@@ -356,27 +359,36 @@ class _RestoreReport(Report):
 
 
 async def _restore_removed(client: Client, prefix: str, since: datetime | None, *, dry_run: bool, as_json: bool) -> int:
-    from dfs_core.client import removed_below, restore_all  # `ls` starts faster without them
+    from dfs_core.client.folders.batch_listing_and_hashing import as_async  # `ls` starts faster without them
+    from dfs_core.client.folders.restore import plan_restore, removed_below, restore_all
 
     oldest_ms = 0 if since is None else int(since.timestamp() * 1000)
 
-    async def to_restore() -> AsyncIterator[KeyEntry]:
-        async for entry in removed_below(client, prefix):
-            if entry.stored_ms >= oldest_ms:
-                yield entry
-
+    removed = (entry async for entry in removed_below(client, prefix) if entry.stored_ms >= oldest_ms)
+    plan = await plan_restore(client, removed)
+    _say_left_out(plan.left_out)
     if dry_run:
-        return await _print_dry_run(to_restore(), as_json=as_json)
+        return await _print_dry_run(as_async(plan.entries), as_json=as_json)
     if since is None:
-        await _suggest_since(to_restore())
+        await _suggest_since(as_async(plan.entries))
     report = _RestoreReport(as_json)
-    await restore_all(to_restore(), report, lambda key: with_wait_notice(client, client.restore(key)))
-    if not report.keys and not report.errors:
+    await restore_all(as_async(plan.entries), report, lambda key: with_wait_notice(client, client.restore(key)))
+    if not report.keys and not report.errors and not plan.left_out:
         lately = "" if since is None else f" in the last {format_duration(time.time() - since.timestamp())}"
         raise NotFound(f"nothing was removed below {prefix}/{lately}, or its history has expired")
     if not as_json:
         out(f"restored {counted(_count_files(report.keys), 'key')} below {printable(prefix)}/")
     return exit_code_of_all(report.errors)
+
+
+def _say_left_out(left_out: Sequence[LeftOut]) -> None:
+    journals = [one for one in left_out if one.reason == "journal"]
+    for one in journals[:_LEFT_OUT_NAMED]:
+        say(f"left out {one.key}: an old journal or lock file could damage or block {one.related}")
+    if len(journals) > _LEFT_OUT_NAMED:
+        say(f"left out {len(journals) - _LEFT_OUT_NAMED:,} more journals and lock files")
+    if journals:
+        say("to get such a file anyway, run 'dfs-core restore KEY'; for a consistent folder, use --at with --delete")
 
 
 async def _suggest_since(removals: AsyncIterator[KeyEntry]) -> None:
@@ -408,6 +420,7 @@ async def _restore_folder_at(
 ) -> int:
     """Restore the folder `prefix` to its content at the time `at`, and return the exit code."""
     from dfs_core.client import restore_all
+    from dfs_core.client.folders.journal_files import journals_of
 
     await warn_if_expired(client, at)
     below = f"{prefix}/" if prefix else ""
@@ -429,6 +442,8 @@ async def _restore_folder_at(
         return 0
     report = _RestoreReport(as_json)
     await restore_all(to_restore(), report, lambda key: with_wait_notice(client, client.restore(key, at=at)))
+    for journal in () if delete else journals_of(report.keys, newer):
+        say(f"{journal} is newer than its restored main file and could damage or block it; remove it, or add --delete")
     for start in range(0, len(newer) if delete else 0, LIST_PAGE_MAX):
         await with_wait_notice(client, client.remove(newer[start : start + LIST_PAGE_MAX]))
     if not as_json:

@@ -32,9 +32,7 @@ Transfer = Callable[[str, str], Coroutine[Any, Any, FileStored]]  # moves or cop
 @click.argument("old", type=KEY)
 @click.argument("new", type=KEY)
 @click.option("-r", "recursive", is_flag=True, help="Rename everything below OLD/ to NEW/.")
-@click.option(
-    "--give-up", is_flag=True, help="With -r: forget an interrupted move, and leave the files where they are."
-)
+@click.option("--give-up", is_flag=True, help="With -r: forget an interrupted move; the files stay where they are.")
 @node_options
 def mv(old: str, new: str, recursive: bool, give_up: bool, where: NodeSelector) -> int:
     """Rename the key OLD to NEW atomically: readers never see both keys or neither.
@@ -59,7 +57,7 @@ def mv(old: str, new: str, recursive: bool, give_up: bool, where: NodeSelector) 
 @click.option("--version", "version", type=WholeNumber(1), help="Copy this older version of OLD.")
 @node_options
 def cp(old: str, new: str, recursive: bool, version: int | None, where: NodeSelector) -> int:
-    """Copy the key OLD to NEW. Both keys share the same chunks, so this takes no space unless NEW has more copies.
+    """Copy the key OLD to NEW. Both share the same chunks, so this takes no space unless NEW has more copies.
 
     If NEW ends with '/', OLD is copied into that folder under its own name.
     """

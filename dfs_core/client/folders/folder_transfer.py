@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING
 from dfs_core.advice import KEEP_COPIES, with_advice
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import is_folder_key
-from dfs_core.client.gateway_sync_registration import keep_announced
 from dfs_core.errors import PeerTooOld
 from dfs_core.model.folder_move import check_folders, copies_at
 from dfs_core.model.ids import check_key
@@ -40,13 +39,17 @@ def target_keys(source: str, target: str, keys: Iterable[str]) -> dict[str, str]
 
 
 @contextlib.asynccontextmanager
-async def transfer_folder(client: Client, source: str, target: str, *, move: bool) -> AsyncIterator[None]:
+async def transfer_folder(
+    client: Client, source: str, target: str, *, move: bool, may_leave_files: bool = False
+) -> AsyncIterator[None]:
     """Make the `with` block, which moves or copies each key of the folder `source` to `target`, one operation.
 
     Raises NotEnoughCopies before the block if the files need more copies in `target` than there is space for, and
-    Refused after it if a move has left keys in `source`. If a move does not complete, `Client.status` lists it as
-    interrupted until it is repeated or given up.
+    Refused after it if a move has left keys in `source`, unless `may_leave_files` is set. If a move does not complete,
+    `Client.status` lists it as interrupted until it is repeated or given up.
     """
+    from dfs_core.client.gateway_sync_registration import keep_announced  # imported late: it loads the client
+
     announce = partial(client.announce_folder_move, source, target)
     announcing = [asyncio.create_task(keep_announced(announce))] if move else []
     try:
@@ -55,7 +58,7 @@ async def transfer_folder(client: Client, source: str, target: str, *, move: boo
         yield
         if move:
             with contextlib.suppress(PeerTooOld):
-                await with_reconnect(partial(client.end_folder_move, source, target))
+                await with_reconnect(partial(client.end_folder_move, source, target, give_up=may_leave_files))
     finally:
         for task in announcing:
             task.cancel()
@@ -91,9 +94,8 @@ def copies_notices(
         if new == old or (new < old and not move):
             continue
         path = posixpath.commonpath(files)
-        subject = (
-            f"{path} now has" if len(files) == 1 else f"{len(files):,} files{f' in {path}/' * bool(path)} now have"
-        )
+        where = f" in {path}/" if path else ""
+        subject = f"{path} now has" if len(files) == 1 else f"{len(files):,} files{where} now have"
         change = f"{subject} a target of {counted(new, 'copy')} instead of {old}"
         if new > old:
             notices.append(f"{change}; copies beyond the write quorum are pending, and are made in the background")

@@ -13,11 +13,12 @@ import contextlib
 import os
 import stat
 from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
 
-from dfs_core.client.filename_key_mapping import is_below, key_part
+from dfs_core.client.filename_key_mapping import folders_above, is_below, is_folder_key, key_part
 from dfs_core.client.folders.batch_listing_and_hashing import (
     PER_FILE_ERRORS,
     as_async,
@@ -51,7 +52,7 @@ async def rename_keys(run: SyncRun, steps: list[Step], copies: RenamedFolderCopi
     Returns the steps that remain to be done.
     """
     matches = await _match_new_files(run, steps)
-    await copies.prepare(steps, {match.entry.key: match.key for match in matches if match.moves})
+    await copies.prepare(steps, {match.entry.key: match.key for match in reversed(matches)})
     done: set[str] = set()
     moved: dict[str, str] = {}
 
@@ -68,15 +69,18 @@ async def rename_keys(run: SyncRun, steps: list[Step], copies: RenamedFolderCopi
 
     await run_concurrently(as_async(matches), rename, METADATA_OPS_IN_FLIGHT)
     await copies.report(moved)
+    await run_concurrently(as_async(_match_empty(steps, moved)), rename, METADATA_OPS_IN_FLIGHT)
     return [step for step in steps if step.pair.key not in done]
 
 
 async def _match_new_files(run: SyncRun, steps: list[Step]) -> list[_Match]:
     """Return the new local files whose content the cluster has under a key that has no local file."""
     stored: defaultdict[int, list[Step]] = defaultdict(list)
+    by_name: defaultdict[tuple[int, str], list[Step]] = defaultdict(list)
     for step in steps:
         if step.pair.found is None and step.size and step.pair.key not in run.planner.unreadable_keys:
             stored[step.size].append(step)
+            by_name[step.size, step.pair.key.rpartition("/")[2]].append(step)
     matches: list[_Match] = []
     moved: set[str] = set()
     reading = asyncio.Semaphore(FILES_IN_FLIGHT)
@@ -85,7 +89,9 @@ async def _match_new_files(run: SyncRun, steps: list[Step]) -> list[_Match]:
         found = step.pair.found
         assert found is not None
         with contextlib.suppress(*PER_FILE_ERRORS):  # fall back to an upload
-            candidate = await _find_same_content(run, found, stored[found.facts.st_size], reading)
+            # Of several equal files, the one that was renamed probably has the same name.
+            namesakes = by_name[step.size, step.pair.key.rpartition("/")[2]]
+            candidate = await _find_same_content(run, found, chain(namesakes, stored[step.size]), moved, reading)
             if candidate is not None and (entry := candidate.pair.entry) is not None:
                 moves = candidate.action is SyncAction.REMOVE and entry.key not in moved
                 moved.add(entry.key)
@@ -100,18 +106,49 @@ async def _match_new_files(run: SyncRun, steps: list[Step]) -> list[_Match]:
 
 
 async def _find_same_content(
-    run: SyncRun, found: Found, stored: Iterable[Step], reading: asyncio.Semaphore
+    run: SyncRun, found: Found, stored: Iterable[Step], taken: Container[str], reading: asyncio.Semaphore
 ) -> Step | None:
-    """Return the step among `stored` whose stored version has the same content as the local file `found`, or None."""
-    content = ""
+    """Return the step among `stored` whose stored version has the same content as the local file `found`, or None.
+
+    A step whose key is in `taken` is returned only if no other matches.
+    """
+    content, fallback = "", None
     for step in stored:
         entry = step.pair.entry
-        if entry is not None and attributes_match(found, entry):
+        if entry is not None and not (fallback and entry.key in taken) and attributes_match(found, entry):
             async with reading:
                 content = content or await local_hash(found)
             if await stored_hash(run.client, entry) == content:
-                return step
-    return None
+                if entry.key not in taken:
+                    return step
+                fallback = step
+    return fallback
+
+
+def _match_empty(steps: Sequence[Step], moved: Mapping[str, str]) -> list[_Match]:
+    """Return the empty files and folder entries of renamed directories, which have no content to recognise them by.
+
+    `moved` maps the old keys of the other files to their new ones, and so shows which directories were renamed.
+    """
+    folders: dict[str, str] = {}
+    for old, new in moved.items():
+        for above_old, above_new in zip(folders_above(old), folders_above(new), strict=False):
+            if old[len(above_old) :] == new[len(above_new) :]:
+                folders[above_old] = above_new
+    added = {
+        step.pair.key: step.pair.found
+        for step in steps
+        if step.action is SyncAction.STORE and step.pair.entry is None and not step.size
+    }
+    matches = []
+    for step in steps:
+        entry = step.pair.entry
+        if step.action is SyncAction.REMOVE and entry is not None and not step.size:
+            folder = next((above for above in folders_above(entry.key) if above in folders), None)
+            key = folders[folder] + entry.key[len(folder) :] if folder else ""
+            if (found := added.pop(key, None)) is not None and attributes_match(found, entry):
+                matches.append(_Match(key, found, entry, moves=True))
+    return matches
 
 
 async def _copy_key(run: SyncRun, key: str, found: Found, entry: KeyEntry, *, moves: bool) -> None:
@@ -124,7 +161,8 @@ async def _copy_key(run: SyncRun, key: str, found: Found, entry: KeyEntry, *, mo
         else:
             outcome = await run.client.copy(entry.key, key, entry.version, expects=expects)
         run.mark_synced(key, outcome.version, found)
-    run.report(action, key, found.path, found.facts.st_size, entry.key if moves else "")
+    if not is_folder_key(key):
+        run.report(action, key, found.path, found.facts.st_size, entry.key if moves else "")
 
 
 async def find_on_disk(run: SyncRun, steps: list[Step]) -> list[Step]:

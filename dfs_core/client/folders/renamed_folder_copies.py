@@ -1,6 +1,6 @@
 """Let numbers of copies follow the directories that were renamed in a synced folder.
 
-A sync sees a renamed directory only as files that vanished and files that appeared. A directory with a number of its own
+A sync sees a renamed directory only as files that vanished and files that appeared. A directory with its own number
 counts as renamed if it is gone, and most of its files appeared with the same relative names in one other directory.
 Equal names suffice for a number above that of the new place. A lower number also requires equal contents, so that it
 never lands on unrelated files.
@@ -21,6 +21,8 @@ from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.errors import InvalidInput, NotEnoughCopies, PeerTooOld, Refused
 from dfs_core.model.folder_move import copies_at
 
+_VANISHED = (SyncAction.REMOVE, SyncAction.KEEP)
+
 
 class RenamedFolderCopies:
     """Moves the numbers of copies for one pass of a sync, and reports the renamed files whose number changes."""
@@ -36,12 +38,10 @@ class RenamedFolderCopies:
         `moves` maps old keys to new ones, for the files whose content is the same.
         """
         run = self._run
-        removed = [step.pair.key for step in steps if step.action is SyncAction.REMOVE and not step.is_folder]
-        added = [
-            step.pair.key
-            for step in steps
-            if step.action is SyncAction.STORE and step.pair.entry is None and not step.is_folder
-        ]
+        files = [step for step in steps if not step.is_folder]
+        # The old keys stay for now if the sync does not delete, or waits for a confirmation.
+        removed = [step.pair.key for step in files if step.pair.found is None and step.action in _VANISHED]
+        added = [step.pair.key for step in files if step.pair.entry is None and step.action is SyncAction.STORE]
         if run.dry_run or not removed or not added:
             return
         self._before = await numbers_of_copies(run.client)

@@ -40,7 +40,7 @@ class TargetCopies:
         return {Address(address): copies for address, copies in found.items()}
 
     async def of_each(self, keys: Sequence[str]) -> list[int]:
-        """Return the target number of copies of each key. Unlike in `for_keys`, the cluster's setting is spelled out."""
+        """Return the target number of copies of each key. Unlike `for_keys`, this never returns 0."""
         catalog, default = self._catalog(), self._layout().copies
         found = await asyncio.to_thread(catalog.copies_for, keys) if catalog is not None else [0] * len(keys)
         return [copies or default for copies in found]

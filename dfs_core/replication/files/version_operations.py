@@ -2,7 +2,8 @@
 
 A manifest is encrypted for its key and version id. A copy therefore needs a new manifest, but references the same
 chunks. The commit of a copy or a move names its source, which must still exist. For a move, the source must also be the
-current version, and the same log entry removes it.
+current version, and the same log entry removes it. If the new key has a higher number of copies, the chunks first reach
+its write quorum (`copy_durability.py`).
 
 Composing concatenates several versions into one, and needs the hash of the whole file. A client that has seen all parts
 can supply the hash; otherwise this node reads the parts once. The client is trusted, because a wrong hash harms only
@@ -130,10 +131,8 @@ class FileCopier:
             if head.inline is None:
                 async for pending in self._pending_pages(request, sources, epoch):
                     chunks += len(pending.page.addresses) // Address.size
-                    if raised:
-                        pending = await self._with_quorum(pending, pin_owner, raised)
                     waiting += [last] if last else []
-                    last = pending
+                    last = await self._with_quorum(pending, pin_owner, raised) if raised else pending
                     if len(waiting) == REFER_BATCH_PAGES:
                         await self._refer(request, waiting)
                         waiting = []

@@ -324,7 +324,7 @@ async def test_an_undo_or_redo_that_failed_can_be_tried_again(did, bridge, sourc
     for name, old, new in (("undo", changed, before), ("redo", before, changed)):
         act = getattr(bridge.steps, name)
         with monkeypatch.context() as patch:
-            for request in ("compose", "mark_removed"):
+            for request in ("compose", "mark_removed", "move"):
                 patch.setattr(GeneratedClient, request, refused)
             await act()
         assert now(source) == old
@@ -341,7 +341,7 @@ async def test_a_moved_file_has_a_name_at_any_moment_of_an_undo(target, bridge, 
     put(source, moved=11, taken=22)
     await bridge.files.move_or_copy({target: ("moved", ["moved"])}, moves=True)
     seen = []
-    for name in ("compose", "mark_removed"):
+    for name in ("compose", "mark_removed", "move"):
         act = getattr(GeneratedClient, name)
 
         async def watched(*what, act=act, **how):
@@ -360,8 +360,8 @@ async def test_a_folder_that_was_moved_in_part_says_so(bridge, source, monkeypat
     put(source, **dict.fromkeys(keys, 1))
     move = GeneratedClient.move
 
-    async def refuse_first(client, name, *more):
-        return await (refused if name == keys[0] else move)(client, name, *more)
+    async def refuse_first(client, name, *more, **how):
+        return await (refused if name == keys[0] else move)(client, name, *more, **how)
 
     monkeypatch.setattr(GeneratedClient, "move", refuse_first)
     await bridge.files.move_or_copy({"old": ("photos/", keys)}, moves=True)

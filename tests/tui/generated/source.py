@@ -304,7 +304,14 @@ class GeneratedClient:
             api.FileStored, key=target, version=self._cluster.hold(target, found.size, found.stored_by)
         )
 
-    async def move(self, source, target, version=0):
+    async def prepare_folder_copy(self, source, target, **_):
+        """Do nothing: a generated cluster has no limit on space, and keeps no record of folder moves."""
+
+    announce_folder_move = end_folder_move = prepare_folder_copy
+
+    async def move(self, source, target, version=0, *, expects=-1):
+        self._expect(source, version or -1)
+        self._expect(target, expects)
         made = await self.copy(source, target)
         self._cluster.remove(source)
         return made
