@@ -538,7 +538,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     left_over: int = 0
     held: int = 0  # bytes in this vault's deletion hold
     waiting: list[str] = []  # client machines on which a synced folder waits for the user's confirmation
-    moving: list[bytes] = []  # folder moves that its clients are carrying out (`server/api/unfinished_moves.py`)
+    moving: list[str] = []  # folder moves that its clients are carrying out (`server/api/unfinished_moves.py`)
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):

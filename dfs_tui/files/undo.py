@@ -130,16 +130,15 @@ class Reversal:
         before = plan[old]
         if before is None or plan[new] is not None or group[old].now:
             return False
-        inverse[new] = removed(group[new].now)  # in advance, as in `revert`
         try:
             stored = await client.move(new, old, group[new].now, expects=0)
         except Refused as error:
-            inverse.clear()
             if error.reason not in ("changed", "moved", "source"):
                 raise
             self.skipped.append(old if isinstance(error, VersionChanged) else new)
         else:
-            inverse[old], self.copied[old, before.version] = made(stored.version), stored.version
+            inverse |= {old: made(stored.version), new: removed(group[new].now)}
+            self.copied[old, before.version] = stored.version
         group.clear()
         return True
 

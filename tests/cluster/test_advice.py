@@ -700,3 +700,20 @@ async def test_the_password_is_removed_from_a_tls_key(own_world):
     typed = [*shlex.split(command), "-passin", "pass:x"]
     await asyncio.to_thread(subprocess.run, typed, cwd=own_world.place, check=True)
     run.tls_context(certificate, own_world.place / "NEW.pem")
+
+
+@covers(advice.FINISH_MOVE, advice.KEEP_COPIES)
+async def test_an_interrupted_move_is_given_up_or_finished_and_its_files_keep_their_copies(own_world):
+    await own_world.client.store("old/a", Random(1).randbytes(100_000))
+    await own_world.client.store("new/b", b"b")
+    await own_world.client.set_copies("new", 1)
+    async with loses_no_copies(own_world):
+        for choice in (1, 0):
+            await own_world.client.prepare_folder_copy("old", "new", move=True, record=True)
+            commands = await until_advice(own_world, advice.FINISH_MOVE, "status", folders="old new")
+            output = await run_command(own_world, commands[choice])
+            assert not (await own_world.client.status()).unfinished_moves
+        keep = pattern_of(advice.KEEP_COPIES).search(output)
+        _seen.add(advice.KEEP_COPIES)
+        await run_command(own_world, keep[0].split("'")[1])
+    assert (await own_world.client.copies("new/a")).folders[0].copies == 3

@@ -40,7 +40,7 @@ class FolderMovesApi:
         writer: FileWriter,
         levels: FeatureLevels,
         added_copies: AddedCopies,
-        running: list[bytes],
+        running: list[str],
     ) -> None:
         """`running` receives the `move_id` of each move that a client of this node is carrying out."""
         self._context, self._catalog, self._writer = context, context.catalog, writer

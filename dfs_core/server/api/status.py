@@ -91,7 +91,7 @@ class NodeInfo:
     alerts: str = ""  # as in NodeReport
     operators: dict[NodeId, float] = field(default_factory=dict)  # wall-clock time of each one's last request
     folders: list[WatchedFolder] = field(default_factory=list)  # folders that clients are currently syncing
-    moving: list[bytes] = field(default_factory=list)  # as in NodeReport
+    moving: list[str] = field(default_factory=list)  # as in NodeReport
     load: Load = field(default_factory=Load)
 
     def count_bytes(self, stored: int, served: int) -> None:

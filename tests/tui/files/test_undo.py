@@ -65,12 +65,12 @@ async def refused(*_, **__):
 
 def take(monkeypatch, source, taken):
     """Somebody else stores a file under this name just before each change of it."""
-    for name in ("compose", "mark_removed", "remove", "restore"):
+    for name in ("compose", "mark_removed", "remove", "restore", "move"):
         act = getattr(GeneratedClient, name)
 
         async def late(client, key, *what, act=act, **how):
-            if key == taken:
-                put(source, **{key: 9})
+            if taken in (key, *what[:1]):
+                put(source, **{taken: 9})
             return await act(client, key, *what, **how)
 
         monkeypatch.setattr(GeneratedClient, name, late)
@@ -144,18 +144,14 @@ async def test_what_is_stored_at_the_moment_of_an_undo_stays(did, bridge, source
     assert "in part: b has changed in the meantime and was skipped" in said(bridge)
 
 
-@pytest.mark.parametrize(
-    ("taken", "text"), [("a", "The move of a was not undone"), ("b", "Undid the move of a, in part")]
-)
-async def test_a_moved_file_keeps_a_name_if_one_is_taken_at_the_moment_of_an_undo(
-    taken, text, bridge, source, monkeypatch
-):
+@pytest.mark.parametrize("taken", ["a", "b"])
+async def test_a_moved_file_keeps_a_name_if_one_is_taken_at_the_moment_of_an_undo(taken, bridge, source, monkeypatch):
     put(source, a=1)
     await bridge.files.move_or_copy({"b": ("a", ["a"])}, moves=True)
     take(monkeypatch, source, taken)
     await bridge.steps.undo()
-    assert said(bridge) == f"{text}: {taken} has changed in the meantime and was skipped"
-    assert now(source) == {"a": 1, "b": 1} | {taken: 9}
+    assert said(bridge) == f"The move of a was not undone: {taken} has changed in the meantime and was skipped"
+    assert now(source) == {"b": 1} | {taken: 9}
     assert bridge.steps.next_redo() is None, "it would remove a, which may be the only name of the moved file"
 
 
@@ -229,11 +225,10 @@ async def test_an_undo_brings_back_no_older_version_if_the_right_one_is_no_longe
 async def test_a_moved_file_keeps_a_name_after_an_undo_whose_response_was_lost(
     presses, happened, bridge, source, monkeypatch
 ):
-    mark_removed = unanswered(GeneratedClient.mark_removed if happened else None)
     put(source, a=1)
     await bridge.files.move_or_copy({"b": ("a", ["a"])}, moves=True)
     with monkeypatch.context() as patch:
-        patch.setattr(GeneratedClient, "mark_removed", mark_removed)
+        patch.setattr(GeneratedClient, "move", unanswered(GeneratedClient.move if happened else None))
         await bridge.steps.undo()
     assert said(bridge).startswith("It is not known whether the move of a was undone")
     for press in presses[1:]:
@@ -241,9 +236,7 @@ async def test_a_moved_file_keeps_a_name_after_an_undo_whose_response_was_lost(
             await bridge.steps.undo()
         elif press == "Z" and bridge.steps.next_redo():
             await bridge.steps.redo()
-        assert now(source), "the file has a name at every step"
-    if presses == "zZ":
-        assert now(source) == {"b": 1}
+        assert len(now(source)) == 1, "the file has exactly one name at every step"
 
 
 @pytest.mark.parametrize("happened", [True, False])

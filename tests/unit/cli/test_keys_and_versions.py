@@ -1,5 +1,6 @@
 """`ls`, `find`, `history`, `mv` and `restore` beyond the transcripts: terminals, paging, --at and older nodes."""
 
+import asyncio
 import json
 import re
 import shlex
@@ -124,3 +125,37 @@ async def test_the_restore_command_suggested_by_sync_restores_only_the_missing_f
     assert asked.code == 16 and command, asked.err
     assert (await at(*shlex.split(command[1]))).code == 0
     assert (await at("ls")).out.splitlines() == [f"my photos/{name}" for name in ("a", "b", "c")]
+
+
+JOURNALS = {
+    "notes.db": ["notes.db-wal", "notes.db-shm", "notes.db-journal"],
+    "repo/.git/HEAD": ["repo/.git/index.lock", "repo/.git/refs/heads/main.lock"],
+    "a.odt": [".~lock.a.odt#"],
+    "Sums.xlsx": ["~$Sums.xlsx"],
+    "Long letter.docx": ["~$ng letter.docx"],
+    "a.txt": [".a.txt.swp", ".#a.txt", "#a.txt#"],
+    "secrets.kdbx": ["secrets.kdbx.lock", ".secrets.kdbx.lock"],
+    "repo/Cargo": [],
+}
+
+
+async def test_restoring_a_folder_leaves_out_the_journals_and_lock_files_of_existing_files(at, world):
+    journals = [name for names in JOURNALS.values() for name in names]
+    lost = ["letter", "repo/Cargo.lock", "repo/poetry.lock", "travel-journal"]
+    await world.put(*JOURNALS, *journals, *lost)
+    await world.client.remove([world.key(name) for name in (*journals, *lost)])
+    ended = await at("restore", "-r", world.key(), "--since", "1h")
+    assert await world.names() == sorted([*JOURNALS, *lost])
+    assert all(f"left out {world.key(name)}: " in ended.err for name in journals)
+    assert "'dfs-core restore KEY'" in ended.err
+    assert (await at("restore", "-r", world.key(), "--since", "1h")).code == 0
+    assert (await at("restore", world.key(journals[0]))).code == 0
+
+
+async def test_a_journal_is_restored_only_with_the_version_of_its_database_that_it_belongs_to(at, world):
+    await world.put("closed", "closed-wal", "open-wal", "open", "closed")
+    await world.client.remove(world.key("closed-wal"))
+    await asyncio.sleep(0.002)  # removals in the same millisecond count as one
+    await world.client.remove(world.folder, prefix=True)
+    await at("restore", "-r", world.key())
+    assert await world.names() == ["closed", "open", "open-wal"]

@@ -1,0 +1,195 @@
+"""A folder is moved as one operation, and keeps its numbers of copies: in `mv`, the dashboard and synced folders."""
+
+import asyncio
+import json
+import shutil
+from random import Random
+from unittest.mock import patch
+
+import pytest
+
+from dfs_core.client import FileVersion, MemberChange, NotEnoughCopies, PeerUnreachable, Refused
+from dfs_core.client.folders.comparison_policy import Direction
+from dfs_core.encoding.control_messages import CopyKey
+from dfs_core.encoding.folder_move_messages import EndFolderMove, PrepareFolderCopy
+from dfs_core.errors import PeerTooOld
+from dfs_core.limits import MIB
+from dfs_tui.app.event_bridge import Bridge
+from tests.tui.worlds import HandClock, RealSource, notes
+from tests.unit.client.conftest import write
+from tests.unit.client.test_folder_sync import synchronise_key
+from tests.world import CHUNK, status_when
+
+
+async def numbers(world):
+    """Return the numbers of copies that this test has set, by name."""
+    listed = (await world.client.copies(sizes=False)).folders
+    return {one.path.removeprefix(world.key()): one.copies for one in listed if one.path.startswith(world.key())}
+
+
+async def set_numbers(world, chosen):
+    for name, copies in chosen.items():
+        await world.client.set_copies(world.key(name), copies)
+
+
+async def unfinished(world):
+    return [move for move in (await world.client.status()).unfinished_moves if move.source.startswith(world.key())]
+
+
+async def test_numbers_are_set_at_the_target_before_the_first_file_and_removed_after_the_last(at, world):
+    await world.put("a/x", "a/sub/y", "a/z", "ab/x")
+    await set_numbers(world, {"a": 4, "a/sub": 1, "a/z": 2, "ab": 5})
+    during = {}
+
+    async def look():
+        during.update(await numbers(world))
+
+    world.meanwhile[CopyKey] = look
+    ended = await at("mv", "-r", world.key("a"), world.key("b"))
+    assert (ended.code, ended.err) == (0, "")
+    assert during.items() >= {"a": 4, "b": 4, "b/sub": 1, "b/z": 2}.items()
+    assert await numbers(world) == {"ab": 5, "b": 4, "b/sub": 1, "b/z": 2}
+    assert (await at("mv", world.key("b/z"), world.key("z"))).err == ""
+    assert await numbers(world) == {"ab": 5, "b": 4, "b/sub": 1, "z": 2}
+
+
+@pytest.mark.parametrize(
+    ("command", "old", "new", "said"),
+    [
+        ("mv", 4, 2, "a target of 2 copies instead of 4 → to keep 4"),
+        ("mv", 1, 2, "a target of 2 copies instead of 1; copies beyond the write quorum are pending"),
+        ("cp", 1, 2, "are pending"),
+        ("cp", 4, 2, ""),
+    ],
+)
+async def test_a_folder_with_files_keeps_its_number_and_the_change_is_reported(command, old, new, said, at, world):
+    await world.put("a/x", "a/y", "a/z", "b/kept")
+    await set_numbers(world, {"a": old, "b": new})
+    for words in ((world.key("a/z"), world.key("b/")), ("-r", world.key("a"), world.key("b"))):
+        ended = await at(command, *words)
+        assert ended.code == 0 and said in ended.err and bool(said) == ("target of" in ended.err)
+    assert (await numbers(world))["b"] == new
+
+
+async def test_a_running_move_is_listed_as_running_and_an_interrupted_one_is_finished_by_repeating_it(at, world):
+    await world.put("a/1", "a/2", "a/3")
+    command = ("mv", "-r", world.key("a"), world.key("into/"))
+    world.answers[CopyKey] = lambda request: fail() if request.source.endswith("2") else None
+    held = world.hold(CopyKey)
+    moving = asyncio.create_task(at(*command))
+    await status_when(world.client, lambda status: any(move.running for move in status.unfinished_moves))
+    held.set()
+    ended = await moving
+    assert ended.code and not ended.out and "is not complete, after 2 of 3 files → finish it with" in ended.err
+    await status_when(world.client, lambda status: not any(move.running for move in status.unfinished_moves))
+    assert "was interrupted → finish it with 'dfs-core mv -r " in (await at("status")).out
+    (listed,) = json.loads((await at("status", "--json")).out)["unfinished_moves"]
+    assert (listed["source"], listed["target"], listed["running"]) == (world.key("a"), world.key("into/a"), False)
+
+    world.calm()
+    world.refuse(EndFolderMove, PeerUnreachable("n2", "it has gone"))  # now it is interrupted after the last file
+    assert (await at(*command)).code and await unfinished(world)
+    world.calm()
+    assert (await at(*command)).code == 0
+    assert (await world.names(), await unfinished(world)) == (["into/a/1", "into/a/2", "into/a/3"], [])
+
+
+def fail():
+    raise Refused("locked", "refused by the test")
+
+
+async def test_a_move_is_not_successful_if_a_file_has_arrived_in_the_old_folder(at, world):
+    await world.put("a/1")
+    await set_numbers(world, {"a": 4})
+    world.meanwhile[CopyKey] = lambda: world.put("a/late")
+    ended = await at("mv", "-r", world.key("a"), world.key("b"))
+    assert ended.code and not ended.out and "a/late' is still in the old folder" in ended.err
+    await status_when(world.client, lambda status: not any(move.running for move in status.unfinished_moves))
+    assert (await at("mv", "-r", "--give-up", world.key("a"), world.key("b"))).code == 0
+    assert (await numbers(world), await unfinished(world)) == ({"a": 4, "b": 4}, [])
+    assert (await at("mv", "-r", "--give-up", world.key("a"), world.key("b"))).code == 3
+
+
+async def test_through_an_older_node_a_folder_is_moved_and_the_lower_number_is_reported(at, world):
+    await world.put("a/1")
+    await set_numbers(world, {"a": 4})
+    with patch.object(PrepareFolderCopy, "protocol", 99), patch.object(EndFolderMove, "protocol", 99):
+        with pytest.raises(PeerTooOld):
+            await world.client.end_folder_move("a", "b")
+        ended = await at("mv", "-r", world.key("a"), world.key("b"))
+    assert ended.code == 0 and "a target of 3 copies instead of 4" in ended.err
+    assert await world.names() == ["b/1"]
+
+
+async def test_the_dashboard_moves_numbers_with_a_folder_and_back_with_its_undo(world):
+    await world.put("a/x", "few/y")
+    await set_numbers(world, {"a": 4, "few": 1})
+    bridge = Bridge(RealSource(world.client), HandClock())
+    await bridge.files.move_or_copy({world.key("b"): (world.key("a/"), [world.key("a/x")])}, moves=True)
+    for name, then in (("b", bridge.steps.undo), ("a", bridge.steps.redo), ("b", bridge.steps.undo)):
+        assert (await numbers(world), await world.names()) == ({name: 4, "few": 1}, [f"{name}/x", "few/y"])
+        await then()
+    assert not await unfinished(world)
+    await bridge.files.move_or_copy({world.key("few/x"): (world.key("a/x"), [world.key("a/x")])}, moves=True)
+    assert "a target of 1 copy instead of 4" in notes(bridge)[-1]
+
+
+async def test_a_directory_that_is_renamed_in_a_synced_folder_keeps_its_number(world, tmp_path):
+    async def sync():
+        return await synchronise_key(world.client, tmp_path, Direction.BOTH, world.key("k"), delete=True)
+
+    for name in ("taxes/2024/a", "taxes/b", "taxes/c", "edited/d", "films/cover", "other"):
+        write(tmp_path / name, name)
+    write(tmp_path / "taxes/empty", "")
+    await set_numbers(world, {"k/taxes": 4, "k/taxes/2024": 5, "k/edited": 4, "k/films": 1})
+    await sync()
+    (tmp_path / "taxes").rename(tmp_path / "tax")
+    (tmp_path / "edited").rename(tmp_path / "new")
+    write(tmp_path / "new/d", "another content")
+    shutil.rmtree(tmp_path / "films")
+    write(tmp_path / "photos/cover", "only the name is the same")
+    world.requests.clear()
+    assert not (await sync()).notes
+    assert await numbers(world) == {"k/tax": 4, "k/tax/2024": 5, "k/new": 4, "k/films": 1}
+    moved = {request.source.removeprefix(world.key("k/taxes/")) for request in world.asked(CopyKey) if request.move}
+    assert moved >= {"2024/a", "b", "empty", "‛folder", "2024/‛folder"}, "nothing of the folder counts as deleted"
+    assert not (await sync()).acts
+    (tmp_path / "tax/b").rename(tmp_path / "b")
+    (note,) = (await sync()).notes
+    assert "k/b now has a target of 3 copies instead of 4" in note
+
+
+async def test_a_copy_into_a_folder_with_more_copies_is_as_durable_as_an_upload_or_is_refused(own_world, own_at):
+    """Takes seconds: it starts three nodes, and the leader waits for free space before it refuses."""
+    world, client = own_world, own_world.client
+    others = [await world.join(), await world.join()]
+    await client.set_copies("one", 1)
+    for node in world.nodes.values():
+        await node.ready.chunk_service.worker_pool.set("resync", "pause")
+
+    async def store(key):
+        return await client.store(key, Random(key).randbytes(3 * CHUNK))
+
+    async def copies(key):
+        return (await client.stat(key)).entry.copies
+
+    stored = [await store(f"one/{name}") for name in "abc"]
+    assert await copies("one/a") == 1
+    assert (await client.move("one/a", "a")).copies == 2 <= await copies("a")
+    await client.compose("b", FileVersion("one/b", stored[1].version))  # as S3's CopyObject
+    assert await copies("b") >= 2
+
+    await client.store("one/large", Random(1).randbytes(3 * MIB))
+    for node in world.nodes.values():
+        await client.change_layout(MemberChange(str(node.node_id), capacity=2 * MIB))
+    await status_when(client, lambda status: status.room.free_bytes < MIB)
+    with patch("dfs_core.server.api.reservations.WAIT_S", 0):
+        ended = await own_at("cp", "-r", "one", "three")
+    assert ended.code and "three/ needs 3 copies, and the additional" in ended.err
+    assert not (await client.page_keys("three/")).entries
+
+    for node in others:
+        await world.end(node)
+    with pytest.raises(NotEnoughCopies):
+        await client.move("one/c", "c")
+    await client.move("one/c", "one/d")  # a rename within the folder needs no other node
