@@ -287,6 +287,10 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
             "deleted chunks under this vault's deletion hold: `hold_s` (length of the hold in seconds; -1 if this node"
             " deletes immediately), `chunks`, `bytes`"
         ),
+        "unfinished_moves": (
+            "the newest 32 folder moves that have not ended: `source`, `target`, `started_by` (a node's or operator's"
+            " name), `started_ms` and `running` (false if the move was interrupted)"
+        ),
         "versions_lost": (
             "ranges of version numbers that were lost before a recovery: `first`, `last` and `kept` (versions up to"
             " this number are older than the lost ones; 0 if the owner chose this snapshot, so that all count as newer)"

@@ -310,7 +310,8 @@ class GeneratedClient:
     announce_folder_move = end_folder_move = prepare_folder_copy
 
     async def move(self, source, target, version=0, *, expects=-1):
-        self._expect(source, version or -1)
+        if version and version != self._found(source).version:
+            raise api.Refused("moved", f"{source!r} was changed or removed in the meantime")
         self._expect(target, expects)
         made = await self.copy(source, target)
         self._cluster.remove(source)

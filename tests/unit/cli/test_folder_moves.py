@@ -141,6 +141,7 @@ async def test_a_directory_that_is_renamed_in_a_synced_folder_keeps_its_number(w
     for name in ("taxes/2024/a", "taxes/b", "taxes/c", "edited/d", "films/cover", "other"):
         write(tmp_path / name, name)
     write(tmp_path / "taxes/empty", "")
+    (tmp_path / "taxes/2024/later").mkdir()
     await set_numbers(world, {"k/taxes": 4, "k/taxes/2024": 5, "k/edited": 4, "k/films": 1})
     await sync()
     (tmp_path / "taxes").rename(tmp_path / "tax")
@@ -152,7 +153,8 @@ async def test_a_directory_that_is_renamed_in_a_synced_folder_keeps_its_number(w
     assert not (await sync()).notes
     assert await numbers(world) == {"k/tax": 4, "k/tax/2024": 5, "k/new": 4, "k/films": 1}
     moved = {request.source.removeprefix(world.key("k/taxes/")) for request in world.asked(CopyKey) if request.move}
-    assert moved >= {"2024/a", "b", "empty", "‛folder", "2024/‛folder"}, "nothing of the folder counts as deleted"
+    assert moved >= {"2024/a", "b", "empty", "2024/later/‛folder"}, "nothing of the folder counts as deleted"
+    assert {entry.key for entry in (await world.client.page_keys(world.key("k/taxes/"), removed=True, folders=True)).entries} <= {request.source for request in world.asked(CopyKey)}
     assert not (await sync()).acts
     (tmp_path / "tax/b").rename(tmp_path / "b")
     (note,) = (await sync()).notes
@@ -165,7 +167,7 @@ async def test_a_copy_into_a_folder_with_more_copies_is_as_durable_as_an_upload_
     others = [await world.join(), await world.join()]
     await client.set_copies("one", 1)
     for node in world.nodes.values():
-        await node.ready.chunk_service.worker_pool.set("resync", "pause")
+        await (await world.client_of(node)).set_worker("resync", "pause")
 
     async def store(key):
         return await client.store(key, Random(key).randbytes(3 * CHUNK))
@@ -183,7 +185,7 @@ async def test_a_copy_into_a_folder_with_more_copies_is_as_durable_as_an_upload_
     for node in world.nodes.values():
         await client.change_layout(MemberChange(str(node.node_id), capacity=2 * MIB))
     await status_when(client, lambda status: status.room.free_bytes < MIB)
-    with patch("dfs_core.server.api.reservations.WAIT_S", 0):
+    with patch.multiple("dfs_core.server.api.reservations", WAIT_S=0, POLL_INTERVAL_S=0):
         ended = await own_at("cp", "-r", "one", "three")
     assert ended.code and "three/ needs 3 copies, and the additional" in ended.err
     assert not (await client.page_keys("three/")).entries
