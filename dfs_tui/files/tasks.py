@@ -27,7 +27,7 @@ from dfs_tui.widgets import format as fmt
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
-    from dfs_tui.app.event_bridge import Bridge
+    from dfs_tui.app.event_bridge import Bridge, RunningAction
     from dfs_tui.files.preview import FilePreview, PieceMissing
 
 MAPPED_CHUNKS_MAX = 4096  # the copies of each chunk are fetched only up to this many chunks; more do not fit the map
@@ -259,58 +259,68 @@ class FileOperations:
         `named` maps each new name to a pair: the old name, and the keys to move (for a folder, all keys below it).
         """
         did = f"{'move' if moves else 'copy'} of {fmt.names_or_count([old for old, _ in named.values()])}"
-        folders = [(old.rstrip("/"), new) for new, (old, _) in named.items() if moves and old.endswith("/")]
+        folders: list[tuple[str, str]] = []
         with self.bridge.steps.record_changes(did, folders) as changes:
-            await asyncio.gather(*(self._transfer(new, *old, moves, changes) for new, old in named.items()))
+            await asyncio.gather(*(self._transfer(new, *old, moves, changes, folders) for new, old in named.items()))
 
-    async def _transfer(self, new: str, old: str, keys: Sequence[str], moves: bool, changes: list[Group]) -> None:
-        """Move or copy one key or folder. Append each completed change to `changes`, even if other keys fail."""
-        folder = old.endswith("/")
+    async def _transfer(
+        self, new: str, old: str, keys: Sequence[str], moves: bool, changes: list[Group], folders: list[tuple[str, str]]
+    ) -> None:
+        """Move or copy one key or folder. Append each completed change to `changes`, even if other keys fail.
+
+        `folders` receives the folders that an undo must move back, as in `Step`.
+        """
+        folder, source = old.endswith("/"), old.rstrip("/")
         command, did = ("mv", "moved") if moves else ("cp", "copied")
-        line = f"dfs-core {command} {'-r ' * folder}{shell_word(old.rstrip('/'))} {shell_word(new)}"
+        line = f"dfs-core {command} {'-r ' * folder}{shell_word(source)} {shell_word(new)}"
         with self.bridge.track_action(
             line, f"{old} was not {did}", f":{command} {shell_word(old)} to {shell_word(new)}"
         ) as action:
             if not new or f"{new}/".startswith(old if folder else f"{old}/") or f"{new}/" == old:
                 raise SourceError("the destination is the same as the source, or inside it")
             names = [*keys, *(await self._folder_entries(old))] if folder else [old]
-            before = await self.bridge.source.call(numbers_of_copies)
-            done: dict[str, str] = {}
-            unanswered: dict[str, int] = {}  # keys whose request is unanswered, with the version that a move removes
-
-            async def one(client: Client, name: str) -> None:
-                target = f"{new}/{name.removeprefix(old)}" if folder else new
-                replaced = await _current(client, target)
-                unanswered[name] = await _current(client, name) if moves else 0
-                stored = await (client.move if moves else client.copy)(name, target)
-                version, done[name] = unanswered.pop(name), target
-                changes.append({name: removed(version)} if moves else {})
-                changes[-1][target] = made(stored.version, replaced)
-
-            try:
-                async with folder_transfers(self.bridge, [(old.rstrip("/"), new)] * folder, move=moves):
-                    await run_for_each(self.bridge, action, did, names, one, wait_s=COPY_TIMEOUT_S)
-            except NoResponse:
-                changes += [{name: removed(version)} for name, version in unanswered.items() if version]
-                if unanswered:
-                    then = (
-                        "z restores the old key but does not remove the new one"
-                        if moves
-                        else "z does not remove the copy"
-                    )
-                    action.error_prefix = f"It is not known whether {old} was {did} to {new}; {then}"
-                raise
+            targets = {name: f"{new}/{name.removeprefix(old)}" if folder else new for name in names}
+            before = after = await self.bridge.source.call(numbers_of_copies)
+            merges = folder and moves and bool(self.bridge.keys.below(f"{new}/"))
+            folders += [(source, new)] * (folder and moves)
+            async with folder_transfers(self.bridge, [(source, new)] * folder, move=moves):
+                await self._transfer_keys(action, targets, changes, f"{old} was {did} to {new}", moves=moves)
+            with suppress(SourceError):  # the files have arrived, even if this query fails
+                after = await self.bridge.source.call(numbers_of_copies)
+            if merges:  # the target has its own files and number, so only the numbers that have moved go back
+                folders.remove((source, new))
+                gone = (path for path in before.keys() - after.keys() if f"{path}/".startswith(old))
+                folders += [(path, new + path.removeprefix(source)) for path in gone]
             action.outcome = f"{fmt.plural(len(keys), 'key')} {did}"
             action.message = f"{did.capitalize()} {old} to {new}{'/' * folder}; z undoes it"
-            for notice in await self._copies_notices(before, done, moves=moves):
-                action.message, action.level = f"{action.message}. {notice}", Level.WARNING
+            for notice in copies_notices(before, after, targets, move=moves):
+                action.message, action.level = f"{action.message}; {notice}", Level.WARNING
 
-    async def _copies_notices(self, before: Mapping[str, int], keys: Mapping[str, str], *, moves: bool) -> list[str]:
-        """Return the messages about changed numbers of copies. `keys` maps the old keys to the new ones."""
-        with suppress(SourceError):  # the files have arrived, even if this query fails
-            if len(before) > 1:
-                return copies_notices(before, await self.bridge.source.call(numbers_of_copies), keys, move=moves)
-        return []
+    async def _transfer_keys(
+        self, action: RunningAction, targets: Mapping[str, str], changes: list[Group], result: str, *, moves: bool
+    ) -> None:
+        """Move or copy each key in `targets` to its new key. `result` describes success, as in "a was moved to b"."""
+        unanswered: dict[str, int] = {}  # keys whose request is unanswered, with the version that a move removes
+
+        async def one(client: Client, name: str) -> None:
+            replaced = await _current(client, targets[name])
+            unanswered[name] = await _current(client, name) if moves else 0
+            stored = await (client.move if moves else client.copy)(name, targets[name])
+            before = unanswered.pop(name)
+            changes.append({name: removed(before)} if moves else {})
+            changes[-1][targets[name]] = made(stored.version, replaced)
+
+        try:
+            did = "moved" if moves else "copied"
+            await run_for_each(self.bridge, action, did, [*targets], one, wait_s=COPY_TIMEOUT_S)
+        except NoResponse:
+            changes += [{name: removed(version)} for name, version in unanswered.items() if version]
+            if unanswered:
+                then = (
+                    "z restores the old key but does not remove the new one" if moves else "z does not remove the copy"
+                )
+                action.error_prefix = f"It is not known whether {result}; {then}"
+            raise
 
     async def _folder_entries(self, folder: str, past: PastListing | None = None) -> dict[str, int]:
         """Return the folder entries below `folder`, as a mapping from key to version.

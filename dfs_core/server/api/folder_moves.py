@@ -81,8 +81,7 @@ class FolderMovesApi:
         if left and not request.give_up:
             raise Refused("unfinished", f"{left[0]!r} is still in the old folder")
         if await asyncio.to_thread(self._catalog.level) >= LEVEL_FOLDER_MOVES:
-            paths = [] if left else _at_or_below(await asyncio.to_thread(self._numbers), source)
-            unused = await asyncio.to_thread(self._unused, paths)
+            unused = {} if left else await asyncio.to_thread(self._unused, source, target)
             await self._propose([*self._set_copies(unused), EndMove(self._writer.command_id(), source, target)])
 
     @contextlib.asynccontextmanager
@@ -100,7 +99,7 @@ class FolderMovesApi:
         yield
         if await asyncio.to_thread(self._catalog.level) >= LEVEL_FOLDER_MOVES:
             with contextlib.suppress(DfsError):  # the file has moved, and a number without files does no harm
-                await self._propose(self._set_copies(await asyncio.to_thread(self._unused, [source])))
+                await self._propose(self._set_copies(await asyncio.to_thread(self._unused, source, target)))
 
     async def _raise_level(self) -> bool:
         """Raise the feature level so that moves are recorded. Returns False if not every member supports that."""
@@ -128,9 +127,20 @@ class FolderMovesApi:
                 carried[new] = max(numbers[path], copies_at(numbers, new) if is_taken else 0)
         return {path: copies for path, copies in carried.items() if numbers.get(path) != copies}
 
-    def _unused(self, paths: Sequence[str]) -> dict[str, int]:
-        """Return those of `paths` that name neither a file nor a folder with files, each with 0. Does blocking I/O."""
-        return {path: 0 for path in paths if self._catalog.current(path) is None and not self._has_files(path)}
+    def _unused(self, source: str, target: str) -> dict[str, int]:
+        """Return the paths at or below `source` whose numbers can be removed, each with 0. Does blocking I/O.
+
+        These have no files left, and their number has moved to `target`. Any other number stays, so that files get it
+        again if they are moved back.
+        """
+        numbers = self._numbers()
+        return {
+            path: 0
+            for path in _at_or_below(numbers, source)
+            if numbers.get(target + path.removeprefix(source)) == numbers[path]
+            and self._catalog.current(path) is None
+            and not self._has_files(path)
+        }
 
     def _has_files(self, folder: str) -> bool:
         return any(not version.key.endswith(f"/{FOLDER_PART}") for version in self._versions_below(folder, 16))

@@ -16,7 +16,7 @@ import msgspec
 
 from dfs_core import __version__
 from dfs_core.advice import ALLOW, with_advice
-from dfs_core.catalog.query import Counts, RecordedMove
+from dfs_core.catalog.query import CatalogReader, Counts, RecordedMove
 from dfs_core.encoding.admin_messages import AllowPeer, BanPeer, DisconnectPeer, HealthFound
 from dfs_core.encoding.control_messages import (
     CancelTransfer,
@@ -169,7 +169,7 @@ class StatusSource:
         """
         self._mesh, self._members, self._clock = context.peers, context.members, context.clock
         full = context if isinstance(context, FullContext) else None
-        self._catalog, self._consensus = full and full.catalog, full and full.consensus
+        self._catalog, self._consensus = full.catalog if full else None, full and full.consensus
         self._info, self._store, self._transfers, self._agreed = info, store, transfers, agreed
         self._health, self._pending, self._awaited, self._witnessed = health, pending, awaited, witnessed
         self._met_voters, self._alarms, self._digests = met_voters, alarms, digests
@@ -256,7 +256,7 @@ class StatusSource:
         """Return the current status of this node, and of the cluster as this node sees it."""
         info, consensus, layout = self._info, self._consensus, self._members.layout
         usage, pending = await self._store.usage(), await asyncio.to_thread(self._pending)
-        counts, moves = await asyncio.to_thread(self._read_catalog) if self._catalog else (None, ())
+        counts, moves = await asyncio.to_thread(_counts_and_moves, self._catalog) if self._catalog else (None, ())
         reports = info.all_reports()  # read once, so that the free space and the node list are consistent
         room = await asyncio.to_thread(cluster_capacity, layout, reports)
         health, missing, named = self._health(), self._broken_links(), info.names.in_text
@@ -319,10 +319,6 @@ class StatusSource:
             unfinished_moves=self._unfinished(moves),
         )
 
-    def _read_catalog(self) -> tuple[Counts, Sequence[RecordedMove]]:
-        assert self._catalog is not None
-        return self._catalog.counts(), self._catalog.folder_moves(MOVES_MAX)
-
     def _unfinished(self, moves: Sequence[RecordedMove]) -> list[UnfinishedMove]:
         info, alive, wall_ms = self._info, self._mesh.alive(), int(self._clock.wall() * 1000)
         reported = set(info.moving).union(*(report.moving for node, report in info.reports.items() if node in alive))
@@ -375,6 +371,10 @@ class StatusSource:
             via=str(link.via or ""),
             load=info.load if own else report.load if report else Load(),
         )
+
+
+def _counts_and_moves(catalog: CatalogReader) -> tuple[Counts, Sequence[RecordedMove]]:
+    return catalog.counts(), catalog.folder_moves(MOVES_MAX)
 
 
 def _file_counts(counts: Counts | None) -> dict[str, Any]:

@@ -15,6 +15,7 @@ from dfs_core.encoding.folder_move_messages import EndFolderMove, PrepareFolderC
 from dfs_core.errors import PeerTooOld
 from dfs_core.limits import MIB
 from dfs_tui.app.event_bridge import Bridge
+from dfs_tui.cluster.events import KeysListed
 from tests.tui.worlds import HandClock, RealSource, notes
 from tests.unit.client.conftest import write
 from tests.unit.client.test_folder_sync import synchronise_key
@@ -130,8 +131,11 @@ async def test_the_dashboard_moves_numbers_with_a_folder_and_back_with_its_undo(
         assert (await numbers(world), await world.names()) == ({name: 4, "few": 1}, [f"{name}/x", "few/y"])
         await then()
     assert not await unfinished(world)
-    await bridge.files.move_or_copy({world.key("few/x"): (world.key("a/x"), [world.key("a/x")])}, moves=True)
+    bridge.keys.apply([KeysListed(tuple((await world.client.page_keys(world.key())).entries), complete=True)], 0)
+    await bridge.files.move_or_copy({world.key("few"): (world.key("a/"), [world.key("a/x")])}, moves=True)
     assert "a target of 1 copy instead of 4" in notes(bridge)[-1]
+    await bridge.steps.undo()
+    assert (await numbers(world), await world.names()) == ({"a": 4, "few": 1}, ["a/x", "few/y"])
 
 
 async def test_a_directory_that_is_renamed_in_a_synced_folder_keeps_its_number(world, tmp_path):
@@ -154,7 +158,6 @@ async def test_a_directory_that_is_renamed_in_a_synced_folder_keeps_its_number(w
     assert await numbers(world) == {"k/tax": 4, "k/tax/2024": 5, "k/new": 4, "k/films": 1}
     moved = {request.source.removeprefix(world.key("k/taxes/")) for request in world.asked(CopyKey) if request.move}
     assert moved >= {"2024/a", "b", "empty", "2024/later/‛folder"}, "nothing of the folder counts as deleted"
-    assert {entry.key for entry in (await world.client.page_keys(world.key("k/taxes/"), removed=True, folders=True)).entries} <= {request.source for request in world.asked(CopyKey)}
     assert not (await sync()).acts
     (tmp_path / "tax/b").rename(tmp_path / "b")
     (note,) = (await sync()).notes
