@@ -370,6 +370,8 @@ class FileOperations:
             self.bridge.steps.record_changes(f"restore of {names}") as changes,
             self.bridge.track_action(line, f"The restore of {names} did not complete", again) as action,
         ):
+            for key in await self._old_journals(keys, folders, past):
+                del wanted[key]
             for folder in folders:
                 wanted |= await self._folder_entries(folder, past)
 
@@ -393,6 +395,21 @@ class FileOperations:
             action.message = (
                 f"Restored {names}; z undoes it" if changes else f"Nothing to restore: {names} did not change"
             )
+
+    async def _old_journals(self, keys: Sequence[str], folders: Sequence[str], past: PastListing) -> list[str]:
+        """Return the journals and lock files that must not come back with the deleted `folders`, and say so."""
+        from dfs_core.client.folders.journal_files import main_file_of  # imported here for a faster start
+
+        below = [past.keys.entries[key] for key in keys if past.deleted and key.startswith(tuple(folders))]
+
+        async def find(client: Client) -> list[str]:
+            return [entry.key for entry in below if await main_file_of(client, entry)]
+
+        journals = await self.bridge.source.call(find, wait_s=PAST_TIMEOUT_S)
+        if journals:
+            why = "old journals and lock files can damage or block their main file; to get one anyway, restore it alone"
+            self.bridge.note(Level.WARNING, f"Left out {fmt.names_or_count(journals)}: {why}")
+        return journals
 
 
 async def _keys_after(client: Client, after: str, at_s: float) -> KeyPage:

@@ -25,6 +25,7 @@ from dfs_core.db import page_checksums
 from dfs_core.db.connection import transaction
 from dfs_core.encoding.commands import (
     BeginGeneration,
+    BeginMove,
     GrantAccess,
     LockVersion,
     RaiseLevel,
@@ -127,6 +128,7 @@ def full(ledger, drafts):
     assert ledger.apply(LockVersion(drafts.bytes(), "a", 1, "governance", 1, 1)).reason == ""
     copies = [SetCopies(drafts.bytes(), "a", 2), Recount(drafts.bytes()), SetCopies(drafts.bytes(), "b", 2)]
     assert not any(each.outcome.reason for each in ledger.results(*copies))
+    assert ledger.apply(BeginMove(drafts.bytes(), "a", "b", node, 5)).reason == ""
     ledger.entries.append(LogEntry(len(ledger.entries) + 1, 1, CONFIGURATION, Configuration.of([bytes(32)]).encode()))
     ledger.applier.apply(ledger.entries[-1:])
     return ledger

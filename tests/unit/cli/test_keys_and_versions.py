@@ -12,6 +12,9 @@ from dfs_core.cli.output import STALE
 from dfs_core.client import Client, PeerUnreachable
 from dfs_core.clock import SystemClock
 from dfs_core.encoding.control_messages import FindKeys, GetHistory, KeyEntry, KeyPage, ListKeys, VersionPage
+from dfs_tui.app.event_bridge import Bridge
+from dfs_tui.files.state import KeyIndex, PastListing
+from tests.tui.worlds import HandClock, RealSource
 
 EVIL = "red\x1b[31m\u202etxt.exe\nnext"
 WEEK_S = 7 * 86_400
@@ -159,3 +162,12 @@ async def test_a_journal_is_restored_only_with_the_version_of_its_database_that_
     await world.client.remove(world.folder, prefix=True)
     await at("restore", "-r", world.key())
     assert await world.names() == ["closed", "open", "open-wal"]
+
+
+async def test_the_dashboard_leaves_out_old_journals_when_it_restores_a_folder(world):
+    await world.put("db", "db-wal", "letter")
+    deleted = (await world.client.remove([world.key("db-wal"), world.key("letter")])).removed
+    bridge, past = Bridge(RealSource(world.client), HandClock()), PastListing(0, KeyIndex(), deleted=True)
+    await bridge.files.load_past(past)
+    await bridge.files.restore_from(deleted, [world.key()], past)
+    assert await world.names() == ["db", "letter"]

@@ -17,6 +17,7 @@ from dfs_core.client import (
     PeerError,
     Refused,
     VersionNotFound,
+    transfer_folder,
 )
 from dfs_core.encoding.control_messages import Invite
 from dfs_core.encoding.messages import ALL_MESSAGES, permission_for, senders_of, tag_of
@@ -65,6 +66,16 @@ async def test_each_permission_allows_its_requests_and_no_more(node, client, ent
             await act(who)
     await manager.remove("key", purge=True)
     assert not (await reader.page_keys()).entries
+
+
+async def test_the_number_of_copies_follows_a_folder_that_is_moved_by_an_operator_who_may_only_store(client, enter):
+    storer = await enter("storer", "store")
+    await client.store("taxes/a", b"a")
+    await client.set_copies("taxes", 4)
+    async with transfer_folder(storer, "taxes", "archive", move=True):
+        assert [move.started_by for move in (await client.status()).unfinished_moves] == ["storer"]
+        await storer.move("taxes/a", "archive/a")
+    assert [(one.path, one.copies) for one in (await client.copies()).folders[1:]] == [("archive", 4)]
 
 
 async def test_only_a_manager_changes_the_rules_of_a_bucket(client, enter):
