@@ -173,6 +173,9 @@ def test_every_request_of_operators_needs_a_known_permission():
     needs = {tag_of(kind): permission_for(kind) for kind in ALL_MESSAGES if "operator" in senders_of(kind)}
     assert set(needs.values()) == {"read", "store", "manage"}
     assert {tag for tag, right in needs.items() if right == "store"} == {
+        "prepare_folder_copy",
+        "announce_folder_move",
+        "end_folder_move",
         *("store_file", "store_file_with", "describe_store", "store_files", "settle_store"),
         *("compose_file", "copy_key", "remove_keys", "mark_key_removed", "mend_file"),
     }, "each of these leaves the older versions"
