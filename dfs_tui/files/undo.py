@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from dfs_core.client import DfsError, FileVersion, KeyEntry, NotFound, Refused, VersionChanged
 from dfs_core.client.folders.folder_transfer import transfer_folder
+from dfs_core.client.read_scope import confirmed_reads
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import CALL_S, NoResponse, SourceError, to_source_error
 from dfs_tui.widgets import format as fmt
@@ -93,7 +94,8 @@ class Reversal:
         the step, the whole group is skipped. Raises NotFound if a version that must be restored is no longer kept.
         """
         try:
-            plan = await self._plan(client, group)
+            with confirmed_reads():
+                plan = await self._plan(client, group)
         except NotFound:  # a retry cannot succeed
             group.clear()
             raise

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 from dfs_core.advice import KEEP_COPIES, with_advice
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.errors import PeerTooOld
 from dfs_core.model.folder_move import check_folders, copies_at
 from dfs_core.model.ids import check_key
@@ -71,7 +72,8 @@ async def numbers_of_copies(client: Client) -> dict[str, int]:
     Returns an empty dict if the node's release has no numbers per folder.
     """
     try:
-        listed = await with_reconnect(partial(client.copies, sizes=False))
+        with confirmed_reads():
+            listed = await with_reconnect(partial(client.copies, sizes=False))
     except PeerTooOld:
         return {}
     return {one.path: one.copies for one in listed.folders}

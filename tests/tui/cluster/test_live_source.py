@@ -12,6 +12,7 @@ from dfs_core.client import Client, LayoutFound, LayoutNode, NoMajority
 from dfs_core.encoding.admin_messages import GetLayout
 from dfs_core.encoding.control_messages import ListKeys, SmallFile, StoreFile, StoreFiles
 from dfs_core.limits import MIB
+from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster import events
 from dfs_tui.cluster.events import DrainsReported, NodeReported, Noted
 from dfs_tui.cluster.live_source import DRAIN_POLL_S, DrainMonitor, LiveSource
@@ -226,3 +227,17 @@ async def test_the_progress_of_draining_is_requested_again_if_no_node_answers():
         layout.failure = None
         await clock.advance(DRAIN_POLL_S)
         await heard.has(DrainsReported)
+
+
+async def test_nothing_is_restored_or_undone_on_a_stale_history(world):
+    first = await world.client.store(world.key("a"), b"first")
+    async with watched(world) as (source, _, clock):
+        bridge = Bridge(source, clock)
+        second = await world.client.store(first.key, b"second")
+        bridge.steps.record_upload(first.key, {first.key: second.version})
+        with world.without_leader():
+            assert not await bridge.files.restore(first.key, first.version)
+            await bridge.steps.undo()
+        assert await world.client.retrieve(first.key) == b"second"
+        await bridge.steps.undo()
+        assert await world.client.retrieve(first.key) == b"first"
