@@ -64,11 +64,27 @@ tests/cluster/test_multi_site.py::test_without_relays_a_site_that_the_leader_can
 tests/cluster/test_rollback.py::test_without_each_rollback_check_a_majority_loses_an_acknowledged_write
     rollback detection: records in the node's other files
     rollback detection: copied data directories
+tests/cluster/test_rejected_nodes.py::test_without_screening_a_clone_displaces_its_original
+    a new process of a node waits while the previous one is connected
+tests/cluster/test_rejected_nodes.py::test_only_the_mark_keeps_an_outdated_copy_from_displacing_a_stopped_original
+    a rejection is recorded in the data directory
 tests/cluster/test_forced_quorum_survivors.py::test_without_each_rule_a_forced_quorum_loses_files
     forced quorum: surviving full nodes rejoin with their chunks
     forced quorum: the catalog of a survivor that is ahead is used
 tests/cluster/test_forced_quorum_survivors.py::test_a_surviving_voter_forms_no_majority_with_lost_voters_that_return
     forced quorum: surviving voters abandon the old log before the command ends
+tests/unit/replication/test_rollback_detection.py::test_without_each_rule_of_the_stamp_a_restore_goes_unnoticed
+    rollback detection: the stamp describes its own inode and birth time
+    rollback detection: the stamp is replaced before a write is acknowledged
+    rollback detection: the stamp is replaced after the last write of a busy log
+    rollback detection: the stamp records the position of the log
+tests/cluster/test_lost_entries.py::test_without_each_rule_a_version_number_is_used_twice
+    lost entries: a leader skips version numbers if a majority may have lost entries
+    lost entries: a witness leaves the skip to the next leader
+    lost entries: the feature levels of offline members are saved
+tests/cluster/test_lost_entries.py::test_a_vault_prefers_the_snapshots_and_members_from_after_a_rollback
+    lost entries: snapshot numbers skip those that a vault knows
+    lost entries: the member list gets a higher revision than the one on a vault
 tests/cluster/test_intermittent_nodes.py::test_if_intermittent_nodes_voted_nothing_could_be_stored_while_they_are_offline
     intermittent nodes do not vote
 tests/cluster/test_intermittent_nodes.py::test_if_copies_on_intermittent_nodes_counted_the_cluster_would_be_degraded

@@ -32,6 +32,7 @@ from dfs_core.catalog import (
     apply_folder_moves,
     apply_gc,
     apply_object_lock,
+    apply_rollback,
     content_token_index,
     folder_target_copies,
 )
@@ -79,6 +80,7 @@ from dfs_core.encoding.commands import (
     Recount,
     Refer,
     Remove,
+    ReviseMembers,
     RevokeAccess,
     SecretEpoch,
     SetCopies,
@@ -86,6 +88,7 @@ from dfs_core.encoding.commands import (
     SetPresence,
     SetSetting,
     Settle,
+    SkipNumbers,
     Tick,
     decode_batch,
     decode_command,
@@ -132,6 +135,8 @@ _HANDLERS: dict[type[Any], Callable[[ApplyContext, Any], Outcome]] = {
     LockVersion: apply_object_lock.lock_version,
     SetCopies: folder_target_copies.set_copies,
     Recount: folder_target_copies.recount,
+    SkipNumbers: apply_rollback.skip_numbers,
+    ReviseMembers: apply_rollback.revise_members,
     BeginMove: apply_folder_moves.begin_move,
     EndMove: apply_folder_moves.end_move,
 }

@@ -350,6 +350,21 @@ class Recount(Command, frozen=True, tag="recount"):
     """Apply changed per-folder numbers of copies to the next batch of chunk references. Needs feature level 6."""
 
 
+class SkipNumbers(Command, frozen=True, tag="skip_numbers"):
+    """Skip the version numbers and snapshot numbers that lost log entries may have used. Raises the feature level to 8.
+
+    A leader begins its term with this command if a majority of the voters may have lost entries. The random `id`
+    determines the next version number. `pause_gc` pauses garbage collection until `LiftHold`, because other nodes may
+    still have the files of the lost entries.
+    """
+
+    pause_gc: bool
+
+
+class ReviseMembers(Command, frozen=True, tag="revise_members"):
+    """Give the unchanged member list a new revision, to replace a list from lost log entries. Needs feature level 8."""
+
+
 class BeginMove(Command, frozen=True, tag="begin_move"):
     """Record that the folder `source` is being moved to `target`. Needs feature level 8.
 
@@ -410,6 +425,8 @@ AnyCommand = (
     | LockVersion
     | SetCopies
     | Recount
+    | SkipNumbers
+    | ReviseMembers
     | BeginMove
     | EndMove
     | Settle

@@ -27,6 +27,7 @@ from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.leader_transfer import LeaderTransfer
+from dfs_core.replication.log.lost_member_lists import replace_lost_member_lists
 from dfs_core.replication.log.member_admission import Admission
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.log.voters import VoterManager
@@ -108,6 +109,8 @@ class FullParts:
         return [
             self.consensus.run(),
             self.catalog_check.run(),
+            self.replica.number_skip.run(),
+            replace_lost_member_lists(self.context),
             self.apply_listener.run(),
             VoterManager(self.context, self.apply_listener.reload).run(),
             LeaderTransfer(self.context).run(),
@@ -274,7 +277,7 @@ def build_full_parts(
         audit=audit,
         gc=gc,
         recovery=recovery,
-        catalog_check=CatalogComparison(context, replica.catalog_path, replica.applier),
+        catalog_check=CatalogComparison(context, replica.catalog_path, replica.applier, local.state),
         drill=drill,
         alerts=alerts,
     )

@@ -158,6 +158,7 @@ class StatusSource:
         abandoned_files: Callable[[], int],
         awaited: int,
         witnessed: Callable[[], Sequence[NodeId]],
+        awaited_voters: Callable[[], Sequence[NodeId]] = tuple,
     ) -> None:
         """Most arguments are callbacks that each supply one piece of the status.
 
@@ -165,6 +166,7 @@ class StatusSource:
         - `pending()` counts the chunks that await deletion, and may block.
         - `awaited` is 0, unless this node has lost its catalog. Then it is the log index that a new catalog must reach.
         - `witnessed()` returns the Raft voters, if this node is a vault that votes.
+        - `awaited_voters()` returns the nodes that this node must reach before it votes.
         - Each function in `alarms` returns the problems of one part of the node.
         - `met_voters`, `digests`, `coming`, `left_over` and `abandoned_files` supply these fields of NodeReport.
         """
@@ -175,6 +177,7 @@ class StatusSource:
         self._health, self._pending, self._awaited, self._witnessed = health, pending, awaited, witnessed
         self._met_voters, self._alarms, self._digests = met_voters, alarms, digests
         self._coming, self._left_over, self._abandoned_files = coming, left_over, abandoned_files
+        self._awaited_voters = awaited_voters
 
     @property
     def applied_index(self) -> int:
@@ -242,6 +245,7 @@ class StatusSource:
             waiting=sorted({folder.waits_on[:ADDRESS_LENGTH_MAX] for folder in info.folders if folder.waits_on})[
                 :FOLDERS_MAX
             ],
+            awaited=[node.digest for node in self._awaited_voters()],
         )
         return info.own_report
 
