@@ -16,6 +16,7 @@ from dfs_core.encoding import (
     alert_messages,
     batch_lookup_messages,
     control_messages,
+    folder_move_messages,
     peer_messages,
     space_messages,
     trash_messages,
@@ -33,6 +34,7 @@ SECTIONS: dict[str, tuple[type[msgspec.Struct], ...]] = {
     "From clients: health, layout, workers, secrets": declared_in(admin_messages),
     "Alerts": declared_in(alert_messages),
     "Space": declared_in(space_messages),
+    "Folder moves": declared_in(folder_move_messages),
     "Deleted files": declared_in(trash_messages),
 }
 ROLES = ("full", "vault", "operator", "local", "joiner", "recovery")

@@ -170,6 +170,8 @@ CHUNK_COPIES = _table("chunk_copies", 2, "address BLOB, copies INTEGER, count IN
 
 RECOUNT = _table("recount", 1, "path TEXT, key TEXT, number INTEGER, page INTEGER")
 
+FOLDER_MOVE = _table("folder_move", 2, "source TEXT, target TEXT, started_by BLOB, started_ms INTEGER")
+
 GIVEN_SECRET = _table("given_secret", 1, "access_key_id TEXT, sealed BLOB")
 
 VOTING = _table("voting", 1, "one INTEGER, configuration BLOB, log_index INTEGER")
@@ -203,7 +205,7 @@ ADDED_TABLES = {
     LEVEL_OBJECT_LOCK: (LOCKED,),
     LEVEL_FOLDER_COPIES: (FOLDER_COPIES, PAGE_COPIES, CHUNK_COPIES, RECOUNT),
     LEVEL_IMPORTED_SECRETS: (GIVEN_SECRET,),
-    LEVEL_MOVES: (MOVE,),
+    LEVEL_MOVES: (MOVE, FOLDER_MOVE),
 }
 
 EVERY_TABLE = (*TABLES, *(table for tables in ADDED_TABLES.values() for table in tables))

@@ -31,6 +31,7 @@ from dfs_core.model.ids import known_normal_form
 from dfs_core.util.format import counted, format_duration, format_size, format_wall, short_id
 
 _DAY_MS = 86_400_000
+_LEFT_OUT_NAMED = 20  # `restore -r` only counts the other files that it leaves out
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -326,7 +327,7 @@ def restore(
 
     This creates a new version, so the replaced one stays in the history. No data is copied. 'restore -r KEY' restores
     the keys that 'rm -r KEY' removed, unless their history has expired; existing keys are not changed. It leaves out
-    the old names of renamed files.
+    the old names of renamed files, and journals and lock files that were not removed together with their main file.
 
     With -r and --at, every file below KEY/ gets the content that it had at that time. Keys that were added later are
     kept, unless --delete is given.
@@ -379,8 +380,9 @@ async def _restore_removed(client: Client, prefix: str, since: datetime | None, 
     oldest_ms = 0 if since is None else int(since.timestamp() * 1000)
 
     removed = (entry async for entry in removed_below(client, prefix, renamed=True) if entry.stored_ms >= oldest_ms)
-    plan = await plan_restore(removed)
+    plan = await plan_restore(client, removed)
     _say_old_names(plan.left_out)
+    _say_journals(plan.left_out)
     if dry_run:
         return await _print_dry_run(as_async(plan.entries), as_json=as_json)
     if since is None:
@@ -400,6 +402,16 @@ def _say_old_names(left_out: Sequence[LeftOut]) -> None:
         first = renamed[0]
         say(f"left out {counted(len(renamed), 'old name')} of renamed files, such as {first.key} (now {first.related})")
         say("to get a copy under an old name, run 'dfs-core restore KEY'; --at restores all names of an earlier time")
+
+
+def _say_journals(left_out: Sequence[LeftOut]) -> None:
+    journals = [one for one in left_out if one.reason == "journal"]
+    for one in journals[:_LEFT_OUT_NAMED]:
+        say(f"left out {one.key}: an old journal or lock file could damage or block {one.related}")
+    if len(journals) > _LEFT_OUT_NAMED:
+        say(f"left out {len(journals) - _LEFT_OUT_NAMED:,} more journals and lock files")
+    if journals:
+        say("to get such a file anyway, run 'dfs-core restore KEY'; for a consistent folder, use --at with --delete")
 
 
 async def _suggest_since(removals: AsyncIterator[KeyEntry]) -> None:
@@ -431,6 +443,7 @@ async def _restore_folder_at(
 ) -> int:
     """Restore the folder `prefix` to its content at the time `at`, and return the exit code."""
     from dfs_core.client import restore_all
+    from dfs_core.client.folders.journal_files import journals_of
 
     await warn_if_expired(client, at)
     below = f"{prefix}/" if prefix else ""
@@ -452,6 +465,8 @@ async def _restore_folder_at(
         return 0
     report = _RestoreReport(as_json)
     await restore_all(to_restore(), report, lambda key: with_wait_notice(client, client.restore(key, at=at)))
+    for journal in () if delete else journals_of(report.keys, newer):
+        say(f"{journal} is newer than its restored main file and could damage or block it; remove it, or add --delete")
     for start in range(0, len(newer) if delete else 0, LIST_PAGE_MAX):
         await with_wait_notice(client, client.remove(newer[start : start + LIST_PAGE_MAX]))
     if not as_json:

@@ -8,6 +8,7 @@ from typing import NamedTuple, Protocol
 from dfs_core.client.client import Client
 from dfs_core.client.filename_key_mapping import folders_above, is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS, pages, run_concurrently
+from dfs_core.client.folders.journal_files import main_file_of
 from dfs_core.client.tree import Problem
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
@@ -34,6 +35,7 @@ async def removed_below(client: Client, prefix: str, *, renamed: bool = False) -
 class LeftOut(NamedTuple):
     """A removed key that the restore of its folder skips. It can still be restored by its name.
 
+    The `reason` "journal" means a journal or lock file, and `related` is then the key of its main file.
     The `reason` "renamed" means the old name of a renamed file, and `related` is then its current key.
     """
 
@@ -49,14 +51,17 @@ class RestorePlan(NamedTuple):
     left_out: list[LeftOut]
 
 
-async def plan_restore(tombstones: AsyncIterator[KeyEntry]) -> RestorePlan:
-    """Decide which of `tombstones` to restore."""
+async def plan_restore(client: Client, tombstones: AsyncIterator[KeyEntry]) -> RestorePlan:
+    """Decide which of `tombstones` to restore. Call this before any is restored, since that changes the decision."""
     plan = RestorePlan([], [])
     async for entry in tombstones:
-        if not entry.renamed_to:
+        if entry.renamed_to:
+            if not is_folder_key(entry.key):
+                plan.left_out.append(LeftOut(entry.key, "renamed", entry.renamed_to))
+        elif main_file := await main_file_of(client, entry):
+            plan.left_out.append(LeftOut(entry.key, "journal", main_file))
+        else:
             plan.entries.append(entry)
-        elif not is_folder_key(entry.key):
-            plan.left_out.append(LeftOut(entry.key, "renamed", entry.renamed_to))
     return _without_renamed_folders(plan)
 
 
