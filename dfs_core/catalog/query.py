@@ -406,6 +406,11 @@ class CatalogReader:
         with self._borrowed() as connection, closing(trash.deleted(connection, prefix, before, flat=flat)) as rows:
             return [(row, _read_version(connection, row.key, row.version, heads=False)) for row in islice(rows, limit)]
 
+    def has_deleted(self, path: str) -> bool:
+        """Return whether `path` is a deleted file that can be restored, or a folder that contains one."""
+        with self._borrowed() as connection:
+            return trash.has_deleted(connection, path)
+
     def names(self, prefix: str, after: str, limit: int, *, at_ms: int = 0) -> Sequence[str]:
         """Return up to `limit` existing keys that start with `prefix` and follow `after`, in order.
 

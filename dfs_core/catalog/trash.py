@@ -61,6 +61,15 @@ def deleted(connection: Connection, prefix: str, before: int, *, flat: bool) -> 
                 yield folder
 
 
+def has_deleted(connection: Connection, path: str) -> bool:
+    """Return whether `path` is a deleted file, or a folder that contains one."""
+    has_moves = Moves.reading(connection).exist
+    return any(
+        connection.execute(f"{_select_deleted(where, has_moves)} LIMIT 1", values).fetchone()
+        for where, values in (("key = ?", (path,)), key_range(f"{path}/", ""))
+    )
+
+
 def _select_deleted(where: str, has_moves: bool) -> str:
     """Return an SQL SELECT of the key, tombstone, time and last version of the deleted files that match `where`."""
     return (

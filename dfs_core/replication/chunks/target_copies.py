@@ -9,6 +9,7 @@ from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.model.ids import Address
 from dfs_core.model.layout import Layout
+from dfs_core.store.blocking_io import InlineRunner
 
 
 class TargetCopies:
@@ -20,6 +21,7 @@ class TargetCopies:
     def __init__(self, layout: Callable[[], Layout]) -> None:
         self._layout = layout
         self._source: tuple[Applier, CatalogReader] | None = None
+        self._inline = InlineRunner()  # for the lookups that each copy or move of a file makes
 
     def use_catalog(self, applier: Applier, catalog: CatalogReader) -> None:
         """Use `catalog` for all later lookups. Until this is called, every chunk gets the cluster's setting."""
@@ -42,12 +44,12 @@ class TargetCopies:
     async def of_each(self, keys: Sequence[str]) -> list[int]:
         """Return the target number of copies of each key. Unlike `for_keys`, this never returns 0."""
         catalog, default = self._catalog(), self._layout().copies
-        found = await asyncio.to_thread(catalog.copies_for, keys) if catalog is not None else [0] * len(keys)
+        found = await self._inline.run(catalog.copies_for, keys) if catalog is not None else [0] * len(keys)
         return [copies or default for copies in found]
 
     async def has_own_number(self, path: str) -> bool:
         """Return whether a number of copies is set for exactly this key or folder."""
-        return (catalog := self._catalog()) is not None and await asyncio.to_thread(catalog.has_own_copies, path)
+        return (catalog := self._catalog()) is not None and await self._inline.run(catalog.has_own_copies, path)
 
     async def for_keys(self, keys: Sequence[str]) -> int:
         """Return the target number of copies for a batch of new files: the highest among `keys`.

@@ -131,16 +131,18 @@ class FolderMovesApi:
         """Return the paths at or below `source` whose numbers can be removed, each with 0. Does blocking I/O.
 
         These have no files left, and their number has moved to `target`. Any other number stays, so that files get it
-        again if they are moved back.
+        again if they are moved back. A number also stays if deleted files would have fewer copies without it.
         """
-        numbers = self._numbers()
-        return {
-            path: 0
-            for path in _at_or_below(numbers, source)
-            if numbers.get(target + path.removeprefix(source)) == numbers[path]
-            and self._catalog.current(path) is None
-            and not self._has_files(path)
-        }
+        numbers, unused = self._numbers(), {}
+        for path in sorted(_at_or_below(numbers, source)):  # a folder precedes the paths that inherit from it
+            has_moved = numbers.get(target + path.removeprefix(source)) == numbers[path]
+            if not has_moved or self._catalog.current(path) is not None or self._has_files(path):
+                continue
+            inherited = copies_at(numbers, path.rpartition("/")[0])
+            if numbers[path] <= inherited or not self._catalog.has_deleted(path):
+                unused[path] = 0
+                del numbers[path]
+        return unused
 
     def _has_files(self, folder: str) -> bool:
         return any(not version.key.endswith(f"/{FOLDER_PART}") for version in self._versions_below(folder, 16))

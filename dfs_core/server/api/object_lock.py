@@ -8,7 +8,7 @@ gateway sets attributes on every version that it stores.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from dfs_core.encoding.admin_messages import LockKeyVersion
 from dfs_core.encoding.commands import LockVersion
@@ -32,7 +32,9 @@ class ObjectLockApi:
     def __init__(self, context: FullContext, *, reader: FileReader, writer: FileWriter, levels: FeatureLevels) -> None:
         self._catalog, self._clock = context.catalog, context.clock
         self._reader, self._writer, self._levels = reader, writer, levels
-        self._inline = InlineRunner()
+        self._log, self._inline = context.consensus, InlineRunner()
+        self._rules: dict[str, DefaultLock | None] = {}  # by bucket; valid while the log index is `_rules_index`
+        self._rules_index = 0
 
     async def lock(self, request: LockKeyVersion) -> None:
         """Set or change the Object Lock of a version. Raises Refused if the existing lock may not be shortened."""
@@ -55,17 +57,27 @@ class ObjectLockApi:
 
         Uploads with attributes are not passed here: they come from the S3 gateway, which locks them itself.
         """
-        rules = await self._inline.run(self._default_retentions, {one.key.partition("/")[0] for one in stored})
+        rules = await self._default_retentions({one.key.partition("/")[0] for one in stored})
         now_ms = int(self._clock.wall() * 1000)
-        locks = (
+        locks = [
             self.lock(LockKeyVersion(one.key, one.version, rule.mode, now_ms + rule.days * _DAY_MS))
             for one in stored
-            if (rule := rules.get(one.key.partition("/")[0])) and one.key.partition("/")[2] != FOLDER_PART
-        )
-        await asyncio.gather(*locks)
+            if (rule := rules[one.key.partition("/")[0]]) and one.key.partition("/")[2] != FOLDER_PART
+        ]
+        if locks:
+            await asyncio.gather(*locks)
 
-    def _default_retentions(self, buckets: Iterable[str]) -> dict[str, DefaultLock]:
+    async def _default_retentions(self, buckets: set[str]) -> Mapping[str, DefaultLock | None]:
+        """Return the default retention of each bucket. Versions that were committed together share one lookup."""
+        if self._rules_index != (index := self._log.applied_index):
+            self._rules, self._rules_index = {}, index
+        rules = self._rules
+        if unknown := buckets.difference(rules):
+            rules.update(await self._inline.run(self._read_retentions, unknown))
+        return rules
+
+    def _read_retentions(self, buckets: Iterable[str]) -> dict[str, DefaultLock | None]:
         if self._catalog.level() < LEVEL_S3:
-            return {}
+            return dict.fromkeys(buckets)
         versions = BucketVersions(self._reader)
-        return {bucket: rule for bucket in buckets if (rule := versions.default_lock(bucket))}
+        return {bucket: versions.default_lock(bucket) for bucket in buckets}

@@ -3,7 +3,7 @@
 import pytest
 from rich.cells import cell_len
 
-from dfs_core.encoding.control_messages import VaultCover
+from dfs_core.encoding.control_messages import UnfinishedMove, VaultCover
 from dfs_tui.app.cluster_status_text import (
     GUIDE_STEPS,
     NOTICE_EACH_S,
@@ -52,6 +52,15 @@ def test_a_long_reason_ends_with_an_ellipsis():
     view = reduce(healthy(), events.NodeReported("n1", report("n1", health="AT RISK", reasons=(reason,))), 1.0)
     lines = said(status_lines(picture_of(view), 30))
     assert lines.startswith("no majority can be reached:\nstart n2. Until then nothing\ncan be stored, but files can..")
+
+
+def test_an_interrupted_folder_move_is_shown_with_its_command_and_a_running_one_is_not():
+    moves = (UnfinishedMove("old name", "new", "n1", 0, False), UnfinishedMove("busy", "other", "n1", 0, True))
+    view = reduce(healthy(), events.NodeReported("n1", replace(report("n1"), unfinished_moves=moves)), 1.0)
+    words = " ".join(said(status_lines(picture_of(view), 44)).split())
+    assert "The move of old name/ was interrupted: finish it with" in words
+    assert "dfs-core mv -r 'old name' new" in words and "--give-up" in words
+    assert "busy" not in words
 
 
 def test_the_throughput_graph_uses_the_samples():

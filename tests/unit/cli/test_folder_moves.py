@@ -54,6 +54,16 @@ async def test_numbers_are_set_at_the_target_before_the_first_file_and_removed_a
     assert await numbers(world) == {"ab": 5, "b": 4, "b/sub": 1, "z": 2}
 
 
+async def test_deleted_files_under_the_old_name_do_not_lose_copies(at, world):
+    deleted = ("a/gone", "a/few/gone", "a/own", "a/many/gone")
+    await world.put("a/x", "a/renamed/y", *deleted)
+    await set_numbers(world, {"a": 4, "a/few": 1, "a/own": 5, "a/many": 5, "a/renamed": 5})
+    await world.client.remove([world.key(name) for name in deleted])
+    assert (await at("mv", "-r", world.key("a"), world.key("b"))).code == 0
+    left = {name: copies for name, copies in (await numbers(world)).items() if name.startswith("a")}
+    assert left == {"a": 4, "a/own": 5, "a/many": 5}
+
+
 @pytest.mark.parametrize(
     ("command", "old", "new", "said"),
     [
@@ -155,7 +165,8 @@ async def test_a_directory_that_is_renamed_in_a_synced_folder_keeps_its_number(w
     write(tmp_path / "photos/cover", "only the name is the same")
     world.requests.clear()
     assert not (await sync()).notes
-    assert await numbers(world) == {"k/tax": 4, "k/tax/2024": 5, "k/new": 4, "k/films": 1}
+    with_deleted_files = {"k/edited": 4, "k/films": 1}
+    assert await numbers(world) == {"k/tax": 4, "k/tax/2024": 5, "k/new": 4} | with_deleted_files
     moved = {request.source.removeprefix(world.key("k/taxes/")) for request in world.asked(CopyKey) if request.move}
     assert moved >= {"2024/a", "b", "empty", "2024/later/‛folder"}, "nothing of the folder counts as deleted"
     assert not (await sync()).acts
