@@ -96,10 +96,13 @@ def _version_at(connection: Connection, key: str, after: int, before: int, at_ms
     return (key, row[0]) if row and not row[1] else None
 
 
-def histories(connection: Connection, after: str, rows: int) -> tuple[Sequence[FileHistory], str]:
+def histories(
+    connection: Connection, after: str, rows: int, renamed_after_ms: int
+) -> tuple[Sequence[FileHistory], str]:
     """Return the histories of the files whose keys follow `after`, and the key to continue after ("" at the end).
 
-    One call covers the keys of about `rows` versions. Files with a single version and no tombstone are omitted.
+    One call covers the keys of about `rows` versions. Files with a single version and no tombstone are omitted, and
+    so are those that were also renamed once after the log time `renamed_after_ms`.
     """
     query = "SELECT key, number, log_ms, removed FROM version WHERE key > ? ORDER BY key, number LIMIT ?"
     read = connection.execute(query, (after, rows)).fetchall()
@@ -113,6 +116,8 @@ def histories(connection: Connection, after: str, rows: int) -> tuple[Sequence[F
         by_key.popitem()
     first, last = read[0][0], next(reversed(by_key))
     incomplete = moves.keys_between(first, last) | ({read[-1][0]} if is_cut else set())
+    for key in moves.vacated(first, last) | moves.only_renamed(first, last, renamed_after_ms):
+        by_key.pop(key, None)  # following the moves of each file in a renamed folder would be slow
     files = (moves.file(key) if key in incomplete else [Stretch(key, aged)] for key, aged in by_key.items())
     return [file for file in files if file and _has_old_rows(file)], last if is_cut else ""
 

@@ -16,6 +16,16 @@ from dfs_core.model.version_retention import VersionAge
 
 NEWEST = 2**63 - 1  # above every version number
 
+_ONLY_RENAMED = (
+    "SELECT target FROM move AS one JOIN version AS moved ON moved.key = one.target AND moved.number = one.arrival"
+    " WHERE target BETWEEN ? AND ? AND moved.log_ms > ?"
+    " AND NOT EXISTS (SELECT 1 FROM version WHERE key = one.target AND number != one.arrival)"
+    " AND NOT EXISTS (SELECT 1 FROM version WHERE key = one.key AND number < one.number AND number != one.source)"
+    " AND EXISTS (SELECT 1 FROM version WHERE key = one.key AND number = one.source)"
+    " AND NOT EXISTS (SELECT 1 FROM move WHERE target = one.target AND number != one.number)"
+    " AND NOT EXISTS (SELECT 1 FROM move WHERE target = one.key AND arrival < one.number)"
+)
+
 
 class Moves:
     """Follows the recorded moves within one transaction."""
@@ -71,6 +81,16 @@ class Moves:
         query = "SELECT key FROM move WHERE key BETWEEN ?1 AND ?2 UNION SELECT target FROM move"
         rows = self._execute(f"{query} WHERE target BETWEEN ?1 AND ?2", (first, last)) if self.exist else ()
         return {key for (key,) in rows}
+
+    def vacated(self, first: str, last: str) -> set[str]:
+        """Return the keys from `first` to `last` whose newest row is the tombstone of a move."""
+        newer = "SELECT 1 FROM version WHERE key = move.key AND number > move.number"
+        query = f"SELECT key FROM move WHERE key BETWEEN ? AND ? AND NOT EXISTS ({newer})"
+        return {key for (key,) in self._execute(query, (first, last))} if self.exist else set()
+
+    def only_renamed(self, first: str, last: str, after_ms: int) -> set[str]:
+        """Return the keys from `first` to `last` whose file has one version, and moved once, after `after_ms`."""
+        return {key for (key,) in self._execute(_ONLY_RENAMED, (first, last, after_ms))} if self.exist else set()
 
     def file(self, key: str) -> FileHistory:
         """Return the history of the file that has the key `key`, or had it when it was removed.

@@ -505,10 +505,12 @@ class CatalogReader:
                     break
         return found
 
-    def histories(self, after: str, rows: int) -> tuple[Sequence[FileHistory], str]:
+    def histories(
+        self, after: str, rows: int, renamed_after_ms: int = _NUMBER_MAX
+    ) -> tuple[Sequence[FileHistory], str]:
         """Return the histories of the next files, and the key to continue after (`history_queries.histories`)."""
         with self._borrowed() as connection:
-            return history_queries.histories(connection, after, rows)
+            return history_queries.histories(connection, after, rows, renamed_after_ms)
 
     def counts(self) -> Counts:
         """Return the catalog's totals. They come from counters; only hidden keys have to be scanned."""

@@ -983,7 +983,7 @@ class Client(HistoryCalls, AdministrationCalls):
         await self._announce(AnnounceFolderMove(source, target))
 
     async def end_folder_move(self, source: str, target: str, *, give_up: bool = False) -> None:
-        """End the move of a folder, and remove the numbers of copies from the empty `source`.
+        """End the move of a folder, and remove the numbers of copies that the empty `source` no longer needs.
 
         Raises Refused if `source` still has keys, unless `give_up` is set. All files then stay where they are.
         """

@@ -64,6 +64,11 @@ def deletable(file: FileHistory, policy: Policy, now_ms: int) -> set[int]:
     return _not_kept(file, policy, now_ms, version_retention.deletable)
 
 
+def names_kept_after(policy: Policy, now_ms: int) -> int:
+    """Return the log time after which a move must have happened for the old name of the file to be kept."""
+    return now_ms - max(policy.age_ms, policy.removed_ms)
+
+
 def moved_copies(file: FileHistory) -> dict[int, int]:
     """Return the number of each moved version that still has a copy under a later name, with that of the last copy."""
     copies: dict[int, int] = {}
@@ -89,7 +94,7 @@ def _not_kept(file: FileHistory, policy: Policy, now_ms: int, rule: _Rule) -> se
         for row in branch:
             is_gone.setdefault(row.number, row.number in gone)
     numbers = {row.number for each in file for row in each.versions if is_gone[copies.get(row.number, row.number)]}
-    return numbers | _unneeded_names(file, numbers, copies, now_ms - max(policy.age_ms, policy.removed_ms))
+    return numbers | _unneeded_names(file, numbers, copies, names_kept_after(policy, now_ms))
 
 
 def _branches(file: FileHistory, copies: dict[int, int]) -> Iterator[list[VersionAge]]:

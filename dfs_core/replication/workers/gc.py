@@ -27,7 +27,7 @@ from dfs_core.catalog.query import ClusterInfo
 from dfs_core.encoding.commands import Abandon, AnyCommand, Condemn, Expire, Forget, Outcome, Remove, Tick
 from dfs_core.errors import DfsError, Refused
 from dfs_core.limits import CONDEMN_CHUNKS_MAX, EXPIRE_VERSIONS_MAX, PARTS_KEPT_MS, SEALED_BYTES_MAX
-from dfs_core.model.file_history import deletable
+from dfs_core.model.file_history import deletable, names_kept_after
 from dfs_core.model.ids import Address
 from dfs_core.model.version_retention import Policy
 from dfs_core.replication.files.reader import FileReader
@@ -305,7 +305,9 @@ class ExpiryWorker:
         """
         policy = Policy.of(cluster.settings)
         locked, buckets = self._catalog.locked(), BucketVersions(self._reader)
-        histories, next_after = self._catalog.histories(self._after, STEP_VERSIONS)
+        histories, next_after = self._catalog.histories(
+            self._after, STEP_VERSIONS, names_kept_after(policy, cluster.log_ms)
+        )
         commands: list[AnyCommand] = []
         before = self._after
         for file in histories:

@@ -3,7 +3,7 @@
 import pytest
 
 from dfs_core.encoding.commands import EndVersion, Expire, LockVersion, Recount, SetCopies, SetSetting
-from dfs_core.model.file_history import deletable
+from dfs_core.model.file_history import deletable, names_kept_after
 from dfs_core.model.ids import FOLDER_PART, UPLOADS
 from dfs_core.model.version_retention import Policy
 
@@ -34,8 +34,9 @@ class Files:
     def expire(self, after_ms=MINUTE):
         self.ledger.apply(self.drafts.tick(), elapsed_ms=after_ms)
         cluster = self.reader.cluster()
-        for file in self.reader.histories("", 1000)[0]:
-            if numbers := deletable(file, Policy.of(cluster.settings), cluster.log_ms):
+        policy = Policy.of(cluster.settings)
+        for file in self.reader.histories("", 1000, names_kept_after(policy, cluster.log_ms))[0]:
+            if numbers := deletable(file, policy, cluster.log_ms):
                 self.ledger.apply(Expire(self.drafts.bytes(), file[0].key, sorted(numbers)))
 
     def history(self, key):
@@ -70,6 +71,18 @@ def test_the_old_name_of_an_unchanged_file_is_kept_for_listings_of_the_past_and_
     assert files.history("b") == [moved, first]
     files.expire(1)
     assert files.history("b") == [moved] and files.reader.counts().versions == 1
+
+
+def test_the_search_for_expired_versions_skips_only_files_that_were_just_renamed(files):
+    for key in ("plain", "edited before", "edited before", "edited after", "twice", "replacing", "replaced", "reused"):
+        files.store(key)
+    for key in ("plain", "edited before", "edited after", "twice", "twice 2", "reused"):
+        files.move(key, f"{key} 2")
+    files.move("replacing", "replaced")
+    for key in ("edited after 2", "reused", "reused"):
+        files.store(key)
+    found = [file[0].key for file in files.reader.histories("", 1000, renamed_after_ms=-1)[0]]
+    assert found == ["edited after 2", "edited before 2", "replaced", "reused", "twice 2 2"]
 
 
 def test_a_file_that_replaces_another_pushes_out_only_one_of_its_versions(files):
