@@ -29,6 +29,7 @@ from typing import Any
 from dfs_core.catalog import (
     apply_cluster,
     apply_files,
+    apply_folder_moves,
     apply_gc,
     apply_object_lock,
     apply_rollback,
@@ -58,10 +59,12 @@ from dfs_core.encoding.commands import (
     Admit,
     AnyCommand,
     BeginGeneration,
+    BeginMove,
     Commit,
     Condemn,
     ConfirmSheet,
     DropSnapshot,
+    EndMove,
     EndVersion,
     Expire,
     Forget,
@@ -134,6 +137,8 @@ _HANDLERS: dict[type[Any], Callable[[ApplyContext, Any], Outcome]] = {
     Recount: folder_target_copies.recount,
     SkipNumbers: apply_rollback.skip_numbers,
     ReviseMembers: apply_rollback.revise_members,
+    BeginMove: apply_folder_moves.begin_move,
+    EndMove: apply_folder_moves.end_move,
 }
 
 

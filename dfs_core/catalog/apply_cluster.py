@@ -301,7 +301,8 @@ def set_level(context: ApplyContext, level: int) -> None:
     for added_at, tables in ADDED_TABLES.items():
         if before < added_at <= level:
             for table in tables:
-                context.rows.execute(table.create)
+                for statement in (table.create, *table.indexes):
+                    context.rows.execute(statement)
     context.rows.execute(f"PRAGMA user_version = {SCHEMA_VERSION + level}")
 
 

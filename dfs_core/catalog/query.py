@@ -17,11 +17,14 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from dfs_core.catalog import content_token_index
+from msgspec.structs import replace
+
+from dfs_core.catalog import content_token_index, history_queries, trash
 from dfs_core.catalog import folder_target_copies as copies
 from dfs_core.catalog.apply_context import find_outcome
 from dfs_core.catalog.folder_queries import FolderSum, changes, count_hidden, sum_folders
 from dfs_core.catalog.listing import key_range, rows_with_delimiter, select_versions, stale_multipart_parts
+from dfs_core.catalog.moves import Moves
 from dfs_core.catalog.schema import (
     GIVEN_UP_BEFORE,
     LIFTED,
@@ -37,9 +40,11 @@ from dfs_core.db.connection import Connection, batched_in_clauses, record_damage
 from dfs_core.encoding.commands import ManifestPage, Outcome
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.limits import COPIES_DEFAULT
+from dfs_core.model.file_history import FileHistory
 from dfs_core.model.file_version import Version, VersionsLost
 from dfs_core.model.ids import NodeId, split_addresses
 from dfs_core.model.layout import (
+    LEVEL_FOLDER_MOVES,
     LEVEL_IMPORTED_SECRETS,
     LEVEL_INTERMITTENT_NODES,
     LEVEL_OBJECT_LOCK,
@@ -48,7 +53,6 @@ from dfs_core.model.layout import (
     Layout,
 )
 from dfs_core.model.member import STATES, Member, check_permission, check_role
-from dfs_core.model.version_retention import VersionAge
 
 _COLUMNS = ", ".join(f"version.{name}" for name in VERSION.names)
 _WITH_HEAD = f"SELECT {_COLUMNS}, head.sealed FROM version LEFT JOIN head USING (number)"
@@ -59,6 +63,15 @@ _AHEAD = 10**6  # no node lags this many versions behind the others
 VERSION_MAX = 2**53 - 1  # the largest integer that all JSON parsers read exactly
 _PAGES_PER_READ = 16  # manifest pages per read: at most 3 MB
 _FORGET_BATCH = 4096  # roughly how many deletion records one log entry drops
+
+
+class RecordedMove(NamedTuple):
+    """A folder move that has begun and not ended. `started_ms` is the wall-clock time of its latest attempt."""
+
+    source: str
+    target: str
+    started_by: NodeId
+    started_ms: int
 
 
 class CatalogReader:
@@ -338,6 +351,66 @@ class CatalogReader:
         with self._borrowed() as connection:
             return [_as_version(row) for row in connection.execute(query, (key, before or _NUMBER_MAX, limit))]
 
+    def version_of_file(self, key: str, number: int) -> Version | None:
+        """Return a version like `version`, also if the file at `key` has it under an earlier key."""
+        if (found := self.version(key, number)) is not None:
+            return found
+        with self._borrowed() as connection:
+            return _read_version(connection, history_queries.earlier_key(connection, key, number), number)
+
+    def file_history(self, key: str, limit: int, before: int = 0, *, heads: bool = False) -> list[Version]:
+        """Return rows like `history`, but follow the file across renames (`history_queries.followed_history`)."""
+        with self._borrowed() as connection:
+            rows = (row for row in history_queries.followed_history(connection, key) if not 0 < before <= row.number)
+            return [
+                replace(version, renamed_from=row.renamed_from, renamed_to=row.renamed_to)
+                for row in islice(rows, limit)
+                if (version := _read_version(connection, row.key, row.number, heads=heads))
+            ]
+
+    def with_new_keys(self, tombstones: Iterable[Version]) -> Sequence[Version]:
+        """Return `tombstones` with `renamed_to` set in those that a move has left."""
+        with self._borrowed() as connection:
+            moves = Moves.reading(connection)
+            return [
+                replace(each, renamed_to=moves.current_key(each.key, each.number))
+                if moves.ending(each.key, each.number)
+                else each
+                for each in tombstones
+            ]
+
+    def renames(
+        self, changes: Iterable[tuple[Version | None, Version | None]], *, from_ms: int, to_ms: int = 0
+    ) -> Sequence[tuple[Version | None, Version | None]]:
+        """Return two versions for each result of `changes`, or None where the file was not renamed.
+
+        The first is the new file as it was at `from_ms`, and the second is the old file as it was at `to_ms`.
+        """
+        found = []
+        with self._borrowed() as connection:
+            for old, new in changes:
+                origin = history_queries.earlier_name(connection, new.key, new.number, from_ms) if new else None
+                later = history_queries.later_name(connection, old.key, old.number, to_ms) if old else None
+                found.append(
+                    (
+                        _read_version(connection, *origin) if origin else None,
+                        _read_version(connection, *later) if later else None,
+                    )
+                )
+        return found
+
+    def deleted(
+        self, prefix: str, before: int, limit: int, *, flat: bool = False
+    ) -> Sequence[tuple[trash.DeletedRow, Version | None]]:
+        """Return up to `limit` results of `trash.deleted`, each with the file's last version (None for a folder)."""
+        with self._borrowed() as connection, closing(trash.deleted(connection, prefix, before, flat=flat)) as rows:
+            return [(row, _read_version(connection, row.key, row.version, heads=False)) for row in islice(rows, limit)]
+
+    def has_deleted(self, path: str) -> bool:
+        """Return whether `path` is a deleted file that can be restored, or a folder that contains one."""
+        with self._borrowed() as connection:
+            return trash.has_deleted(connection, path)
+
     def names(self, prefix: str, after: str, limit: int, *, at_ms: int = 0) -> Sequence[str]:
         """Return up to `limit` existing keys that start with `prefix` and follow `after`, in order.
 
@@ -352,11 +425,13 @@ class CatalogReader:
     def names_with_history(self, prefix: str, after: str, limit: int) -> Sequence[str]:
         """Return up to `limit` keys that start with `prefix` and follow `after`.
 
-        Removed keys are included as long as they have a history.
+        Removed keys are included as long as they have a history, but not the earlier keys of renamed files.
         """
         where, values = key_range(prefix, after)
-        query = f"SELECT DISTINCT key FROM version WHERE {where} ORDER BY key LIMIT ?"
         with self._borrowed() as connection:
+            if Moves.reading(connection).exist:
+                where += " AND NOT EXISTS (SELECT 1 FROM move WHERE key = version.key AND number >= version.number)"
+            query = f"SELECT DISTINCT key FROM version WHERE {where} ORDER BY key LIMIT ?"
             return [key for (key,) in connection.execute(query, (*values, limit))]
 
     def changed_ms(self, prefix: str) -> int:
@@ -430,29 +505,12 @@ class CatalogReader:
                     break
         return found
 
-    def histories(self, after: str, rows: int) -> tuple[Sequence[tuple[str, Sequence[VersionAge]]], str]:
-        """Return the complete histories of the keys following `after`, and the key to continue after ("" at the end).
-
-        One call reads about `rows` versions. Keys with a single version and no tombstone are omitted.
-        """
-        query = "SELECT key, number, log_ms, removed FROM version WHERE key > ? ORDER BY key, number LIMIT ?"
-        next_after = ""
+    def histories(
+        self, after: str, rows: int, renamed_after_ms: int = _NUMBER_MAX
+    ) -> tuple[Sequence[FileHistory], str]:
+        """Return the histories of the next files, and the key to continue after (`history_queries.histories`)."""
         with self._borrowed() as connection:
-            read = connection.execute(query, (after, rows)).fetchall()
-            if len(read) == rows:  # the last key may have more versions
-                last = read[-1][0]
-                whole = [row for row in read if row[0] != last]
-                next_after = whole[-1][0] if whole else last
-                read = (
-                    whole
-                    or connection.execute(
-                        "SELECT key, number, log_ms, removed FROM version WHERE key = ? ORDER BY number", (last,)
-                    ).fetchall()
-                )
-        found: dict[str, list[VersionAge]] = {}
-        for key, number, log_ms, removed in read:
-            found.setdefault(key, []).append(VersionAge(number, log_ms, removed == 1))
-        return [(key, aged) for key, aged in found.items() if len(aged) > 1 or aged[0].removed], next_after
+            return history_queries.histories(connection, after, rows, renamed_after_ms)
 
     def counts(self) -> Counts:
         """Return the catalog's totals. They come from counters; only hidden keys have to be scanned."""
@@ -555,6 +613,20 @@ class CatalogReader:
             if not counter(connection, "folder_copies"):
                 return {}
             return dict(connection.execute("SELECT path, copies FROM folder_copies ORDER BY path"))
+
+    def has_own_copies(self, path: str) -> bool:
+        """Return whether a number of copies is set for exactly this key or folder."""
+        with self._borrowed() as connection:
+            query = "SELECT 1 FROM folder_copies WHERE path = ?"
+            return bool(counter(connection, "folder_copies") and connection.execute(query, (path,)).fetchone())
+
+    def folder_moves(self, limit: int) -> Sequence[RecordedMove]:
+        """Return up to `limit` unfinished folder moves, the most recently started first."""
+        with self._borrowed() as connection:
+            if counter(connection, "level") < LEVEL_FOLDER_MOVES:
+                return ()
+            rows = connection.execute("SELECT * FROM folder_move ORDER BY started_ms DESC LIMIT ?", (limit,))
+            return [RecordedMove(source, target, NodeId(by), started_ms) for source, target, by, started_ms in rows]
 
     def with_one_copy(self, limit: int = 10) -> Sequence[str]:
         """Return the first `limit` folders and keys that are set to a single copy."""
@@ -732,6 +804,12 @@ def _heads(connection: Connection, rows: Iterable[tuple[Any, ...]], known: Conta
     for among, batch in batched_in_clauses(row[_NUMBER] for row in rows if row[_ID] not in known):
         found.update(connection.execute(f"SELECT number, sealed FROM head WHERE number {among}", batch))
     return found
+
+
+def _read_version(connection: Connection, key: str, number: int, *, heads: bool = True) -> Version | None:
+    rows = _WITH_HEAD if heads else f"SELECT {_COLUMNS} FROM version"
+    row = connection.execute(f"{rows} WHERE key = ? AND number = ?", (key, number)).fetchone()
+    return _as_version(row) if row else None
 
 
 def _as_version(row: tuple[Any, ...]) -> Version:

@@ -151,7 +151,8 @@ class Remove(Command, frozen=True, tag="remove"):
 class Expire(Command, frozen=True, tag="expire"):
     """Delete those of the listed versions of `key` that the retention policy no longer keeps.
 
-    `numbers` are 1 to EXPIRE_VERSIONS_MAX version numbers in ascending order, and may include tombstones.
+    `numbers` are 1 to EXPIRE_VERSIONS_MAX version numbers in ascending order, and may include tombstones and the
+    versions that the file has under earlier keys.
     """
 
     key: str
@@ -365,6 +366,25 @@ class ReviseMembers(Command, frozen=True, tag="revise_members"):
     """Give the unchanged member list a new revision, to replace a list from lost log entries. Needs feature level 8."""
 
 
+class BeginMove(Command, frozen=True, tag="begin_move"):
+    """Record that the folder `source` is being moved to `target`. Needs feature level 8.
+
+    `started_by` is the id of the operator, or of the node on whose machine the client runs.
+    """
+
+    source: str
+    target: str
+    started_by: bytes
+    wall_ms: int
+
+
+class EndMove(Command, frozen=True, tag="end_move"):
+    """Delete the record of a folder move that is complete or was given up. Needs feature level 8."""
+
+    source: str
+    target: str
+
+
 class Settle(Command, frozen=True, tag="settle"):
     """Find out for certain whether the command with the id `target` took effect.
 
@@ -408,6 +428,8 @@ AnyCommand = (
     | Recount
     | SkipNumbers
     | ReviseMembers
+    | BeginMove
+    | EndMove
     | Settle
     | Tick
 )

@@ -35,6 +35,8 @@ class KeyEntry(msgspec.Struct, frozen=True):
     copies: int = 0  # copies of its least replicated chunk; -1 if unknown
     attributes: dict[str, str] = {}  # set only if `hash` is set
     log_ms: int = -1  # log time at which it was stored; -1 if unknown
+    renamed_from: str = ""  # in a history: the key from which a move brought this version
+    renamed_to: str = ""  # in a history or a listing of removed keys: the current key of the file that moved away
 
 
 class FileStored(Message, frozen=True, tag="file_stored"):
@@ -438,13 +440,15 @@ class VersionPage(Message, frozen=True, tag="version_page"):
 class GetHistory(ClientRequest, frozen=True, tag="get_history"):
     """A request for the retained versions of `key`, limited to those older than version `before` if that is set.
 
-    With `hashes`, the response includes their hashes and attributes.
+    With `hashes`, the response includes their hashes and attributes. With `follow`, it has the versions of the file
+    under all its keys; nodes before 0.9.0 know no renames, and ignore it.
     """
 
     key: str
     before: int = 0
     limit: int = 1000
     hashes: bool = False
+    follow: bool = False
     reply = VersionPage
     right = "read"
 
@@ -614,6 +618,16 @@ class WatchedFolder(msgspec.Struct, frozen=True):
     waits_on: str = ""  # the name of its machine, if the sync is waiting there for the user's confirmation
 
 
+class UnfinishedMove(msgspec.Struct, frozen=True):
+    """A folder move that has begun and not ended. Unless it is `running`, it was interrupted and must be repeated."""
+
+    source: str
+    target: str
+    started_by: str  # the name of the operator, or of the node on whose machine the client ran
+    started_ms: int  # wall-clock time of the latest attempt
+    running: bool
+
+
 class NodeStatus(Message, frozen=True, tag="node_status"):
     """The status of the responding node, and of the cluster as that node sees it."""
 
@@ -671,6 +685,7 @@ class NodeStatus(Message, frozen=True, tag="node_status"):
     held: HeldHere = HeldHere()
     versions_lost: list[VersionsLost] = msgspec.field(default_factory=list)  # in order
     room: Room = Room()
+    unfinished_moves: list[UnfinishedMove] = msgspec.field(default_factory=list)  # the newest first
 
 
 class GetStatus(ClientRequest, frozen=True, tag="get_status"):

@@ -16,8 +16,10 @@ from dfs_core.encoding import (
     alert_messages,
     batch_lookup_messages,
     control_messages,
+    folder_move_messages,
     peer_messages,
     space_messages,
+    trash_messages,
 )
 from dfs_core.encoding.message_base import NODES, Done, Failed, Message
 from dfs_core.model.raft_types import RaftMessage
@@ -44,6 +46,8 @@ ALL_MESSAGES: tuple[type[msgspec.Struct], ...] = (
     *declared_in(alert_messages),
     *declared_in(batch_lookup_messages),
     *declared_in(space_messages),
+    *declared_in(folder_move_messages),
+    *declared_in(trash_messages),
 )
 
 

@@ -541,6 +541,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     waiting: list[str] = []  # client machines on which a synced folder waits for the user's confirmation
     abandoned_files: int = 0  # files that were lost in a forced recovery, but that one of its old catalogs lists
     awaited: list[RawId] = []  # nodes that it must reach before it votes, because its log may lack entries
+    moving: list[str] = []  # folder moves that its clients are carrying out (`server/api/unfinished_moves.py`)
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):

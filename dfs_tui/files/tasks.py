@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
@@ -12,22 +12,23 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from dfs_core.client import KeyDetail, KeyEntry, KeyPage, NotFound
+from dfs_core.client import DeletedPage, KeyDetail, KeyEntry, KeyPage, NotFound
 from dfs_core.client.change_preview_text import change_of_copies, no_files_note, verification_summary
 from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
+from dfs_core.client.folders.folder_transfer import copies_notices, numbers_of_copies
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.util.format import counted, shell_word
 from dfs_tui.cluster.events import CopiesChosen, KeyRemoved, KeysListed
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import NoResponse, SourceError, fetch_folder_copies
 from dfs_tui.files.state import PastListing
-from dfs_tui.files.undo import CONCURRENCY, Group, made, removed, run_for_each
+from dfs_tui.files.undo import CONCURRENCY, COPY_TIMEOUT_S, Group, folder_transfers, made, removed, run_for_each
 from dfs_tui.files.version_list_and_diff import TEXT_BYTES_MAX, Comparison, compare
 from dfs_tui.widgets import format as fmt
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
-    from dfs_tui.app.event_bridge import Bridge
+    from dfs_tui.app.event_bridge import Bridge, RunningAction
     from dfs_tui.files.preview import FilePreview, PieceMissing
 
 MAPPED_CHUNKS_MAX = 4096  # the copies of each chunk are fetched only up to this many chunks; more do not fit the map
@@ -35,8 +36,7 @@ PREVIEW_BYTES_MAX = 64 << 20  # the most that a preview reads of an image or arc
 PART_BYTES = 1 << 20  # nodes report a larger read, or the read of a whole file, as a transfer
 VERIFY_TIMEOUT_S = 86400.0  # timeout for verifying a key, which reads every byte of every copy
 REMOVE_BATCH_KEYS = 1000  # keys per removal request
-PAST_TIMEOUT_S = 120.0  # timeout per page of a past listing; for deleted keys, each key's history must be read
-HISTORY_DEPTH = 8  # versions to fetch before a tombstone; the first is enough unless it is a tombstone too
+PAST_TIMEOUT_S = 120.0  # timeout per page of a past listing; an older node sends all deleted keys as one page
 
 
 async def _read_piece(client: Client, entry: KeyEntry, piece: PieceMissing) -> bytes:
@@ -100,15 +100,10 @@ class FileOperations:
 
     async def load_past(self, past: PastListing) -> str:
         """Load the listing of past or deleted keys into `past.keys`. Return an error message, or "" on success."""
-        after, read = "", partial(_deleted_after if past.deleted else _keys_after, at_s=past.at_s)
         try:
-            while True:
-                page = await self.bridge.source.call(partial(read, after=after), wait_s=PAST_TIMEOUT_S)
-                after = page.after
-                past.keys.apply([KeysListed(tuple(page.entries), complete=not after)], self.bridge.wall())
+            async for entries, is_last in self._deleted_pages() if past.deleted else self._pages_at(past.at_s):
+                past.keys.apply([KeysListed(tuple(entries), complete=is_last)], self.bridge.wall())
                 past.keys.refresh(self.bridge.wall())
-                if not after:
-                    break
             if past.deleted:
                 return ""
             if (since := (await self.bridge.source.call(lambda client: client.kept_since())).timestamp()) > past.at_s:
@@ -118,6 +113,23 @@ class FileOperations:
         except SourceError as error:
             return str(error)
         return ""
+
+    async def _pages_at(self, at_s: float) -> AsyncIterator[tuple[Sequence[KeyEntry], bool]]:
+        """Yield the pages of the keys at the Unix time `at_s`, each with whether it is the last."""
+        after, is_last = "", False
+        while not is_last:
+            page = await self.bridge.source.call(partial(_keys_after, after=after, at_s=at_s), wait_s=PAST_TIMEOUT_S)
+            after, is_last = page.after, not page.after
+            yield page.entries, is_last
+
+    async def _deleted_pages(self) -> AsyncIterator[tuple[Sequence[KeyEntry], bool]]:
+        """Yield pages of deleted files like `_pages_at`, newest first: their last versions, dated to the removal."""
+        before, is_last = 0, False
+        while not is_last:
+            page = await self.bridge.source.call(partial(_deleted_before, before=before), wait_s=PAST_TIMEOUT_S)
+            before, is_last = page.before, not page.before
+            entries = (replace(one.last, stored_ms=one.deleted_ms, copies=-1) for one in page.entries if one.last)
+            yield sorted(entries, key=lambda entry: entry.key), is_last
 
     async def preview(
         self, entry: KeyEntry, width: int, height: int, text_bytes: int, bytes_max: int = PREVIEW_BYTES_MAX
@@ -130,8 +142,10 @@ class FileOperations:
         return await load_preview(entry, read, width, height, text_bytes, bytes_max)
 
     async def history(self, key: str) -> list[KeyEntry] | str:
-        """Return the versions of `key`, newest first, or an error message."""
-        found = await self.bridge.result_or_error(self.bridge.source.call(lambda client: client.page_history(key)))
+        """Return the versions of the file `key` under all its names, newest first, or an error message."""
+        found = await self.bridge.result_or_error(
+            self.bridge.source.call(lambda client: client.page_history(key, follow=True))
+        )
         return found if isinstance(found, str) else found.entries
 
     async def compare(self, key: str, old: KeyEntry, new: KeyEntry) -> Comparison | str:
@@ -262,45 +276,68 @@ class FileOperations:
         `named` maps each new name to a pair: the old name, and the keys to move (for a folder, all keys below it).
         """
         did = f"{'move' if moves else 'copy'} of {fmt.names_or_count([old for old, _ in named.values()])}"
-        with self.bridge.steps.record_changes(did) as changes:
-            await asyncio.gather(*(self._transfer(new, *old, moves, changes) for new, old in named.items()))
+        folders: list[tuple[str, str]] = []
+        with self.bridge.steps.record_changes(did, folders) as changes:
+            await asyncio.gather(*(self._transfer(new, *old, moves, changes, folders) for new, old in named.items()))
 
-    async def _transfer(self, new: str, old: str, keys: Sequence[str], moves: bool, changes: list[Group]) -> None:
-        """Move or copy one key or folder. Append each completed change to `changes`, even if other keys fail."""
-        folder = old.endswith("/")
+    async def _transfer(
+        self, new: str, old: str, keys: Sequence[str], moves: bool, changes: list[Group], folders: list[tuple[str, str]]
+    ) -> None:
+        """Move or copy one key or folder. Append each completed change to `changes`, even if other keys fail.
+
+        `folders` receives the folders that an undo must move back, as in `Step`.
+        """
+        folder, source = old.endswith("/"), old.rstrip("/")
         command, did = ("mv", "moved") if moves else ("cp", "copied")
-        line = f"dfs-core {command} {'-r ' * folder}{shell_word(old.rstrip('/'))} {shell_word(new)}"
+        line = f"dfs-core {command} {'-r ' * folder}{shell_word(source)} {shell_word(new)}"
         with self.bridge.track_action(
             line, f"{old} was not {did}", f":{command} {shell_word(old)} to {shell_word(new)}"
         ) as action:
             if not new or f"{new}/".startswith(old if folder else f"{old}/") or f"{new}/" == old:
                 raise SourceError("the destination is the same as the source, or inside it")
             names = [*keys, *(await self._folder_entries(old))] if folder else [old]
-            unanswered: dict[str, int] = {}  # keys whose request is unanswered, with the version that a move removes
-
-            async def one(client: Client, name: str) -> None:
-                target = f"{new}/{name.removeprefix(old)}" if folder else new
-                replaced = await _current(client, target)
-                unanswered[name] = await _current(client, name) if moves else 0
-                stored = await (client.move if moves else client.copy)(name, target)
-                before = unanswered.pop(name)
-                changes.append({name: removed(before)} if moves else {})
-                changes[-1][target] = made(stored.version, replaced)
-
-            try:
-                await run_for_each(self.bridge, action, did, names, one)
-            except NoResponse:
-                changes += [{name: removed(version)} for name, version in unanswered.items() if version]
-                if unanswered:
-                    then = (
-                        "z restores the old key but does not remove the new one"
-                        if moves
-                        else "z does not remove the copy"
-                    )
-                    action.error_prefix = f"It is not known whether {old} was {did} to {new}; {then}"
-                raise
+            targets = {name: f"{new}/{name.removeprefix(old)}" if folder else new for name in names}
+            before = after = await self.bridge.source.call(numbers_of_copies)
+            merges = folder and moves and bool(self.bridge.keys.below(f"{new}/"))
+            folders += [(source, new)] * (folder and moves)
+            async with folder_transfers(self.bridge, [(source, new)] * folder, move=moves):
+                await self._transfer_keys(action, targets, changes, f"{old} was {did} to {new}", moves=moves)
+            with suppress(SourceError):  # the files have arrived, even if this query fails
+                after = await self.bridge.source.call(numbers_of_copies)
+            if merges:  # the target has its own files and number, so only the numbers that have moved go back
+                folders.remove((source, new))
+                gone = (path for path in before.keys() - after.keys() if f"{path}/".startswith(old))
+                folders += [(path, new + path.removeprefix(source)) for path in gone]
             action.outcome = f"{fmt.plural(len(keys), 'key')} {did}"
             action.message = f"{did.capitalize()} {old} to {new}{'/' * folder}; z undoes it"
+            for notice in copies_notices(before, after, targets, move=moves):
+                action.message, action.level = f"{action.message}; {notice}", Level.WARNING
+
+    async def _transfer_keys(
+        self, action: RunningAction, targets: Mapping[str, str], changes: list[Group], result: str, *, moves: bool
+    ) -> None:
+        """Move or copy each key in `targets` to its new key. `result` describes success, as in "a was moved to b"."""
+        unanswered: dict[str, int] = {}  # keys whose request is unanswered, with the version that a move removes
+
+        async def one(client: Client, name: str) -> None:
+            replaced = await _current(client, targets[name])
+            unanswered[name] = await _current(client, name) if moves else 0
+            stored = await (client.move if moves else client.copy)(name, targets[name])
+            before = unanswered.pop(name)
+            changes.append({name: removed(before)} if moves else {})
+            changes[-1][targets[name]] = made(stored.version, replaced)
+
+        try:
+            did = "moved" if moves else "copied"
+            await run_for_each(self.bridge, action, did, [*targets], one, wait_s=COPY_TIMEOUT_S)
+        except NoResponse:
+            changes += [{name: removed(version)} for name, version in unanswered.items() if version]
+            if unanswered:
+                then = (
+                    "z restores the old key but does not remove the new one" if moves else "z does not remove the copy"
+                )
+                action.error_prefix = f"It is not known whether {result}; {then}"
+            raise
 
     async def _folder_entries(self, folder: str, past: PastListing | None = None) -> dict[str, int]:
         """Return the folder entries below `folder`, as a mapping from key to version.
@@ -314,7 +351,8 @@ class FileOperations:
             with confirmed_reads():
                 page = await self.bridge.source.call(partial(_folders_after, folder=folder, after=after, past=past))
             for entry in page.entries:
-                if entry.key.startswith(folder) and is_folder_key(entry.key) and entry.removed == deleted:
+                is_listed = entry.removed == deleted and not entry.renamed_to
+                if entry.key.startswith(folder) and is_folder_key(entry.key) and is_listed:
                     found[entry.key] = 0 if deleted else entry.version
             after = page.after
         return found
@@ -351,6 +389,8 @@ class FileOperations:
             self.bridge.steps.record_changes(f"restore of {names}") as changes,
             self.bridge.track_action(line, f"The restore of {names} did not complete", again) as action,
         ):
+            for key in await self._old_journals(keys, folders, past):
+                del wanted[key]
             for folder in folders:
                 wanted |= await self._folder_entries(folder, past)
 
@@ -375,31 +415,28 @@ class FileOperations:
                 f"Restored {names}; z undoes it" if changes else f"Nothing to restore: {names} did not change"
             )
 
+    async def _old_journals(self, keys: Sequence[str], folders: Sequence[str], past: PastListing) -> list[str]:
+        """Return the journals and lock files that must not come back with the deleted `folders`, and say so."""
+        from dfs_core.client.folders.journal_files import main_file_of  # imported here for a faster start
+
+        below = [past.keys.entries[key] for key in keys if past.deleted and key.startswith(tuple(folders))]
+
+        async def find(client: Client) -> list[str]:
+            return [entry.key for entry in below if await main_file_of(client, entry)]
+
+        journals = await self.bridge.source.call(find, wait_s=PAST_TIMEOUT_S)
+        if journals:
+            why = "old journals and lock files can damage or block their main file; to get one anyway, restore it alone"
+            self.bridge.note(Level.WARNING, f"Left out {fmt.names_or_count(journals)}: {why}")
+        return journals
+
 
 async def _keys_after(client: Client, after: str, at_s: float) -> KeyPage:
     return await client.page_keys(after=after, at=datetime.fromtimestamp(at_s, UTC))
 
 
-async def _deleted_after(client: Client, after: str, at_s: float) -> KeyPage:
-    """Return the page of deleted keys that follows the key `after`, each with its last version and deletion time."""
-    page = await client.page_keys(after=after, removed=True)
-    found: dict[str, KeyEntry] = {}
-
-    async def look_up(removal: KeyEntry) -> None:
-        with suppress(NotFound):  # only the tombstone is left
-            older = (await client.page_history(removal.key, removal.version, HISTORY_DEPTH)).entries
-            last = next((entry for entry in older if not entry.removed), None)
-            if last is not None:
-                found[removal.key] = replace(last, stored_ms=removal.stored_ms, copies=-1)
-
-    from dfs_core.client.folders.batch_listing_and_hashing import (  # imported here for a faster start
-        as_async,
-        run_concurrently,
-    )
-
-    removals = [entry for entry in page.entries if entry.removed]  # an older node returns the current keys instead
-    await run_concurrently(as_async(removals), look_up, CONCURRENCY)
-    return KeyPage([found[entry.key] for entry in removals if entry.key in found], page.after, page.stale)
+async def _deleted_before(client: Client, before: int) -> DeletedPage:
+    return await client.page_deleted(before=before, flat=True)  # the Keys view groups the files into folders
 
 
 async def _folders_after(client: Client, folder: str, after: str, past: PastListing | None) -> KeyPage:

@@ -389,10 +389,12 @@ class Simulation:
         assert await restore_from(self.cluster, vaults) == wanted, "the vaults have an older catalog"
 
     def _check_copy_targets(self, catalog: CatalogReader) -> None:
-        """Check that each chunk's target number of copies is the maximum over the keys that refer to it."""
+        """Check that each chunk's target number of copies is the maximum over the files that refer to it."""
         default, needed = catalog.layout().copies, dict[bytes, int]()
+        files, _ = catalog.histories("", 100_000)
+        current_keys = {row.number: file[0].key for file in files for stretch in file for row in stretch.rows}
         for version in catalog.chunked_versions("", 0, 100_000):
-            (number,) = catalog.copies_for([version.key])
+            (number,) = catalog.copies_for([current_keys.get(version.number, version.key)])
             for address, _ in catalog.chunks_of(version.version_id):
                 needed[address] = max(needed.get(address, 0), number or default)
         actual = catalog.chunk_copies(bytes(32), b"\xff" * 32)

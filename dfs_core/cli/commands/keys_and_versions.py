@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 import click
@@ -24,17 +24,21 @@ from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.read_scope import confirmed_reads
+from dfs_core.client.rename_text import rename_note
 from dfs_core.errors import DfsError, InvalidInput, KeyNotFound, NotFound
 from dfs_core.limits import LIST_PAGE_MAX
+from dfs_core.model.ids import known_normal_form
 from dfs_core.model.object_acl import has_public_acl
 from dfs_core.util.format import counted, format_duration, format_size, format_wall, short_id
 
 _DAY_MS = 86_400_000
+_LEFT_OUT_NAMED = 20  # `restore -r` only counts the other files that it leaves out
 
 if TYPE_CHECKING:
     from datetime import datetime
 
     from dfs_core.client import Client, FileStored, KeyDetail, KeyEntry
+    from dfs_core.client.folders.restore import LeftOut
 
 
 @click.command()
@@ -42,20 +46,37 @@ if TYPE_CHECKING:
 @click.option("-l", "long", is_flag=True, help="Also show the number of copies, size and upload time.")
 @click.option("-0", "--null", "null", is_flag=True, help="End each key with a NUL instead of a newline.")
 @click.option("--folders", is_flag=True, help="List only one level of the folder PREFIX, with subfolder totals.")
+@click.option("--deleted", is_flag=True, help="List deleted files and folders instead, newest first.")
 @at_option
 @json_option
 @node_options
 def ls(
-    prefix: str, long: bool, null: bool, folders: bool, at: datetime | None, as_json: bool, where: NodeSelector
+    prefix: str,
+    long: bool,
+    null: bool,
+    folders: bool,
+    deleted: bool,
+    at: datetime | None,
+    as_json: bool,
+    where: NodeSelector,
 ) -> int:
     """List the keys that begin with PREFIX (default: all keys), sorted by name.
 
     On a terminal, control characters in keys are shown as escapes. In a pipe, keys are written unchanged.
+
+    With --deleted, a deleted folder is one line, and 'ls --deleted FOLDER/' lists its files. Renamed files are not
+    deleted. 'dfs-core restore' brings a file back, and with -r a folder.
     """
     if long + null + as_json > 1:
         raise click.UsageError("-l, -0 and --json cannot be combined")
     if folders and (long or null):
         raise click.UsageError("--folders cannot be combined with -l or -0")
+    if deleted and (folders or at):
+        raise click.UsageError("--deleted cannot be combined with --folders or --at")
+    if deleted:
+        from dfs_core.cli.commands.deleted_files import list_deleted
+
+        return with_client(where, lambda client: list_deleted(client, prefix, null=null, as_json=as_json))
     if folders:
         from dfs_core.cli.commands.du_diff import list_folder
 
@@ -203,11 +224,7 @@ def _show(detail: KeyDetail, named: Callable[[str], str], public: str) -> None:
         out_table(("CHUNK", "BYTES", "HOLDERS"), rows, right=frozenset((1,)))
     if len(detail.history) > 1:
         out("")
-        older = [
-            (str(past.version), "removed" if past.removed else format_size(past.size), format_wall(past.stored_ms))
-            for past in detail.history
-        ]
-        out_table(("VERSION", "SIZE", "STORED"), older, right=frozenset((0, 1)))
+        _show_versions(("VERSION", "SIZE", "STORED"), detail.history, entry.key, named)
 
 
 def _holder_rows(detail: KeyDetail, named: Callable[[str], str]) -> Iterable[tuple[str, str, str]]:
@@ -218,7 +235,9 @@ def _holder_rows(detail: KeyDetail, named: Callable[[str], str]) -> Iterable[tup
 @click.command()
 @click.argument("keys", metavar="KEY...", nargs=-1, required=True, type=KEY)
 @click.option("-r", "recursive", is_flag=True, help="Remove everything below each KEY/, or the file KEY.")
-@click.option("--purge", is_flag=True, help="Also delete the history permanently; works on removed keys too.")
+@click.option(
+    "--purge", is_flag=True, help="Also delete the history permanently, under earlier names too; works on removed keys."
+)
 @node_options
 def rm(keys: tuple[str, ...], recursive: bool, purge: bool, where: NodeSelector) -> int:
     """Remove keys. 'dfs-core restore' can undo this while their history is kept (30 days by default)."""
@@ -257,31 +276,39 @@ def rm(keys: tuple[str, ...], recursive: bool, purge: bool, where: NodeSelector)
 def history(key: str, as_json: bool, where: NodeSelector) -> int:
     """List the stored versions of KEY, newest first, even if KEY was removed.
 
+    The list follows the file across renames, and for an old name it shows where the file went.
+
     'dfs-core retrieve KEY --version N' downloads a version, and 'dfs-core restore KEY --version N' makes it current
     again. 'dfs-core settings' shows how long versions are kept.
     """
     refuse_folders(key)
 
     async def show(client: Client) -> int:
-        page = await client.page_history(key)
+        page = await client.page_history(key, follow=True)
         titles = ("VERSION", "SIZE", "STORED", "BY")
+        name = known_normal_form(key, lambda one: any(entry.key == one for entry in page.entries))
         named = short_id if as_json else await names_of(client)
         while True:
             if as_json:
                 out_json(*page.entries)
             else:
-                out_table(titles, [_version_row(entry, named) for entry in page.entries], right=frozenset((0, 1)))
+                _show_versions(titles, page.entries, name, named)
                 titles = ("", "", "", "")
             if not page.before:
                 return 0
-            page = await client.page_history(key, page.before)
+            page = await client.page_history(key, page.before, follow=True)
 
     return with_client(where, show)
 
 
-def _version_row(entry: KeyEntry, named: Callable[[str], str]) -> tuple[str, str, str, str]:
-    size = "removed" if entry.removed else format_size(entry.size)
-    return (str(entry.version), size, format_wall(entry.stored_ms), named(entry.stored_by))
+def _show_versions(titles: Sequence[str], entries: Sequence[KeyEntry], key: str, named: Callable[[str], str]) -> None:
+    """Print versions from the history of `key`. `titles` are the first columns of: number, size, time and node."""
+    rows = []
+    for entry in entries:
+        size = "renamed" if entry.renamed_to else "removed" if entry.removed else format_size(entry.size)
+        cells = (str(entry.version), size, format_wall(entry.stored_ms), named(entry.stored_by))
+        rows.append((*cells[: len(titles)], rename_note(entry, key)))
+    out_table((*titles, ""), rows, right=frozenset((0, 1)))
 
 
 @click.command()
@@ -318,7 +345,8 @@ def restore(
     """Make an older version of KEY current again, or undo its removal.
 
     This creates a new version, so the replaced one stays in the history. No data is copied. 'restore -r KEY' restores
-    the keys that 'rm -r KEY' removed, unless their history has expired; existing keys are not changed.
+    the keys that 'rm -r KEY' removed, unless their history has expired; existing keys are not changed. It leaves out
+    the old names of renamed files, and journals and lock files that were not removed together with their main file.
 
     With -r and --at, every file below KEY/ gets the content that it had at that time. Keys that were added later are
     kept, unless --delete is given.
@@ -365,27 +393,44 @@ class _RestoreReport(Report):
 
 
 async def _restore_removed(client: Client, prefix: str, since: datetime | None, *, dry_run: bool, as_json: bool) -> int:
-    from dfs_core.client import removed_below, restore_all  # `ls` starts faster without them
+    from dfs_core.client.folders.batch_listing_and_hashing import as_async  # `ls` starts faster without them
+    from dfs_core.client.folders.restore import plan_restore, removed_below, restore_all
 
     oldest_ms = 0 if since is None else int(since.timestamp() * 1000)
 
-    async def to_restore() -> AsyncIterator[KeyEntry]:
-        async for entry in removed_below(client, prefix):
-            if entry.stored_ms >= oldest_ms:
-                yield entry
-
+    removed = (entry async for entry in removed_below(client, prefix, renamed=True) if entry.stored_ms >= oldest_ms)
+    plan = await plan_restore(client, removed)
+    _say_old_names(plan.left_out)
+    _say_journals(plan.left_out)
     if dry_run:
-        return await _print_dry_run(to_restore(), as_json=as_json)
+        return await _print_dry_run(as_async(plan.entries), as_json=as_json)
     if since is None:
-        await _suggest_since(to_restore())
+        await _suggest_since(as_async(plan.entries))
     report = _RestoreReport(as_json)
-    await restore_all(to_restore(), report, lambda key: with_wait_notice(client, client.restore(key)))
-    if not report.keys and not report.errors:
+    await restore_all(as_async(plan.entries), report, lambda key: with_wait_notice(client, client.restore(key)))
+    if not report.keys and not report.errors and all(one.reason == "renamed" for one in plan.left_out):
         lately = "" if since is None else f" in the last {format_duration(time.time() - since.timestamp())}"
         raise NotFound(f"nothing was removed below {prefix}/{lately}, or its history has expired")
     if not as_json:
         out(f"restored {counted(_count_files(report.keys), 'key')} below {printable(prefix)}/")
     return exit_code_of_all(report.errors)
+
+
+def _say_old_names(left_out: Sequence[LeftOut]) -> None:
+    if renamed := [one for one in left_out if one.reason == "renamed"]:
+        first = renamed[0]
+        say(f"left out {counted(len(renamed), 'old name')} of renamed files, such as {first.key} (now {first.related})")
+        say("to get a copy under an old name, run 'dfs-core restore KEY'; --at restores all names of an earlier time")
+
+
+def _say_journals(left_out: Sequence[LeftOut]) -> None:
+    journals = [one for one in left_out if one.reason == "journal"]
+    for one in journals[:_LEFT_OUT_NAMED]:
+        say(f"left out {one.key}: an old journal or lock file could damage or block {one.related}")
+    if len(journals) > _LEFT_OUT_NAMED:
+        say(f"left out {len(journals) - _LEFT_OUT_NAMED:,} more journals and lock files")
+    if journals:
+        say("to get such a file anyway, run 'dfs-core restore KEY'; for a consistent folder, use --at with --delete")
 
 
 async def _suggest_since(removals: AsyncIterator[KeyEntry]) -> None:
@@ -396,7 +441,7 @@ async def _suggest_since(removals: AsyncIterator[KeyEntry]) -> None:
     times_ms = [entry.stored_ms async for entry in removals]
     if times_ms and max(times_ms) - min(times_ms) >= _DAY_MS:
         first, last = (format_wall(when).partition(" ")[0] for when in (min(times_ms), max(times_ms)))
-        say(f"restoring keys removed or renamed from {first} to {last}; '--since {last}' restores only the latest")
+        say(f"restoring keys removed from {first} to {last}; '--since {last}' restores only the latest")
 
 
 async def _print_dry_run(to_restore: AsyncIterator[KeyEntry], *, as_json: bool) -> int:
@@ -417,6 +462,7 @@ async def _restore_folder_at(
 ) -> int:
     """Restore the folder `prefix` to its content at the time `at`, and return the exit code."""
     from dfs_core.client import restore_all
+    from dfs_core.client.folders.journal_files import journals_of
 
     await warn_if_expired(client, at)
     below = f"{prefix}/" if prefix else ""
@@ -438,6 +484,8 @@ async def _restore_folder_at(
         return 0
     report = _RestoreReport(as_json)
     await restore_all(to_restore(), report, lambda key: with_wait_notice(client, client.restore(key, at=at)))
+    for journal in () if delete else journals_of(report.keys, newer):
+        say(f"{journal} is newer than its restored main file and could damage or block it; remove it, or add --delete")
     for start in range(0, len(newer) if delete else 0, LIST_PAGE_MAX):
         await with_wait_notice(client, client.remove(newer[start : start + LIST_PAGE_MAX]))
     if not as_json:
