@@ -2,6 +2,9 @@
 
 This module causes the emergencies. `procedures.py` has the owner's steps and the checks. The grace period is seconds
 instead of a day, so that garbage collection deletes whatever it would ever delete before a run ends.
+
+The hardest cases need a node without a vote that knows more than the remaining voters. Chance rarely produces them, so
+every tenth seed does (`VoterEmergencies`).
 """
 
 from collections.abc import Sequence
@@ -48,6 +51,12 @@ class Emergencies:
     def _some(self, nodes: Sequence[SimNode], at_least: int = 1) -> list[SimNode]:
         return self._random.sample(nodes, self._random.randint(min(at_least, len(nodes)), len(nodes)))
 
+    def _exposed(self, nodes: Sequence[SimNode]) -> Sequence[SimNode]:
+        return nodes
+
+    def _victims(self, nodes: Sequence[SimNode]) -> list[SimNode]:
+        return self._some(nodes)
+
     def _chance(self, probability: float) -> bool:
         return self._random.random() < probability
 
@@ -82,10 +91,10 @@ class Emergencies:
     async def lose_machines(self) -> None:
         """Machines die. Some of the others are offline, and some of the dead ones or their disks turn up again."""
         owner = self._owner
-        survivor = self._random.choice(owner.serving)
+        survivor = self._random.choice(self._exposed(owner.serving))
         others = [node for node in self._running if node is not survivor]
         lagging = await self._store_without(survivor)
-        dead = self._some(others)
+        dead = self._victims(others)
         offline = [node for node in others if node not in dead and self._chance(0.3)]
         await self._kill("die", dead)
         await self._kill("offline", offline)
@@ -142,7 +151,7 @@ class Emergencies:
     async def roll_back(self) -> None:
         """Data directories are restored from backups, or just moved to other disks. Another machine may die."""
         owner, cluster = self._owner, self._cluster
-        nodes = self._some(self._running)
+        nodes = self._victims(self._running)
         is_move = self._chance(0.25)
         if is_move:
             await self._kill("move", nodes)
@@ -273,9 +282,32 @@ class Emergencies:
             await self._bring_back(each)
 
 
+class VoterEmergencies(Emergencies):
+    """One emergency that strikes the voters only, in a cluster that also has a node without a vote."""
+
+    @staticmethod
+    def cluster(seed: int, folder: Path, random: Random) -> RecoveryCluster:
+        nodes = random.choice((1, 1, 3, 3))
+        options = {"intermittent": 1, "vaults": int(nodes == 1 and random.random() < 0.5), "log_kept_bytes": 500}
+        return RecoveryCluster(seed, folder, nodes=nodes, copies=random.randint(1, 3), settings=SETTINGS, **options)
+
+    def _exposed(self, nodes: Sequence[SimNode]) -> list[SimNode]:
+        voters = self._owner.serving[0].ready.voters
+        return [node for node in nodes if node.node_id in voters]
+
+    def _victims(self, nodes: Sequence[SimNode]) -> list[SimNode]:
+        return self._exposed(nodes)
+
+    async def strike(self) -> None:
+        has_several = len(self._exposed(self._running)) > 1
+        await (self.lose_machines() if has_several and self._chance(0.7) else self.roll_back())
+        await self._owner.finish()
+
+
 async def _run(seed: int, folder: Path) -> list[str]:
     random = Random(f"emergencies {seed}")
-    cluster = random_cluster(seed, folder, random)
+    strikes_voters = seed % 10 == 0
+    cluster = (VoterEmergencies.cluster if strikes_voters else random_cluster)(seed, folder, random)
     await cluster.found()
     owner = Owner(cluster, random)
     try:
@@ -283,8 +315,8 @@ async def _run(seed: int, folder: Path) -> list[str]:
             for size in SIZES:
                 await owner.store_new(size)
             await owner.pause(1.5)
-            for _ in range(random.choice((1, 1, 2))):
-                await Emergencies(owner, random).strike()
+            for _ in range(1 if strikes_voters else random.choice((1, 1, 2))):
+                await (VoterEmergencies if strikes_voters else Emergencies)(owner, random).strike()
             await owner.purge(await owner.store_new(SIZES[1]))
     except Exception as error:
         error.add_note(f"after: {', '.join(owner.steps)}")

@@ -119,8 +119,9 @@ class Owner:
         """Return whether `node` keeps running, but has another history or is refused by a vault after a restore."""
         if node.is_vault or node is self.leader:
             return False
-        if node.ready.full.consensus.has_other_history:
-            return self._has_alarm(node, "Two histories")
+        differs = node.ready.full.applier.digest != self.leader.ready.full.applier.digest
+        if differs and self._has_alarm(node, "Two histories"):
+            return True
         is_older = node.ready.context.members.known.generation < self.leader.ready.context.members.known.generation
         return is_older and self._has_alarm(node, "'dfs-core recovery rejoin INVITATION'")
 

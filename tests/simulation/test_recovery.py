@@ -5,6 +5,6 @@ import pytest
 from tests.simulation.emergencies import simulate_recovery
 
 
-@pytest.mark.parametrize("seed", [4, 20])
+@pytest.mark.parametrize("seed", [4, 80])
 def test_no_recovery_procedure_makes_a_readable_file_unreadable(seed):
     simulate_recovery(seed)
