@@ -226,6 +226,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "kind": "`added`, `changed`, `removed` or `renamed`",
         "key": "the key",
         "old_key": "the previous key of a renamed file; otherwise empty",
+        "replaced": "the file that a rename replaced, like `before`; otherwise null",
     },
     DeletedEntry: {
         "key": "the key of a file, or a folder that ends in a slash",

@@ -66,7 +66,7 @@ _FORGET_BATCH = 4096  # roughly how many deletion records one log entry drops
 
 
 class RecordedMove(NamedTuple):
-    """A folder move that has begun and not ended. `started_ms` is the wall-clock time of its latest attempt."""
+    """A folder move that has begun and not ended. `started_ms` is the wall-clock time of its first attempt."""
 
     source: str
     target: str

@@ -624,7 +624,7 @@ class UnfinishedMove(msgspec.Struct, frozen=True):
     source: str
     target: str
     started_by: str  # the name of the operator, or of the node on whose machine the client ran
-    started_ms: int  # wall-clock time of the latest attempt
+    started_ms: int  # wall-clock time of the first attempt
     running: bool
 
 

@@ -383,7 +383,7 @@ class FileOperations:
         """
         names = fmt.names_or_count(keys)
         wanted = {key: past.keys.entries[key].version for key in keys}  # version 0 means undelete
-        line = f"dfs-core restore {_quoted(keys)}"
+        line = _restore_commands(wanted, folders, past)
         again = "z undoes, Z redoes. To restore more, press a (past) or d (deleted) in Keys (4)."
         with (
             self.bridge.steps.record_changes(f"restore of {names}") as changes,
@@ -463,4 +463,15 @@ async def _remove(client: Client, keys: Sequence[str]) -> Sequence[str]:
 
 def _quoted(keys: Sequence[str]) -> str:
     shown = " ".join(shell_word(key) for key in keys[:3])
-    return shown if len(keys) <= 3 else f"{shown} … ({len(keys)} keys)"
+    return shown if len(keys) <= 3 else f"{shown}  # and {len(keys) - 3:,} more"
+
+
+def _restore_commands(versions: Mapping[str, int], folders: Sequence[str], past: PastListing) -> str:
+    """Return the command line that restores `folders`, and the other keys in `versions`, from the listing `past`."""
+    at = "" if past.deleted else f" --at {datetime.fromtimestamp(past.at_s, UTC).isoformat()}"
+    arguments = [f"-r {shell_word(folder.rstrip('/'))}{at}" for folder in folders]
+    for key, version in versions.items():
+        if not key.startswith(tuple(folders)):
+            arguments.append(shell_word(key) + (f" --version {version}" if version else ""))
+    shown = "; ".join(f"dfs-core restore {each}" for each in arguments[:3])  # the command takes only one key
+    return shown if len(arguments) <= 3 else f"{shown}  # and {len(arguments) - 3:,} more"

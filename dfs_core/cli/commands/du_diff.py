@@ -98,7 +98,8 @@ async def _sizes(client: Client, top: str, depth: int, at: datetime | None) -> l
 class Difference(msgspec.Struct, frozen=True):
     """A key that differs between two points in time.
 
-    `kind` is "added", "changed", "removed" or "renamed". `old_key` is the previous name of a renamed file.
+    `kind` is "added", "changed", "removed" or "renamed". `old_key` is the previous name of a renamed file,
+    and `replaced` is the file that had its new name before and is gone.
     """
 
     kind: str
@@ -106,6 +107,7 @@ class Difference(msgspec.Struct, frozen=True):
     before: KeyEntry | None
     now: KeyEntry | None
     old_key: str = ""
+    replaced: KeyEntry | None = None
 
 
 @click.command()
@@ -132,7 +134,7 @@ def diff(key: str, since: datetime, until: datetime | None, as_json: bool, where
             if as_json:
                 out_json(one)
             else:
-                out(f"{SIGNS[one.kind]} {_describe(one)}")
+                out(f"{SIGNS[one.kind]} {_describe(one)}{_describe_replaced(one)}")
         if not found and key and not await _existed(client, key.rstrip("/"), {until, None}):
             await report_no_keys(client, key)
         elif not as_json:
@@ -177,6 +179,10 @@ def _describe(one: Difference) -> str:
     return f"{name} ({format_size(one.before.size)} -> {format_size(one.now.size)})"
 
 
+def _describe_replaced(one: Difference) -> str:
+    return f" (replaced an existing file of {format_size(one.replaced.size)})" if one.replaced else ""
+
+
 def _entry(change: KeyChange) -> KeyEntry:
     entry = change.now or change.before
     assert entry is not None
@@ -215,6 +221,7 @@ def differences(changes: Sequence[KeyChange]) -> list[Difference]:
 def _split_renames(changes: Sequence[KeyChange]) -> tuple[list[Difference], list[KeyChange]]:
     """Return the recorded renames in `changes`, and the changes that remain without the renamed files."""
     renames: dict[tuple[str, str], Difference] = {}
+    replaced: dict[tuple[str, str], KeyEntry | None] = {}
     rest: list[KeyChange] = []
     for change in changes:
         before, now = change.before, change.now
@@ -224,7 +231,8 @@ def _split_renames(changes: Sequence[KeyChange]) -> tuple[list[Difference], list
         if change.destination is not None and change.destination.key != _entry(change).key:
             before = None
         if change.origin is not None and change.origin.key != _entry(change).key:
+            replaced[change.origin.key, _entry(change).key] = before
             before = now = None
         if before or now:
             rest.append(KeyChange(before, now))
-    return [*renames.values()], rest
+    return [msgspec.structs.replace(one, replaced=replaced.get(keys)) for keys, one in renames.items()], rest

@@ -14,18 +14,24 @@ from dfs_core.cli.options import KEY, WholeNumber, node_options
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
-from dfs_core.client import Client, DfsError, FileStored, NotFound, Problem, Refused, UnfinishedMove
+from dfs_core.client import Client, DfsError, FileStored, KeyEntry, NotFound, Problem, Refused, VersionChanged
 from dfs_core.client.connection import is_node_unreachable
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS, as_async, pages, run_concurrently
-from dfs_core.client.folders.folder_transfer import copies_notices, numbers_of_copies, target_keys, transfer_folder
+from dfs_core.client.folders.folder_transfer import (
+    copies_notices,
+    numbers_of_copies,
+    target_keys,
+    transfer_folder,
+    unfinished_move,
+)
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.client.unfinished_move_text import finish_advice
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
-from dfs_core.model.ids import normal_forms
 from dfs_core.util.format import counted, shell_word
 
 Transfer = Callable[[str, str], Coroutine[Any, Any, FileStored]]  # moves or copies a source key to a target key
+OVERWRITTEN_NAMED = 10  # overwritten files that are listed by name; the rest are only counted
 
 
 @click.command()
@@ -38,7 +44,8 @@ def mv(old: str, new: str, recursive: bool, give_up: bool, where: NodeSelector) 
     """Rename the key OLD to NEW atomically: readers never see both keys or neither.
 
     If NEW ends with '/', OLD is moved into that folder under its own name. With -r, each file below OLD/ is renamed
-    separately. After an interruption, 'dfs-core status' mentions the move until you repeat the command.
+    separately. After an interruption, 'dfs-core status' mentions the move until you repeat the command. The
+    repeated command does not overwrite files that were stored below NEW/ after the move began.
 
     A number of copies that is set for OLD, or for anything in it, moves too. A folder that already has files keeps its
     number.
@@ -84,10 +91,10 @@ async def _transfer(client: Client, transfer: Transfer, old: str, new: str, *, m
     if not recursive:
         refuse_folders(old)
     old, new = _names(old, new)
-    if recursive and (keys := await _keys_below(client, old)):
+    if recursive and (keys := [*await _entries_below(client, old)]):
         stored_name = "/".join(keys[0].split("/")[: old.count("/") + 1])  # it may be in another Unicode normal form
         return await _transfer_folder(client, keys, transfer, stored_name, new, move=move)
-    if recursive and move and (unfinished := await _unfinished(client, old, new)):  # interrupted after the last file
+    if recursive and move and (unfinished := await unfinished_move(client, old, new)):  # after the last file
         return await _transfer_folder(client, [], transfer, unfinished.source, unfinished.target, move=True)
     before = await with_wait_notice(client, numbers_of_copies(client))
     outcome = await with_wait_notice(client, transfer(old, new))
@@ -103,19 +110,13 @@ async def _transfer(client: Client, transfer: Transfer, old: str, new: str, *, m
     return 0
 
 
-async def _keys_below(client: Client, folder: str) -> list[str]:
+async def _entries_below(client: Client, folder: str) -> dict[str, KeyEntry]:
     with confirmed_reads():
-        return [entry.key async for page in pages(client, f"{folder}/") for entry in page.entries]
-
-
-async def _unfinished(client: Client, old: str, new: str) -> UnfinishedMove | None:
-    """Return the record of the unfinished move of the folder `old` to `new`, or None."""
-    moves = (await client.status()).unfinished_moves
-    return next((one for one in moves if one.source in normal_forms(old) and one.target in normal_forms(new)), None)
+        return {entry.key: entry async for page in pages(client, f"{folder}/") for entry in page.entries}
 
 
 async def _give_up(client: Client, old: str, new: str) -> int:
-    move = await _unfinished(client, old, new)
+    move = await unfinished_move(client, old, new)
     if move is None:
         raise NotFound(f"no move of {old}/ to {new}/ is unfinished; 'dfs-core status' lists the unfinished moves")
     if move.running:
@@ -133,6 +134,28 @@ async def _say_changed_copies(
             say(notice)
 
 
+def _say_overwritten(keys: Sequence[str]) -> None:
+    for key in keys[:OVERWRITTEN_NAMED]:
+        say(f"overwrote {key}")
+    if keys:
+        listed = f", of which the first {OVERWRITTEN_NAMED} are listed" if len(keys) > OVERWRITTEN_NAMED else ""
+        say(f"overwrote {counted(len(keys), 'existing file')}{listed}; 'dfs-core history KEY' lists older versions")
+
+
+async def _move_unless_newer(
+    client: Client, source: str, target: str, existing: KeyEntry | None, began_ms: int
+) -> FileStored:
+    """Move one file of an interrupted folder move. `existing` is the file that was listed at `target`.
+
+    Raises Refused if a file was stored at `target` after the folder move began, at `began_ms`.
+    """
+    if existing is None or existing.stored_ms < began_ms:
+        with contextlib.suppress(VersionChanged):
+            return await client.move(source, target, expects=existing.version if existing else 0)
+    problem = f"not moved, because {target} was stored after the move began"
+    raise Refused("newer", f"{problem}; both files are unchanged, so remove or rename one of them")
+
+
 async def _transfer_folder(
     client: Client, keys: Sequence[str], transfer: Transfer, old: str, new: str, *, move: bool
 ) -> int:
@@ -141,13 +164,18 @@ async def _transfer_folder(
     `keys` is everything below `old`, listed before the first key is moved.
     """
     targets = target_keys(old, new, keys)
-    existing, before = set(await _keys_below(client, new)), await numbers_of_copies(client)
+    existing, before = await _entries_below(client, new), await numbers_of_copies(client)
+    resumed = await unfinished_move(client, old, new) if move else None
     done: dict[str, str] = {}
     errors: list[DfsError] = []
 
     async def one(key: str) -> None:
         try:
-            await with_wait_notice(client, transfer(key, targets[key]))
+            if resumed and not is_folder_key(key):
+                moving = _move_unless_newer(client, key, targets[key], existing.get(targets[key]), resumed.started_ms)
+            else:
+                moving = transfer(key, targets[key])
+            await with_wait_notice(client, moving)
             if not is_folder_key(key):
                 done[key] = targets[key]
         except PER_FILE_ERRORS as error:
@@ -167,11 +195,11 @@ async def _transfer_folder(
     if errors:
         progress = f"{len(done):,} of {counted(sum(not is_folder_key(key) for key in keys), 'file')}"
         problem = f"the {'move' if move else 'copy'} {folders} is not complete, after {progress}"
-        say(with_advice(problem, finish_advice(old, new) if move else ""))
+        is_unfinished = move and (done or resumed or any(map(is_node_unreachable, errors)))
+        say(with_advice(problem, finish_advice(old, new) if is_unfinished else ""))
     else:
         out(f"{'moved' if move else 'copied'} {counted(len(done), 'file')} {folders}")
-    if replaced := len(existing.intersection(done.values())):
-        say(f"overwrote {counted(replaced, 'existing file')}; 'dfs-core history KEY' lists older versions")
+    _say_overwritten(sorted(existing.keys() & done.values()))
     if not any(map(is_node_unreachable, errors)):
         with contextlib.suppress(DfsError):  # the notices do not change the result
             await _say_changed_copies(client, before, done, move=move)

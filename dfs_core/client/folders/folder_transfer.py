@@ -16,16 +16,19 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.advice import KEEP_COPIES, with_advice
-from dfs_core.client.connection import with_reconnect
+from dfs_core.client.connection import is_node_unreachable, with_reconnect
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.read_scope import confirmed_reads
-from dfs_core.errors import PeerTooOld
+from dfs_core.errors import DfsError, PeerTooOld
 from dfs_core.model.folder_move import check_folders, copies_at
-from dfs_core.model.ids import check_key
+from dfs_core.model.ids import check_key, normal_forms
 from dfs_core.util.format import counted, shell_word
 
 if TYPE_CHECKING:
     from dfs_core.client.client import Client
+    from dfs_core.encoding.control_messages import UnfinishedMove
+
+_FORGET_TIMEOUT_S = 5.0  # the move may have failed because the node does not respond
 
 
 def target_keys(source: str, target: str, keys: Iterable[str]) -> dict[str, str]:
@@ -47,7 +50,7 @@ async def transfer_folder(
 
     Raises NotEnoughCopies before the block if the files need more copies in `target` than there is space for, and
     Refused after it if a move has left keys in `source`, unless `may_leave_files` is set. If a move does not complete,
-    `Client.status` lists it as interrupted until it is repeated or given up.
+    `Client.status` lists it as interrupted until it is repeated or given up, unless it failed before any file moved.
     """
     from dfs_core.client.gateway_sync_registration import keep_announced  # imported late: it loads the client
 
@@ -60,10 +63,35 @@ async def transfer_folder(
         if move:
             with contextlib.suppress(PeerTooOld):
                 await with_reconnect(partial(client.end_folder_move, source, target, give_up=may_leave_files))
+    except Exception as error:
+        if move and not (isinstance(error, DfsError) and is_node_unreachable(error)):
+            with contextlib.suppress(Exception):  # the first error is the one to report
+                await asyncio.wait_for(_forget_if_nothing_moved(client, source, target), _FORGET_TIMEOUT_S)
+        raise
     finally:
         for task in announcing:
             task.cancel()
         await asyncio.gather(*announcing, return_exceptions=True)
+
+
+async def unfinished_move(client: Client, source: str, target: str) -> UnfinishedMove | None:
+    """Return the record of the unfinished move of the folder `source` to `target`, or None."""
+    sources, targets = normal_forms(source), normal_forms(target)
+    moves = (await client.status()).unfinished_moves
+    return next((one for one in moves if one.source in sources and one.target in targets), None)
+
+
+async def _forget_if_nothing_moved(client: Client, source: str, target: str) -> None:
+    """End the record of a failed move if no key has arrived in `target` since the move began."""
+    from dfs_core.client.folders.batch_listing_and_hashing import pages  # imported late: it loads the client
+
+    if (move := await unfinished_move(client, source, target)) is None:
+        return
+    with confirmed_reads():
+        async for page in pages(client, f"{target}/"):
+            if any(entry.stored_ms >= move.started_ms for entry in page.entries):
+                return
+    await client.end_folder_move(source, target, give_up=True)
 
 
 async def numbers_of_copies(client: Client) -> dict[str, int]:

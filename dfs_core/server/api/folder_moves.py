@@ -26,7 +26,7 @@ from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.key_operations import catch_up_or_fail
-from dfs_core.server.api.unfinished_moves import move_id
+from dfs_core.server.api.unfinished_moves import MOVES_MAX, move_id
 from dfs_core.transport.exchange import Exchange
 
 
@@ -68,7 +68,10 @@ class FolderMovesApi:
             await self._added_copies.check_space(self._raised(source, target, before, before | carried), f"{target}/")
         commands = self._set_copies(carried)
         if request.move and await self._raise_level() and request.record:
-            by, wall_ms = exchange.link.peer or self._context.node, int(self._context.clock.wall() * 1000)
+            by, wall_ms = (
+                exchange.link.peer or self._context.node,
+                await asyncio.to_thread(self._began_ms, source, target),
+            )
             commands.append(BeginMove(self._writer.command_id(), source, target, by.digest, wall_ms))
         await self._propose(commands)
 
@@ -108,6 +111,13 @@ class FolderMovesApi:
         except Refused:
             return False
         return True
+
+    def _began_ms(self, source: str, target: str) -> int:
+        """Return when the unfinished move of `source` to `target` was first attempted, or now. Does blocking I/O."""
+        for move in self._catalog.folder_moves(MOVES_MAX):
+            if (move.source, move.target) == (source, target):
+                return move.started_ms
+        return int(self._context.clock.wall() * 1000)
 
     def _numbers(self) -> dict[str, int]:
         """Return every number of copies by its path, and the cluster's setting under "". Does blocking I/O."""

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import shutil
+from datetime import datetime
 from random import Random
 from unittest.mock import patch
 
@@ -103,6 +104,37 @@ async def test_a_running_move_is_listed_as_running_and_an_interrupted_one_is_fin
     world.calm()
     assert (await at(*command)).code == 0
     assert (await world.names(), await unfinished(world)) == (["into/a/1", "into/a/2", "into/a/3"], [])
+
+
+async def test_finishing_a_move_overwrites_only_files_from_before_it_began(at, world):
+    await world.put("a/1", "a/2", "a/3", "b/1")
+    await asyncio.sleep(0.002)
+    began = datetime.now().astimezone().isoformat()
+    await asyncio.sleep(0.002)
+    a, b = world.key("a"), world.key("b")
+    await world.client.prepare_folder_copy(a, b, move=True, record=True)
+    await world.client.store(f"{b}/2", b"newer")
+    ended = await at("mv", "-r", a, b)
+    assert f"overwrote {b}/1\n" in ended.err
+    for each in (ended, await at("mv", "-r", a, b)):
+        assert each.code and not each.out and f"{a}/2: not moved, because {b}/2 was stored after" in each.err
+    assert await world.client.retrieve(f"{b}/2") == b"newer"
+    assert "(replaced an existing file of " in (await at("diff", b, "--from", began)).out
+    await world.client.remove([f"{a}/2"])
+    assert (await at("mv", "-r", a, b)).code == 0 and not await unfinished(world)
+
+
+async def test_a_refused_move_that_moved_nothing_leaves_no_record(at, world):
+    await world.put("a/1")
+    world.answers[CopyKey] = lambda _: fail()
+    ended = await at("mv", "-r", world.key("a"), world.key("b"))
+    assert ended.code and "--give-up" not in ended.err and not await unfinished(world)
+    world.calm()
+    bridge = Bridge(RealSource(world.client), HandClock())
+    await bridge.files.move_or_copy({world.key("b"): (world.key("a/"), [world.key("a/1")])}, moves=True)
+    assert (await at("rm", "--purge", world.key("b/1"))).code == 0
+    await bridge.steps.undo()
+    assert "was not undone" in notes(bridge)[-1] and not await unfinished(world)
 
 
 def fail():
