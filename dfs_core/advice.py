@@ -103,7 +103,8 @@ RESTORE_LOST = Advice(
 LIFT = Advice("if no files are missing, 'dfs-core recovery lift' resumes garbage collection")
 RECOVER_FILES = Advice(
     "on {node}, 'dfs-core recovery files SHEET --from {folder} --from NODE', with the address of a running node as"
-    " NODE, shows how to get them back; store them again, then run 'dfs-core recovery lift'"
+    " NODE, shows how to get them back; store them again, then run 'dfs-core recovery lift'. Until then this"
+    " alarm stays, with the number of files that were missing at first"
 )
 AWAIT_REJOIN = Advice("a node of dfs 0.9.0 or newer rejoins by itself when it reaches a full node of that generation")
 RESUME = Advice("'dfs-core workers resume {name}' resumes it")

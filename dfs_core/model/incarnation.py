@@ -188,5 +188,6 @@ def _refusal_reason(node: NodeId, known: Incarnation, met: Incarnation, by_vault
         )
     else:
         return ""
-    steps = [FORCE_FIRST(node=node.short), REJOIN_HERE(option="")] if decides else [REJOIN(node=node.short)]
+    rejoin = f"if the other nodes still have a majority, {REJOIN(node=node.short)}"
+    steps = [FORCE_FIRST(node=node.short), REJOIN_HERE(option="")] if decides else [rejoin]
     return with_advice(f"{REFUSED}{what}. {_COPY}", *steps, *([RESTORE()] if by_vault else []))

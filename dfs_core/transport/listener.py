@@ -25,6 +25,7 @@ from dfs_core.encoding.message_base import Done
 from dfs_core.errors import PORT_IN_USE, InvalidInput, NotAllowed, PeerUnreachable, StoreError
 from dfs_core.limits import HELLO_TIMEOUT_S, JOINER_MESSAGE_BYTES_MAX, JOINER_REQUESTS_MAX, LINKS_MAX
 from dfs_core.model.ids import NodeId
+from dfs_core.model.incarnation import REFUSED, REMOVED, WAS_REMOVED
 from dfs_core.model.member import split_host_port
 from dfs_core.transport.data_lanes import LaneServer
 from dfs_core.transport.exchange import Exchange, Handler
@@ -110,7 +111,8 @@ class Acceptor:
         try:
             link = await greet(accepted)
         except PeerUnreachable as error:
-            _log.warning("%s: dropped: %s", address, error.reason)
+            # REMOVED ends with outdated advice, which older releases need in order to recognise it.
+            _log.warning("%s: dropped: %s", address, error.reason.replace(REMOVED, f"{REFUSED}{WAS_REMOVED}"))
             return
         if link is None:
             return
@@ -282,7 +284,11 @@ class Listener:
         if via is not None and role not in ("full", "vault"):
             transport.abort()
             raise PeerUnreachable(address, f"a peer with the role {role!r} may not connect through a relay")
-        hello = callbacks.hello()
+        try:
+            hello = callbacks.hello()
+        except StoreError as error:  # a node that restarts closes its log before it stops listening
+            transport.abort()
+            raise PeerUnreachable(address, "this node is restarting, or cannot read its log") from error
         link = Link(
             wire,
             _hello_for_joiners(hello) if is_joiner else hello,

@@ -160,7 +160,7 @@ async def lift(client: Client, yes: bool) -> None:
 async def _lost_file_warnings(client: Client) -> list[str]:
     """Return a warning for each node that knows files that the cluster has lost."""
     return [
-        f"this makes the chunks of these files deletable: {alarm}"
+        f"unless you have stored these files again, this makes their chunks deletable: {alarm}"
         for alarm in (await client.status()).alarms
         if "'dfs-core recovery files" in advice_in(alarm)
     ]
