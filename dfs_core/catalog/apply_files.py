@@ -132,7 +132,10 @@ def _leave_source(context: ApplyContext, command: Commit, arrival: int) -> None:
     tombstone = add_tombstone(context, key, source, command.wall_ms)
     # A move to a hidden key is a conditional deletion.
     if context.rows.counter("level") >= LEVEL_MOVES and not is_hidden(key) and not is_hidden(command.key):
-        record_move(context.rows, Move(key, tombstone, source[0], command.key, arrival))
+        start, needs_tombstone = Moves.applying(context.rows).left_behind(key, command.key)
+        record_move(context.rows, Move(key, tombstone, source[0], command.key, arrival, start))
+        if needs_tombstone:
+            add_tombstone(context, key, None, command.wall_ms)
         if context.rows.counter("recount") or effective_copies(context, key) != effective_copies(context, command.key):
             recount_earlier_keys(context, command.key)
 

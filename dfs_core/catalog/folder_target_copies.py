@@ -126,11 +126,11 @@ def recount_earlier_keys(context: ApplyContext, key: str) -> int:
     Returns the number of rows that were checked.
     """
     copies, earlier = effective_copies(context, key), Moves.applying(context.rows).file(key)[1:]
-    query = "SELECT version_id, page_count FROM version WHERE key = ? AND number BETWEEN ? AND ? AND page_count > 0"
+    query = "SELECT version_id, page_count FROM version WHERE key = ? AND number = ? AND page_count > 0"
     for stretch in earlier:
-        between = (stretch.key, stretch.rows[0].number, stretch.rows[-1].number)
-        for version_id, pages in context.rows.execute(query, between).fetchall():
-            recount_if_changed(context, stretch.key, version_id, copies, pages)
+        for row in stretch.versions:
+            for version_id, pages in context.rows.execute(query, (stretch.key, row.number)).fetchall():
+                recount_if_changed(context, stretch.key, version_id, copies, pages)
     return sum(len(stretch.rows) for stretch in earlier)
 
 

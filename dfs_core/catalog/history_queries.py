@@ -25,24 +25,26 @@ def followed_history(connection: Connection, key: str) -> list[HistoryRow]:
 
     A rename of the file is one row: the version under the new name. A file that left is shown by its tombstone. Its
     versions under `key` are shown too, unless both it and `key` exist: an editor may rename a document, store the new
-    content under the old name, and remove the renamed file.
+    content under the old name, and remove the renamed file. They are not shown either if it only passed through
+    `key`, and left another file behind.
     """
     moves = Moves.reading(connection)
     file = moves.file(key)
     origins = {each.move.arrival: each.key for each in file if each.move and each.key != each.move.target}
     found = [HistoryRow(row.number, each.key, origins.get(row.number, "")) for each in file for row in each.versions]
-    exists, after = bool(file) and not file[0].rows[-1].removed, 0
+    exists = bool(file) and not file[0].rows[-1].removed
     own = {each.move for each in file}
     for move in moves.of_key(key):
         if move not in own:
             now = moves.current_key(key, move.number)
             found.append(HistoryRow(move.number, key, renamed_to=now))
+            if file and file[0].rows[0].number < move.number:
+                continue
             if not (exists and connection.execute("SELECT 1 FROM current WHERE key = ?", (now,)).fetchone()):
-                query = "SELECT number FROM version WHERE key = ? AND number > ? AND number < ?"
-                origins = {each.arrival: each.key for each in moves.into(key, after, move.number) if each.key != key}
-                rows = connection.execute(query, (key, after, move.number))
-                found += [HistoryRow(number, key, origins.get(number, "")) for (number,) in rows]
-        after = move.number
+                origins = {each.arrival: each.key for each in moves.into(key, move) if each.key != key}
+                found += [
+                    HistoryRow(row.number, key, origins.get(row.number, "")) for row in moves.rows(key, move)[:-1]
+                ]
     return sorted(found, reverse=True)
 
 
@@ -70,14 +72,14 @@ def earlier_name(connection: Connection, key: str, number: int, at_ms: int) -> t
     `key`. Returns None if there is no such file.
     """
     moves = Moves.reading(connection)
-    waiting = moves.into(key, moves.start(key, number), number)
+    waiting = [move for move in moves.into(key, moves.ending(key, number)) if move.arrival <= number]
     while waiting:
         move = waiting.pop()
         if _moved_ms(connection, move) > at_ms:
-            after = moves.start(move.key, move.number)
-            if found := _version_at(connection, move.key, after, move.number, at_ms):
+            found = _version_at(connection, move.key, move.start, move.number, at_ms)
+            if found and moves.ending(*found) == move:
                 return found
-            waiting += moves.into(move.key, after, move.number)
+            waiting += moves.into(move.key, move)
     return None
 
 

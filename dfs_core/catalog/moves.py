@@ -6,6 +6,7 @@ always leads to a higher version number, so that following links ends. A catalog
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -25,6 +26,25 @@ _ONLY_RENAMED = (
     " AND NOT EXISTS (SELECT 1 FROM move WHERE target = one.target AND number != one.number)"
     " AND NOT EXISTS (SELECT 1 FROM move WHERE target = one.key AND arrival < one.number)"
 )
+
+
+def not_moved(key: str, number: str) -> str:
+    """Return the SQL condition that no move has taken the row with the SQL expressions `key` and `number`."""
+    return f"NOT EXISTS (SELECT 1 {_taking(key, number)})"
+
+
+def _taking(key: str, number: str) -> str:
+    return f"FROM move AS later WHERE later.key = {key} AND later.number >= {number} AND later.start < {number}"
+
+
+def _in_stretch(number: str) -> str:
+    """Return the SQL condition that `number` is in the stretch that the parameters from `_bounds` describe."""
+    ending = f"(SELECT later.number {_taking('?1', number)} ORDER BY later.number LIMIT 1)"
+    return f"{number} > ?2 AND {number} <= ?3 AND coalesce({ending}, {NEWEST}) = ?3"
+
+
+def _bounds(key: str, ending: Move | None) -> tuple[str, int, int]:
+    return (key, ending.start, ending.number) if ending else (key, 0, NEWEST)
 
 
 class Moves:
@@ -55,7 +75,8 @@ class Moves:
 
     def ending(self, key: str, number: int) -> Move | None:
         """Return the move that took row `number` away from `key`, or None if the row is part of the file at `key`."""
-        return next(iter(self._select("key = ? AND number >= ? ORDER BY number LIMIT 1", key, number)), None)
+        where = "key = ?1 AND number >= ?2 AND start < ?2 ORDER BY number LIMIT 1"
+        return next(iter(self._select(where, key, number)), None)
 
     def onward(self, key: str, number: int) -> Iterator[Move]:
         """Yield the moves that the file with row `number` of `key` has made since, in order."""
@@ -67,14 +88,36 @@ class Moves:
         """Return the key that the file with row `number` of `key` has now, or had when it was removed."""
         return [key, *(move.target for move in self.onward(key, number))][-1]
 
-    def start(self, key: str, last: int = NEWEST) -> int:
-        """Return the number after which the stretch of `key` with the row `last` begins."""
-        earlier = self._select("key = ? AND number < ? ORDER BY number DESC LIMIT 1", key, last)
-        return earlier[0].number if earlier else 0
+    def rows(self, key: str, ending: Move | None = None) -> list[VersionAge]:
+        """Return the rows of the stretch of `key` that `ending` ended, or of the unfinished one, oldest first."""
+        where = _in_stretch("version.number") if self.exist else "number > ?2 AND number <= ?3"
+        query = f"SELECT number, log_ms, removed FROM version WHERE key = ?1 AND {where} ORDER BY number"
+        return [VersionAge(number, ms, gone == 1) for number, ms, gone in self._execute(query, _bounds(key, ending))]
 
-    def into(self, key: str, after: int, last: int = NEWEST) -> list[Move]:
-        """Return the moves to `key` whose new versions have numbers above `after` and up to `last`, oldest first."""
-        return self._select("target = ? AND arrival > ? AND arrival <= ? ORDER BY arrival, number", key, after, last)
+    def into(self, key: str, ending: Move | None = None) -> list[Move]:
+        """Return the moves into the stretch of `key` that `ending` ended, or into the unfinished one, oldest first."""
+        where = f"target = ?1 AND {_in_stretch('move.arrival')} ORDER BY arrival, number"
+        return self._select(where, *_bounds(key, ending))
+
+    def stranded(self, key: str) -> list[Move]:
+        """Return the moves into the unfinished stretch of `key` that no row of it follows any more."""
+        stays = not_moved("?1", "version.number")
+        last = f"coalesce((SELECT number FROM version WHERE key = ?1 AND {stays} ORDER BY number DESC LIMIT 1), 0)"
+        where = f"target = ?1 AND arrival > {last} AND {not_moved('?1', 'move.arrival')} ORDER BY arrival, number"
+        return self._select(where, key)
+
+    def left_behind(self, key: str, target: str) -> tuple[int, bool]:
+        """Return the `start` of a move from `key` to `target`, and whether the file that stays needs a tombstone.
+
+        A file stays if it was deleted before another one moved to `key`, or if the file that replaced it moves back.
+        """
+        rows, arrivals = self.rows(key), self.into(key)
+        for move in reversed(arrivals):
+            if older := bisect_left(rows, move.arrival, key=lambda row: row.number):
+                last = rows[older - 1]
+                if last.removed or move.key == target:
+                    return last.number, not last.removed
+        return min([rows[0].number, *(move.arrival for move in arrivals)]) - 1, False
 
     def keys_between(self, first: str, last: str) -> set[str]:
         """Return the keys from `first` to `last` that are the source or the target of a move."""
@@ -83,9 +126,10 @@ class Moves:
         return {key for (key,) in rows}
 
     def vacated(self, first: str, last: str) -> set[str]:
-        """Return the keys from `first` to `last` whose newest row is the tombstone of a move."""
+        """Return the keys from `first` to `last` that have only rows of files that were moved away."""
         newer = "SELECT 1 FROM version WHERE key = move.key AND number > move.number"
-        query = f"SELECT key FROM move WHERE key BETWEEN ? AND ? AND NOT EXISTS ({newer})"
+        stayed = f"SELECT 1 FROM version WHERE key = move.key AND {not_moved('version.key', 'version.number')}"
+        query = f"SELECT key FROM move WHERE key BETWEEN ? AND ? AND NOT EXISTS ({newer}) AND NOT EXISTS ({stayed})"
         return {key for (key,) in self._execute(query, (first, last))} if self.exist else set()
 
     def only_renamed(self, first: str, last: str, after_ms: int) -> set[str]:
@@ -97,16 +141,13 @@ class Moves:
 
         The result is empty if the key has no rows, or only rows of files that were moved away.
         """
-        query = "SELECT number, log_ms, removed FROM version WHERE key = ? AND number > ? AND number <= ? ORDER BY 1"
         file: list[Stretch] = []
         waiting: list[tuple[Move | None, int]] = [(None, -1)]
         while waiting:
             move, parent = waiting.pop()
-            name, last = (move.key, move.number) if move else (key, NEWEST)
-            after = self.start(name, last)
-            rows = [VersionAge(number, ms, gone == 1) for number, ms, gone in self._execute(query, (name, after, last))]
-            if rows:
-                waiting += [(each, len(file)) for each in self.into(name, after, last)]
+            name = move.key if move else key
+            if rows := self.rows(name, move):
+                waiting += [(each, len(file)) for each in self.into(name, move)]
                 file.append(Stretch(name, rows, move, parent))
         return file
 
@@ -126,17 +167,17 @@ def update_links(rows: Rows, key: str, number: int) -> list[Move]:
     if not moves.exist:
         return []
     dropped: list[Move] = []
-    newest = "SELECT coalesce(max(number), 0) FROM version WHERE key = ? AND number < ?"
     if (row := rows.get(MOVE, key, number)) is not None:
-        ended, after = Move(*row), moves.start(key, number)
-        if rows.execute(newest, (key, number)).fetchone()[0] > after:
+        ended = Move(*row)
+        if moves.rows(key, ended):
             dropped.append(ended)
         else:
-            for earlier in moves.into(key, after, number):
+            for earlier in moves.into(key, ended):
                 source = earlier.source if earlier.arrival == ended.source else 0
-                rows.replace(MOVE, tuple(earlier), (earlier.key, earlier.number, source, ended.target, ended.arrival))
+                redirected = earlier._replace(source=source, target=ended.target, arrival=ended.arrival)
+                rows.replace(MOVE, tuple(earlier), tuple(redirected))
         _delete(rows, ended)
-    for stranded in moves.into(key, rows.execute(newest, (key, NEWEST)).fetchone()[0]):
+    for stranded in moves.stranded(key):
         _delete(rows, stranded)
         dropped.append(stranded)
     return dropped

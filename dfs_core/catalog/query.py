@@ -24,7 +24,7 @@ from dfs_core.catalog import folder_target_copies as copies
 from dfs_core.catalog.apply_context import find_outcome
 from dfs_core.catalog.folder_queries import FolderSum, changes, count_hidden, sum_folders
 from dfs_core.catalog.listing import key_range, rows_with_delimiter, select_versions, stale_multipart_parts
-from dfs_core.catalog.moves import Moves
+from dfs_core.catalog.moves import Moves, not_moved
 from dfs_core.catalog.schema import (
     GIVEN_UP_BEFORE,
     LIFTED,
@@ -369,15 +369,21 @@ class CatalogReader:
             ]
 
     def with_new_keys(self, tombstones: Iterable[Version]) -> Sequence[Version]:
-        """Return `tombstones` with `renamed_to` set in those that a move has left."""
+        """Return `tombstones` with `renamed_to` set in those that a move has left.
+
+        If a deleted file stayed behind under the key, its tombstone is returned instead of that of the move.
+        """
+        found = []
         with self._borrowed() as connection:
             moves = Moves.reading(connection)
-            return [
-                replace(each, renamed_to=moves.current_key(each.key, each.number))
-                if moves.ending(each.key, each.number)
-                else each
-                for each in tombstones
-            ]
+            for each in tombstones:
+                if not moves.ending(each.key, each.number):
+                    found.append(each)
+                elif (rows := moves.rows(each.key)) and rows[-1].removed and rows[-1].number < each.number:
+                    found.append(_read_version(connection, each.key, rows[-1].number, heads=False) or each)
+                else:
+                    found.append(replace(each, renamed_to=moves.current_key(each.key, each.number)))
+        return found
 
     def renames(
         self, changes: Iterable[tuple[Version | None, Version | None]], *, from_ms: int, to_ms: int = 0
@@ -430,7 +436,7 @@ class CatalogReader:
         where, values = key_range(prefix, after)
         with self._borrowed() as connection:
             if Moves.reading(connection).exist:
-                where += " AND NOT EXISTS (SELECT 1 FROM move WHERE key = version.key AND number >= version.number)"
+                where += f" AND {not_moved('version.key', 'version.number')}"
             query = f"SELECT DISTINCT key FROM version WHERE {where} ORDER BY key LIMIT ?"
             return [key for (key,) in connection.execute(query, (*values, limit))]
 

@@ -105,7 +105,7 @@ VERSION = _table(
 MOVE = _table(
     "move",
     2,
-    "key TEXT, number INTEGER, source INTEGER, target TEXT, arrival INTEGER",
+    "key TEXT, number INTEGER, source INTEGER, target TEXT, arrival INTEGER, start INTEGER",
     indexes=(
         "CREATE INDEX move_by_target ON move (target, arrival)",
         "CREATE INDEX version_removed ON version (number) WHERE removed = 1",

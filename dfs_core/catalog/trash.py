@@ -1,6 +1,6 @@
 """The query that lists deleted files, newest first, with a deleted folder as one entry.
 
-A file is deleted if the newest row of its key is a tombstone that no move has left, and the file still has a version to
+A file is deleted if the newest row of its key that no move has taken is a tombstone, and it still has a version to
 restore. A folder is deleted if no key below it exists, and the last file to leave it was deleted rather than moved.
 
 From LEVEL_MOVES on, an index holds the tombstones in the order of their numbers, so a page reads no versions of
@@ -14,14 +14,12 @@ from contextlib import closing
 from typing import NamedTuple
 
 from dfs_core.catalog.listing import key_range
-from dfs_core.catalog.moves import NEWEST, Moves
+from dfs_core.catalog.moves import NEWEST, Moves, not_moved
 from dfs_core.catalog.schema import IS_FOLDER
 from dfs_core.db.connection import Connection
 from dfs_core.model.ids import UPLOADS
 
-_NOT_MOVED = " AND NOT EXISTS (SELECT 1 FROM move WHERE move.key = gone.key AND move.number >= {})"
 _IS_FILE = f"NOT {IS_FOLDER} AND substr(key, 1, {len(UPLOADS)}) != '{UPLOADS}'"
-_LAST_CONTENT = "(SELECT max(number) FROM version WHERE key = gone.key AND removed = 0)"
 
 
 class DeletedRow(NamedTuple):
@@ -72,11 +70,13 @@ def has_deleted(connection: Connection, path: str) -> bool:
 
 def _select_deleted(where: str, has_moves: bool) -> str:
     """Return an SQL SELECT of the key, tombstone, time and last version of the deleted files that match `where`."""
+    stays = not_moved("gone.key", "gone.number") if has_moves else "1"
+    same_file = "key = gone.key" + f" AND {not_moved('version.key', 'version.number')}" * has_moves
+    content = f"SELECT number FROM version WHERE {same_file} AND removed = 0 ORDER BY number DESC LIMIT 1"
     return (
-        f"SELECT key, number, stored_ms, {_LAST_CONTENT} AS content FROM version AS gone WHERE removed = 1 AND {where}"
-        f"{_NOT_MOVED.format('gone.number') * has_moves} AND {_IS_FILE}"
-        " AND NOT EXISTS (SELECT 1 FROM version WHERE key = gone.key AND number > gone.number)"
-        f" AND content IS NOT NULL{_NOT_MOVED.format('content') * has_moves}"
+        f"SELECT key, number, stored_ms, ({content}) AS content FROM version AS gone WHERE removed = 1 AND {where}"
+        f" AND {stays} AND {_IS_FILE} AND NOT EXISTS (SELECT 1 FROM version WHERE {same_file} AND number > gone.number)"
+        " AND content IS NOT NULL"
     )
 
 

@@ -143,8 +143,10 @@ class HistoryCalls(Calls):
 
     async def _before_removal(self, key: str) -> int:
         removed = False
-        async with contextlib.aclosing(self.history(key, follow=False)) as entries:
+        async with contextlib.aclosing(self.history(key)) as entries:
             async for entry in entries:
+                if entry.key != key:
+                    continue
                 if not entry.removed:
                     if removed:
                         return entry.version

@@ -2,7 +2,8 @@
 
 A move ends a *stretch* of its source key's history, and links it to a version of the target key. A file is the
 unfinished stretch of its current key, and all stretches that lead there. They form a tree, because a move may replace
-a file that has a history of its own.
+a file that has a history of its own. A move may leave the older rows of its key behind, so a stretch can lie within
+another one.
 
 The rules of `version_retention` are applied to each branch, from its oldest version to the file's newest. A moved
 version and its copy under the new key count as one, and the tombstone of a move does not count.
@@ -22,7 +23,7 @@ class Move(NamedTuple):
     """A row of the table `move`: version `source` of `key` became version `arrival` of `target`.
 
     `number` is that of the tombstone under `key`. `source` is 0 if the file changed under a name in between, whose
-    versions have all expired.
+    versions have all expired. The move took the rows above `start` that no earlier move had taken.
     """
 
     key: str
@@ -30,6 +31,7 @@ class Move(NamedTuple):
     source: int
     target: str
     arrival: int
+    start: int
 
 
 class Stretch(NamedTuple):

@@ -81,3 +81,35 @@ async def test_only_deleted_files_are_listed_and_restored(world):
     assert code == 0 and "left out 1 old name" in said and "dfs-core restore KEY" in said
     assert await world.names() == ["gone/a", "gone/b", "new/a", "note"]
     assert not (await world.client.page_keys(world.key("old/"), folders=True)).entries
+
+
+async def trash(world):
+    return [entry.key for entry in (await world.client.page_deleted(world.key(), flat=True)).entries]
+
+
+@pytest.mark.parametrize("purged", [False, True])
+async def test_a_deleted_file_stays_behind_when_another_passes_through_its_name(world, purged):
+    report, final, client = world.key("report"), world.key("final"), world.client
+    await client.store(report, b"deleted")
+    await client.remove(report)
+    await world.put("draft")
+    await client.move(world.key("draft"), report)
+    await client.move(report, final)
+    if purged:
+        await client.remove(final, purge=True)
+    assert await trash(world) == [report]
+    assert (await world.run("restore", "-r", world.folder, "--since", "1h"))[0] == 0
+    assert await client.retrieve(report) == b"deleted"
+
+
+async def test_a_replaced_file_is_in_the_trash_once_the_other_moves_back(world):
+    keep, junk, client = world.key("keep"), world.key("junk"), world.client
+    await client.store(keep, b"valuable")
+    await world.put("junk")
+    await client.move(junk, keep)
+    await client.move(keep, junk)
+    assert await trash(world) == [keep]
+    await client.restore(keep)
+    await client.remove(junk, purge=True)
+    assert await client.retrieve(keep) == b"valuable"
+    assert len([entry async for entry in client.history(keep) if not entry.removed]) == 2

@@ -36,6 +36,8 @@ class State:
 @dataclass(eq=False)
 class File:
     states: list[State] = field(default_factory=list)  # the newest is last
+    # For each move to the present name that met a file: its source, and the states of that file.
+    met: list[tuple[str, list[State]]] = field(default_factory=list)
 
     @property
     def content(self):
@@ -66,10 +68,26 @@ class Both:
         number = (await self.client.move(old, new)).version
         file = self.files.pop(old)
         file.states[-1].numbers.append(number)
+        await self.leave_behind(file, old, new)
         if replaced := self.files.get(new):
             replaced.states[-1].successor = file.states[-1]
             file.states[:0] = replaced.states
+            file.met = [*replaced.met, (old, replaced.states)]
         self.files[new] = file
+
+    async def leave_behind(self, file, old, new):
+        """Keep under `old` a file that was deleted before `file` came, or that it replaced when it came from `new`."""
+        met, file.met = file.met, []
+        while met:
+            source, states = met.pop()
+            states = [state for state in states if state in file.states]
+            if states and (states[-1].content is None or source == new):
+                file.states = [state for state in file.states if state not in states]
+                stays = self.files[old] = File(states, met)
+                states[-1].successor = None
+                if stays.content:
+                    stays.add(State(None, [(await self.client.page_history(old, limit=1)).entries[0].version]))
+                return
 
     async def move(self):
         old = self.random.choice([*self.existing()])
