@@ -104,6 +104,7 @@ COMMIT_TIMEOUT_S = 8.0  # without a majority, an upload fails within the 10 s th
 
 # -- the control API
 LIST_PAGE_MAX = 10_000
+PURGE_NAMES_MAX = 1000  # other names of files in the reply to a purge
 PASSED_FILES_MAX = 64  # descriptors passed by clients and not yet used; further files are sent as data
 EVENTS_PENDING_MAX = 2048  # per watcher; the oldest are dropped first, and the watcher receives their count
 EVENTS_KEPT_MAX = 500  # recent events kept for watchers that connect later

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from dfs_core.catalog.moves import NEWEST, Moves
@@ -52,6 +52,27 @@ def earlier_key(connection: Connection, key: str, number: int) -> str:
     """Return the key under which the file at `key` has the row `number`, or "" if it has no such row."""
     file = Moves.reading(connection).file(key)
     return next((each.key for each in file if any(row.number == number for row in each.rows)), "")
+
+
+def earlier_keys(connection: Connection, keys: Collection[str]) -> Iterator[str]:
+    """Yield the names that are not in `keys`, and under which the files at `keys` have versions."""
+    moves, seen = Moves.reading(connection), set(keys)
+    for key in keys if moves.exist else ():
+        for stretch in moves.file(key)[1:]:
+            if stretch.versions and stretch.key not in seen:
+                seen.add(stretch.key)
+                yield stretch.key
+
+
+def moved_away(connection: Connection, paths: Iterable[str], *, folders: bool) -> Iterator[tuple[str, str]]:
+    """Yield each key in `paths` (with `folders`: below them) that has versions of a renamed file, with its new key."""
+    moves, seen = Moves.reading(connection), set[tuple[str, str]]()
+    for path in paths:
+        for move in moves.below(path) if folders else moves.of_key(path):
+            names = (move.key, moves.current_key(move.key, move.number))
+            if names not in seen and not all(row.removed for row in moves.rows(move.key, move)):
+                seen.add(names)
+                yield names
 
 
 def later_name(connection: Connection, key: str, number: int, until_ms: int) -> tuple[str, int] | None:

@@ -10,6 +10,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from dfs_core.catalog.listing import key_range
 from dfs_core.catalog.schema import MOVE, Rows
 from dfs_core.db.connection import Connection, Cursor
 from dfs_core.model.file_history import FileHistory, Move, Stretch
@@ -72,6 +73,11 @@ class Moves:
     def of_key(self, key: str) -> list[Move]:
         """Return the moves away from `key`, oldest first."""
         return self._select("key = ? ORDER BY number", key)
+
+    def below(self, folder: str) -> list[Move]:
+        """Return the moves away from the keys below `folder`."""
+        where, values = key_range(f"{folder}/", "")
+        return self._select(f"{where} ORDER BY key, number", *values)
 
     def ending(self, key: str, number: int) -> Move | None:
         """Return the move that took row `number` away from `key`, or None if the row is part of the file at `key`."""

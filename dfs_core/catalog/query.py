@@ -368,6 +368,16 @@ class CatalogReader:
                 if (version := _read_version(connection, row.key, row.number, heads=heads))
             ]
 
+    def earlier_keys(self, keys: Sequence[str], limit: int) -> Sequence[str]:
+        """Return up to `limit` results of `history_queries.earlier_keys`."""
+        with self._borrowed() as connection:
+            return [*islice(history_queries.earlier_keys(connection, keys), limit)]
+
+    def moved_away(self, paths: Sequence[str], limit: int, *, folders: bool) -> Sequence[tuple[str, str]]:
+        """Return up to `limit` results of `history_queries.moved_away`."""
+        with self._borrowed() as connection:
+            return [*islice(history_queries.moved_away(connection, paths, folders=folders), limit)]
+
     def with_new_keys(self, tombstones: Iterable[Version]) -> Sequence[Version]:
         """Return `tombstones` with `renamed_to` set in those that a move has left.
 

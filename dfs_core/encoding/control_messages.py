@@ -454,10 +454,16 @@ class GetHistory(ClientRequest, frozen=True, tag="get_history"):
 
 
 class KeysRemoved(Message, frozen=True, tag="keys_removed"):
-    """The result of removing keys: those that were `removed`, and those that did not exist (`missing`)."""
+    """The result of removing keys: those that were `removed`, and those that did not exist (`missing`).
+
+    After a purge, `earlier_keys` are the other names under which versions were deleted. `kept` maps the current key
+    of each renamed file to a purged key under which it still has versions. Each has at most 1000 entries.
+    """
 
     removed: list[str]
     missing: list[str]
+    earlier_keys: list[str] = []
+    kept: dict[str, str] = {}
 
 
 class RemoveKeys(ClientRequest, frozen=True, tag="remove_keys"):

@@ -20,6 +20,7 @@ from dfs_core.cli.missing_key_hints import (
 from dfs_core.cli.options import KEY, POINT_IN_TIME, WholeNumber, at_option, json_option, node_options
 from dfs_core.cli.output import names_of, out_fields, out_json, out_table
 from dfs_core.cli.progress import Report, with_wait_notice
+from dfs_core.cli.purge_notes import purge_notes
 from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client.filename_key_mapping import is_folder_key
@@ -250,10 +251,11 @@ def rm(keys: tuple[str, ...], recursive: bool, purge: bool, where: NodeSelector)
 
     async def remove(client: Client) -> int:
         outcome = await with_wait_notice(client, client.remove(keys, prefix=recursive, purge=purge))
-        removed, gone = outcome.removed, outcome.missing
+        removed, gone, outcomes = outcome.removed, outcome.missing, [outcome]
         if recursive and (files := [key for key in gone if key in keys]):  # except those typed with a trailing '/'
             single = await with_wait_notice(client, client.remove(files, purge=purge))
             removed = [*removed, *single.removed]
+            outcomes.append(single)
             gone = [key for key in gone if key not in files or key in single.missing]
         done = "purged" if purge else "removed"
         missing = [await with_advice(client, KeyNotFound(key)) for key in gone]
@@ -264,6 +266,8 @@ def rm(keys: tuple[str, ...], recursive: bool, purge: bool, where: NodeSelector)
         else:
             for key in removed:
                 out(f"{done} {printable(key)}")
+        for note in purge_notes(outcomes):
+            say(note)
         return exit_code_of_all(missing)
 
     return with_client(where, remove)

@@ -41,7 +41,14 @@ from dfs_core.encoding.control_messages import (
 )
 from dfs_core.encoding.trash_messages import DeletedEntry, DeletedPage, ListDeleted
 from dfs_core.errors import DfsError, IntegrityError, InvalidInput, KeyNotFound, VersionNotFound
-from dfs_core.limits import COMMIT_TIMEOUT_S, KEY_BYTES_MAX, LARGE_HEAD_BYTES_MAX, LIST_PAGE_MAX, MESSAGE_BYTES_MAX
+from dfs_core.limits import (
+    COMMIT_TIMEOUT_S,
+    KEY_BYTES_MAX,
+    LARGE_HEAD_BYTES_MAX,
+    LIST_PAGE_MAX,
+    MESSAGE_BYTES_MAX,
+    PURGE_NAMES_MAX,
+)
 from dfs_core.model.file_version import Version
 from dfs_core.model.ids import (
     FOLDER_PART,
@@ -593,8 +600,18 @@ class KeysApi(KeyListings):
                     missing.append(key)
         else:
             found, missing = [await self._to_remove(key) for key in keys], []
-        removed, absent = await self._remover.remove(list(dict.fromkeys(found)), purge=request.purge)
-        await exchange.respond(KeysRemoved(removed, missing + absent))
+        found = list(dict.fromkeys(found))
+        if not request.purge:
+            removed, absent = await self._remover.remove(found)
+            await exchange.respond(KeysRemoved(removed, missing + absent))
+            return
+        if not request.prefix and not all(map(is_hidden, found)):
+            await self._log.catch_up()  # otherwise the reply could miss a recent rename
+        earlier = await asyncio.to_thread(self._catalog.earlier_keys, found, PURGE_NAMES_MAX)
+        removed, absent = await self._remover.remove(found, purge=True)
+        paths = keys if request.prefix else found
+        kept = await asyncio.to_thread(self._catalog.moved_away, paths, PURGE_NAMES_MAX, folders=request.prefix)
+        await exchange.respond(KeysRemoved(removed, missing + absent, [*earlier], {now: old for old, now in kept}))
 
     async def _below(self, folder: str, *, purge: bool) -> list[str]:
         """Return the keys to remove below `folder`.

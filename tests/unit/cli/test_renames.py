@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import shlex
 from datetime import UTC, datetime
 
 import pytest
@@ -40,7 +41,8 @@ async def test_versions_from_before_a_rename_are_shown_and_read_by_the_new_name(
 async def test_purging_an_old_folder_leaves_the_renamed_files_their_history(world):
     await world.put("old/a", "old/a", "old/b")
     await world.client.move(world.key("old/a"), world.key("new/a"))
-    assert await world.run("rm", "-r", "--purge", world.key("old")) == (0, "purged 1 key\n")
+    code, said = await world.run("rm", "-r", "--purge", world.key("old"))
+    assert code == 0 and "purged 1 key\n" in said and f"--purge {shlex.quote(world.key('new/a'))}" in said
     assert len([entry async for entry in world.client.history(world.key("new/a"))]) == 3
     await world.run("rm", "-r", "--purge", world.key("new"))
     with pytest.raises(KeyNotFound):
@@ -113,3 +115,16 @@ async def test_a_replaced_file_is_in_the_trash_once_the_other_moves_back(world):
     await client.remove(junk, purge=True)
     assert await client.retrieve(keep) == b"valuable"
     assert len([entry async for entry in client.history(keep) if not entry.removed]) == 2
+
+
+async def test_a_purge_names_the_versions_that_it_leaves_and_those_under_other_names(world):
+    old, new = world.key("old"), world.key("new")
+    await world.put("old")
+    await world.client.move(old, new)
+    await world.client.restore(old)
+    code, said = await world.run("rm", "--purge", old)
+    assert code == 0 and f"versions stored as {old} remain" in said
+    code, said = await world.run(*shlex.split(said.rpartition("dfs-core ")[2]))
+    assert code == 0 and f"purged {new}" in said and f"under the earlier name {old}" in said
+    with pytest.raises(KeyNotFound):
+        await world.client.page_history(old)

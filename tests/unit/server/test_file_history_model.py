@@ -36,8 +36,8 @@ class State:
 @dataclass(eq=False)
 class File:
     states: list[State] = field(default_factory=list)  # the newest is last
-    # For each move to the present name that met a file: its source, and the states of that file.
-    met: list[tuple[str, list[State]]] = field(default_factory=list)
+    # For each move to the present name that met a file: its source, the new version, and that file's states.
+    met: list[tuple[str, int, list[State]]] = field(default_factory=list)
 
     @property
     def content(self):
@@ -72,14 +72,14 @@ class Both:
         if replaced := self.files.get(new):
             replaced.states[-1].successor = file.states[-1]
             file.states[:0] = replaced.states
-            file.met = [*replaced.met, (old, replaced.states)]
+            file.met = [*replaced.met, (old, number, replaced.states)]
         self.files[new] = file
 
     async def leave_behind(self, file, old, new):
         """Keep under `old` a file that was deleted before `file` came, or that it replaced when it came from `new`."""
         met, file.met = file.met, []
         while met:
-            source, states = met.pop()
+            source, _, states = met.pop()
             states = [state for state in states if state in file.states]
             if states and (states[-1].content is None or source == new):
                 file.states = [state for state in file.states if state not in states]
@@ -118,7 +118,10 @@ class Both:
 
     async def purge(self):
         key = self.random.choice(KEYS)
-        assert bool((await self.client.remove(key, purge=True)).removed) == bool(self.files.pop(key, None))
+        file = self.files.pop(key, None)
+        names = {entry.key async for entry in self.client.history(key) if not entry.removed} if file else set()
+        purged = await self.client.remove(key, purge=True)
+        assert bool(purged.removed) == bool(file) and set(purged.earlier_keys) == names - {key}
         self.past.clear()
 
     async def expire(self, *, deleted=False):
@@ -137,6 +140,9 @@ class Both:
             file.states = [state for state in file.states if is_kept(state, deleted)]
             if not file.states:
                 del self.files[key]
+            elif file.met:  # old names expire too, and a rename that the history no longer shows is forgotten
+                sources = {entry.version: entry.renamed_from async for entry in self.client.history(key)}
+                file.met = [(sources[number], number, met) for _, number, met in file.met if sources.get(number)]
         self.past.clear()
 
     async def check(self):
