@@ -43,6 +43,10 @@ class File:
     def content(self):
         return self.states[-1].content
 
+    @property
+    def is_restorable(self):
+        return any(state.content for state in self.states)
+
     def add(self, state):
         if self.states:
             self.states[-1].successor = state
@@ -110,7 +114,7 @@ class Both:
         self.files[key].add(State(None, [(await self.client.page_history(key, limit=1)).entries[0].version]))
 
     async def restore(self):
-        key = self.random.choice(sorted(self.files))
+        key = self.random.choice(sorted(key for key, file in self.files.items() if file.is_restorable))
         state = self.random.choice([state for state in self.files[key].states if state.content])
         stored = await self.client.restore(key, state.numbers[-1])
         assert await self.client.retrieve(key) == state.content
@@ -154,7 +158,8 @@ class Both:
             assert own <= {entry.version for entry in shown}, f"{key} has lost a version"
             for entry in shown:  # the versions of an earlier file with this name may be shown too
                 assert entry.version in (others if entry.key == key else names), f"{key} has a foreign version"
-        gone = sorted((-file.states[-1].numbers[-1], key) for key, file in self.files.items() if not file.content)
+        trash = {key: file for key, file in self.files.items() if not file.content and file.is_restorable}
+        gone = sorted((-file.states[-1].numbers[-1], key) for key, file in trash.items())
         assert [entry.key for entry in (await self.client.page_deleted(flat=True)).entries] == [key for _, key in gone]
         await asyncio.sleep(0.002)  # `--at` counts in milliseconds
         self.past.append((datetime.fromtimestamp(time.time(), UTC), self.existing()))
