@@ -36,10 +36,16 @@ class State:
 @dataclass(eq=False)
 class File:
     states: list[State] = field(default_factory=list)  # the newest is last
+    # For each move to the present name that met a file: its source, the new version, and that file's states.
+    met: list[tuple[str, int, list[State]]] = field(default_factory=list)
 
     @property
     def content(self):
         return self.states[-1].content
+
+    @property
+    def is_restorable(self):
+        return any(state.content for state in self.states)
 
     def add(self, state):
         if self.states:
@@ -66,10 +72,26 @@ class Both:
         number = (await self.client.move(old, new)).version
         file = self.files.pop(old)
         file.states[-1].numbers.append(number)
+        await self.leave_behind(file, old, new)
         if replaced := self.files.get(new):
             replaced.states[-1].successor = file.states[-1]
             file.states[:0] = replaced.states
+            file.met = [*replaced.met, (old, number, replaced.states)]
         self.files[new] = file
+
+    async def leave_behind(self, file, old, new):
+        """Keep under `old` a file that was deleted before `file` came, or that it replaced when it came from `new`."""
+        met, file.met = file.met, []
+        while met:
+            source, _, states = met.pop()
+            states = [state for state in states if state in file.states]
+            if states and (states[-1].content is None or source == new):
+                file.states = [state for state in file.states if state not in states]
+                stays = self.files[old] = File(states, met)
+                states[-1].successor = None
+                if stays.content:
+                    stays.add(State(None, [(await self.client.page_history(old, limit=1)).entries[0].version]))
+                return
 
     async def move(self):
         old = self.random.choice([*self.existing()])
@@ -92,7 +114,7 @@ class Both:
         self.files[key].add(State(None, [(await self.client.page_history(key, limit=1)).entries[0].version]))
 
     async def restore(self):
-        key = self.random.choice(sorted(self.files))
+        key = self.random.choice(sorted(key for key, file in self.files.items() if file.is_restorable))
         state = self.random.choice([state for state in self.files[key].states if state.content])
         stored = await self.client.restore(key, state.numbers[-1])
         assert await self.client.retrieve(key) == state.content
@@ -100,7 +122,10 @@ class Both:
 
     async def purge(self):
         key = self.random.choice(KEYS)
-        assert bool((await self.client.remove(key, purge=True)).removed) == bool(self.files.pop(key, None))
+        file = self.files.pop(key, None)
+        names = {entry.key async for entry in self.client.history(key) if not entry.removed} if file else set()
+        purged = await self.client.remove(key, purge=True)
+        assert bool(purged.removed) == bool(file) and set(purged.earlier_keys) == names - {key}
         self.past.clear()
 
     async def expire(self, *, deleted=False):
@@ -119,6 +144,9 @@ class Both:
             file.states = [state for state in file.states if is_kept(state, deleted)]
             if not file.states:
                 del self.files[key]
+            elif file.met:  # old names expire too, and a rename that the history no longer shows is forgotten
+                sources = {entry.version: entry.renamed_from async for entry in self.client.history(key)}
+                file.met = [(sources[number], number, met) for _, number, met in file.met if sources.get(number)]
         self.past.clear()
 
     async def check(self):
@@ -130,7 +158,8 @@ class Both:
             assert own <= {entry.version for entry in shown}, f"{key} has lost a version"
             for entry in shown:  # the versions of an earlier file with this name may be shown too
                 assert entry.version in (others if entry.key == key else names), f"{key} has a foreign version"
-        gone = sorted((-file.states[-1].numbers[-1], key) for key, file in self.files.items() if not file.content)
+        trash = {key: file for key, file in self.files.items() if not file.content and file.is_restorable}
+        gone = sorted((-file.states[-1].numbers[-1], key) for key, file in trash.items())
         assert [entry.key for entry in (await self.client.page_deleted(flat=True)).entries] == [key for _, key in gone]
         await asyncio.sleep(0.002)  # `--at` counts in milliseconds
         self.past.append((datetime.fromtimestamp(time.time(), UTC), self.existing()))
