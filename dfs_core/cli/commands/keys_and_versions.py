@@ -473,25 +473,45 @@ async def _restore_folder_at(
     if not (await client.page_names(below, limit=1, at=at)).names:
         raise empty_at_time_error(below)
     newer: list[str] = []
+    renamed: dict[str, tuple[KeyEntry, KeyEntry]] = {}  # old name -> the file at `at`, and now under a newer key
+    move_sources: set[str] = set()
 
     async def to_restore() -> AsyncIterator[KeyEntry]:
+        vacated: list[KeyEntry] = []  # these come last, when `renamed` is complete
         async for change in client.changes(below, at, folders=True):
             before, now = change.before, change.now
             if before is None and now is not None:
                 newer.append(now.key)
+                if delete and change.origin:
+                    renamed[change.origin.key] = change.origin, now
+            elif before is not None and now is None and change.destination:
+                vacated.append(before)
             elif before is not None and not (now and _is_same(before, now)):
                 yield before
+        for before in vacated:
+            if before.key in renamed:
+                move_sources.add(renamed[before.key][1].key)
+            yield before
+
+    async def restore(key: str) -> FileStored:
+        if key in renamed and renamed[key][1].key in move_sources:  # move the file back, so that its history follows
+            before, now = renamed[key]
+            moved = await client.move(now.key, key, now.version, expects=0)
+            if _is_same(before, now):
+                return moved
+        return await client.restore(key, at=at)
 
     if dry_run:
         await _print_dry_run(to_restore(), as_json=as_json)
         say(f"{counted(_count_files(newer), 'newer key')} would {'be removed' if delete else 'stay'}")
         return 0
     report = _RestoreReport(as_json)
-    await restore_all(to_restore(), report, lambda key: with_wait_notice(client, client.restore(key, at=at)))
+    await restore_all(to_restore(), report, lambda key: with_wait_notice(client, restore(key)))
     for journal in () if delete else journals_of(report.keys, newer):
         say(f"{journal} is newer than its restored main file and could damage or block it; remove it, or add --delete")
-    for start in range(0, len(newer) if delete else 0, LIST_PAGE_MAX):
-        await with_wait_notice(client, client.remove(newer[start : start + LIST_PAGE_MAX]))
+    unwanted = [key for key in newer if delete and key not in move_sources]  # a file that failed to move back stays
+    for start in range(0, len(unwanted), LIST_PAGE_MAX):
+        await with_wait_notice(client, client.remove(unwanted[start : start + LIST_PAGE_MAX]))
     if not as_json:
         out(f"restored {counted(_count_files(report.keys), 'key')} below {printable(below)}")
         if newer:

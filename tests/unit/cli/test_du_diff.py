@@ -75,3 +75,21 @@ async def test_what_changed_in_a_folder_is_listed_retrieved_and_undone(at, world
     assert await ok("diff", "site", "--from", before) == ""
     await ok("restore", "site/index", "--at", after)
     assert await world.client.retrieve("site/index") == b"a longer one"
+
+
+async def test_restoring_a_folder_moves_renamed_files_back_with_their_history(at, world):
+    client, names = world.client, ("same", "edited")
+    for name in names:
+        for content in (b"1", b"2"):
+            await client.store(world.key(name), content)
+    before = await now()
+    for name in names:
+        await client.move(world.key(name), world.key(f"new {name}"))
+    await client.store(world.key("new edited"), b"3")
+    assert (await at("restore", "-r", world.folder, "--at", before, "--delete")).code == 0
+    assert not (await client.page_deleted(world.key())).entries
+    for name in names:
+        key = world.key(name)
+        await client.remove(world.key(f"new {name}"), purge=True)
+        *_, oldest = [entry async for entry in client.history(key)]
+        assert (await client.retrieve(key), await client.retrieve(key, version=oldest.version)) == (b"2", b"1")
