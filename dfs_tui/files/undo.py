@@ -126,21 +126,33 @@ class Reversal:
     ) -> bool:
         """Revert a move by moving the file back, so that its history and its number of copies follow it.
 
-        Returns False, and changes nothing, if the move has replaced a file, which must be restored too.
+        If the move replaced a file, that file is then restored, and a redo replaces it again. Returns False, and
+        changes nothing, if `group` is not a move.
         """
-        old, new = sorted(group, key=lambda key: group[key].now)
-        before = plan[old]
-        if before is None or plan[new] is not None or group[old].now:
+        target, source = sorted(group, key=lambda key: (bool(group[key].now), plan[key] is None))
+        before, replaced, version, over = plan[target], plan[source], group[source].now, group[target].now
+        if before is None or not version or (over and replaced is not None):
             return False
         try:
-            stored = await client.move(new, old, group[new].now, expects=0)
+            stored = await client.move(source, target, version, expects=over)
         except Refused as error:
             if error.reason not in ("changed", "moved", "source"):
                 raise
-            self.skipped.append(old if isinstance(error, VersionChanged) else new)
-        else:
-            inverse |= {old: made(stored.version), new: removed(group[new].now)}
-            self.copied[old, before.version] = stored.version
+            self.skipped.append(target if isinstance(error, VersionChanged) else source)
+            group.clear()
+            return True
+        inverse |= {target: made(stored.version, over), source: removed(version)}
+        self.copied[target, before.version] = stored.version
+        del group[target]
+        if replaced is not None:
+            group[source] = group[source]._replace(now=0, over=replaced.version)  # what is left for a retry
+            try:
+                restored = await _revert_key(client, source, replaced, 0)
+            except VersionChanged:
+                self.skipped.append(source)
+            else:
+                inverse[source] = Change(stored.version, restored.now, version)
+                self.copied[source, replaced.version] = restored.now
         group.clear()
         return True
 
@@ -152,6 +164,7 @@ class Reversal:
         """
         plan: list[tuple[str, KeyEntry | None]] = []
         skipped: list[str] = []
+        is_moved_back = False
         for key, change in [*group.items()]:
             entries = await _history(client, key, change.by)
             current = 0 if entries[0].removed else entries[0].version
@@ -165,6 +178,10 @@ class Reversal:
                 del group[key]  # an earlier attempt reverted this key, but its response was lost
                 if before is not None:
                     self.copied[key, before.version] = entries[0].version
+                    is_moved_back = not change.now
+            elif is_moved_back and not current and before is not None:  # only the replaced file is still missing
+                group[key] = change._replace(now=0, over=before.version)
+                plan.append((key, before))
             else:
                 skipped.append(key)
         if skipped:
@@ -203,7 +220,7 @@ def _before(key: str, entries: Sequence[KeyEntry], change: Change) -> KeyEntry |
 
     `entries` is the key's history, newest first. Raises NotFound if that version is no longer kept.
     """
-    if change.now:
+    if change.now or change.over:
         found = next((entry for entry in entries if entry.version < change.by), None)
         if change.over and (found is None or found.version < change.over):
             raise NotFound(f"the replaced version of {key} is no longer kept")

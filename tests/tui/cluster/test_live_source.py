@@ -241,3 +241,22 @@ async def test_nothing_is_restored_or_undone_on_a_stale_history(world):
         assert await world.client.retrieve(first.key) == b"second"
         await bridge.steps.undo()
         assert await world.client.retrieve(first.key) == b"first"
+
+
+async def test_undoing_a_move_that_replaced_a_file_gives_each_file_its_own_history(world):
+    client, a, b = world.client, world.key("a"), world.key("b")
+    first = {key: (await client.store(key, b"old")).version for key in (a, b)}
+    for key in (a, b):
+        await client.store(key, key.encode())
+    async with watched(world) as (source, _, clock):
+        bridge = Bridge(source, clock)
+        await bridge.files.move_or_copy({b: (a, [a])}, moves=True)
+        await bridge.steps.undo()
+        await bridge.steps.redo()
+        assert [entry.key async for entry in client.keys(world.key())] == [b]
+        assert await client.retrieve(b) == a.encode()
+        await bridge.steps.undo()
+    for key, other in ((a, b), (b, a)):
+        versions = [entry.version async for entry in client.history(key)]
+        assert await client.retrieve(key) == key.encode()
+        assert first[key] in versions and first[other] not in versions
