@@ -154,6 +154,11 @@ def with_advice(problem: str, *steps: str) -> str:
     return ARROW.join(filter(None, (problem, "; ".join(filter(None, steps)))))
 
 
+def for_local_cluster(reason: str, add_command: str) -> str:
+    """Return `reason` with `add_command` in place of an invitation, wherever it advises to add a node."""
+    return reason.replace("node: 'dfs-core invite'", f"node: '{add_command}'")
+
+
 def strip_advice(reason: str) -> str:
     """Return only the problem from a message of the form "problem → advice"."""
     return reason.partition(ARROW)[0]

@@ -42,6 +42,8 @@ def test_most_voters_are_lost_and_an_offline_survivor_knows_a_newer_file(site):
     shed.run(shed.run(listing.splitlines()[-1]).splitlines()[-1])
     assert desk.reads("newer")
     assert "knows 1 file" in desk.follow("recovery lift")
+    desk.follow("access list")
+    assert "shed" in desk.follow("peers")
     eventually(lambda: not any("knows" in alarm for each in (desk, shed) for alarm in each.status()["alarms"]))
     desk.stop()
     desk.follow("service install")

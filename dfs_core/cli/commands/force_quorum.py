@@ -50,14 +50,18 @@ def force_majority(
     from dfs_core.server.force_quorum import force_quorum
 
     # Other nodes keep dialling this one, and each refused connection would print a warning.
-    logging.getLogger("dfs_core.transport.listener").setLevel(logging.ERROR)
-    forced = force_quorum(
-        (data_dir or node_data_dir()).absolute(),
-        destroyed,
-        agree=lambda plan: confirm_with_yes(_describe_plan(plan), yes=yes),
-        last_voter=last_voter,
-        progress=PeriodicProgress("chunk", "checked"),
-    )
+    listener_log = logging.getLogger("dfs_core.transport.listener")
+    listener_log.setLevel(logging.ERROR)
+    try:
+        forced = force_quorum(
+            (data_dir or node_data_dir()).absolute(),
+            destroyed,
+            agree=lambda plan: confirm_with_yes(_describe_plan(plan), yes=yes),
+            last_voter=last_voter,
+            progress=PeriodicProgress("chunk", "checked"),
+        )
+    finally:
+        listener_log.setLevel(logging.NOTSET)
     if as_json:
         out(json.dumps(_as_json(forced)))
     elif forced.plan is None:

@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from dfs_core.advice import RESTORE, START, with_advice
+from dfs_core.advice import RESTORE, START, for_local_cluster, with_advice
 from dfs_core.encoding.admin_messages import GetHealth, HealthChanged, HealthFound, HealthReport, ShareHealth
 from dfs_core.encoding.control_messages import Drilled, Repair, VaultCover
 from dfs_core.model.health import (
@@ -80,7 +80,7 @@ class HealthBoard:
         )
         reasons = [self._events.name_nodes(reason) for reason in reasons]
         if self._local_add:
-            reasons = [reason.replace("'dfs-core invite'", f"'{self._local_add}'") for reason in reasons]
+            reasons = [for_local_cluster(reason, self._local_add) for reason in reasons]
         return HealthFound(self._report, state, reasons, silent_s if has_report else -1.0)
 
     @answers(GetHealth)
