@@ -53,6 +53,7 @@ def test_a_rejected_node_rejoins_with_the_last_copies_of_a_file(site):
     assert not desk.reads()
     output = shed.follow_block("A rejected node", INVITATION=invitation_in(desk.follow("invite")))
     eventually(desk.reads)
+    desk.await_output("dfs-core health", "HEALTHY|DEGRADED")  # the leader has counted the new node's chunks
     desk.run(advised(output, "remove"))
     desk.await_health()
     assert desk.reads() and shed.status()["name"] == "shed"

@@ -99,8 +99,9 @@ def _steps_after_rejoin(result: RejoinResult) -> Iterator[str]:
     yield f"the identity and the databases of the former node {former} are in {result.former_dir}"
     if result.former_is_member:
         yield (
-            f"once the new node runs, remove the former one: 'dfs-core remove {former}'. But if that one still runs"
-            " from the original data directory, keep it, and give one of the two another name ('dfs-core rename')"
+            "once the new node runs and the cluster's health is not LOST, remove the former one:"
+            f" 'dfs-core remove {former}'. But if that one still runs from the original data directory, keep it, and"
+            " give one of the two another name ('dfs-core rename')"
         )
 
 
