@@ -82,6 +82,8 @@ tests/cluster/test_lost_entries.py::test_a_restored_voter_is_not_rejected_when_i
 tests/cluster/test_lost_entries.py::test_a_node_that_was_ahead_keeps_its_catalog_when_a_snapshot_replaces_it
     lost entries: a catalog of another history is kept when a snapshot replaces it
 tests/cluster/test_lost_entries.py::test_a_node_that_was_ahead_keeps_its_catalog_when_it_is_outvoted
+    lost entries: an outvoted node rebuilds its catalog only if its log matches the leader's
+tests/cluster/test_lost_entries.py::test_an_outvoted_node_keeps_a_copy_of_its_catalog_if_the_logs_seem_to_match
     lost entries: an intact catalog is kept when it is rebuilt because its digest differs
 tests/unit/replication/test_gc_fence.py::test_a_new_member_gets_no_deletion_record_that_is_applied_during_its_first_query
     a new member does not query deletion records while it knows none

@@ -807,6 +807,7 @@ async def test_an_interrupted_move_is_given_up_or_finished_and_its_files_keep_th
     await own_world.client.store("old/a", Random(1).randbytes(100_000))
     await own_world.client.store("new/b", b"b")
     await own_world.client.set_copies("new", 1)
+    await until_output(own_world, "AT RISK")  # a single node is healthy only until its chunks are counted
     async with loses_no_copies(own_world):
         for choice in (1, 0):
             await own_world.client.prepare_folder_copy("old", "new", move=True, record=True)

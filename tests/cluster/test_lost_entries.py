@@ -10,7 +10,7 @@ import pytest
 from dfs_core.encoding.commands import SetMember
 from dfs_core.errors import NoMajority
 from dfs_core.model import incarnation, raft
-from dfs_core.replication.log import lost_member_lists, snapshots
+from dfs_core.replication.log import lost_member_lists, rollback_detection, snapshots
 from dfs_core.replication.log.number_skip import NumberSkip
 from dfs_core.replication.workers.catalog_snapshots import SnapshotWorker
 from dfs_core.server.api import status
@@ -217,24 +217,55 @@ def test_a_node_that_was_ahead_keeps_its_catalog_when_a_snapshot_replaces_it(tmp
     run_scenario(1, tmp_path, scenario, nodes=1, intermittent=1, copies=1, log_kept_bytes=500)
 
 
+async def outvote_the_laptop(cluster: SimCluster, *, same_term: bool) -> None:
+    """Store five files, roll both voters back, and start the laptop once their new history is as long as its own."""
+    one, two, laptop = cluster.nodes
+    back_up([one, two])
+    if same_term:  # the election after the restore uses the term of this one again
+        leader, follower = (one, two) if one.ready.full.consensus.leads else (two, one)
+        leader.ready.full.consensus.transfer_leadership(follower.node_id)
+        await cluster.until(lambda: follower.ready.full.consensus.leads, "the other voter leads", 10.0)
+    await store_keys(cluster, laptop, 100, 5)
+    if same_term:  # otherwise the laptop would rebuild the same catalog from its own log
+        await cluster.until(lambda: laptop.ready.full.log.first_index > 1, "the log is compacted", 60.0)
+    length, term = laptop.ready.full.consensus.applied_index, laptop.ready.full.consensus.term
+    await asyncio.sleep(1.5)
+    await restore(cluster, [one, two], [laptop])
+    await store(cluster, one, "new")
+    await store_keys(cluster, one, 0, length - one.ready.full.consensus.applied_index)
+    assert (one.ready.full.consensus.term == term) == same_term, "choose another seed"
+    await cluster.start(laptop)
+
+
 @pytest.mark.parametrize("has_rule", [True, False], ids=["with the rule", "without it"])
 def test_a_node_that_was_ahead_keeps_its_catalog_when_it_is_outvoted(tmp_path, monkeypatch, has_rule):
-    """Both histories have the same length, so the laptop sees only that its digest differs from the two others."""
+    """The laptop's digest differs from the two others, but so does its log, so it does not rebuild its catalog."""
+    if not has_rule:
+        monkeypatch.setattr(CatalogComparison, "_follows_the_leader", lambda _: True)
+
+    async def scenario(cluster: SimCluster) -> None:
+        laptop = cluster.nodes[-1]
+        await outvote_the_laptop(cluster, same_term=False)
+        await asyncio.sleep(30.0)
+        catalog = laptop.ready.full.catalog
+        assert (catalog.counts().keys == 5 and not catalog.current("new")) == has_rule
+        assert ("Two histories" in await alarms(laptop)) == has_rule
+
+    run_scenario(1, tmp_path, scenario, nodes=2, intermittent=1, copies=2)
+
+
+@pytest.mark.parametrize("has_rule", [True, False], ids=["with the rule", "without it"])
+def test_an_outvoted_node_keeps_a_copy_of_its_catalog_if_the_logs_seem_to_match(tmp_path, monkeypatch, has_rule):
+    """Both histories end with the same index and term, so the laptop sees only that its digest differs."""
+    monkeypatch.setattr(rollback_detection, "stamp_of", lambda _: None)  # a disk image cannot be recognized as a copy
     if not has_rule:
         monkeypatch.setattr(CatalogComparison, "_keep_if_intact", lambda _: None)
 
     async def scenario(cluster: SimCluster) -> None:
-        one, two, laptop = cluster.nodes
-        back_up([one, two])
-        await store_keys(cluster, laptop, 100, 5)
-        length = laptop.ready.full.consensus.applied_index
-        await asyncio.sleep(1.5)
-        await restore(cluster, [one, two], [laptop])
-        await store(cluster, one, "new")
-        await store_keys(cluster, one, 0, length - one.ready.full.consensus.applied_index)
-        await cluster.start(laptop)
+        one, _, laptop = cluster.nodes
+        await outvote_the_laptop(cluster, same_term=True)
         await cluster.until(lambda: laptop.ready.full.catalog.current("new"), "the laptop follows", 30.0)
         await asyncio.sleep(3.0)
         assert ("knows 5 files that the cluster lost" in await alarms(one)) == has_rule
 
-    run_scenario(1, tmp_path, scenario, nodes=2, intermittent=1, copies=2)
+    run_scenario(1, tmp_path, scenario, nodes=2, intermittent=1, copies=2, log_kept_bytes=500)
