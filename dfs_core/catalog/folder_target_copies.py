@@ -27,7 +27,7 @@ from dfs_core.encoding.commands import ManifestPage, Outcome, Recount, SetCopies
 from dfs_core.errors import Refused
 from dfs_core.limits import COPIES_DEFAULT, COPIES_MAX, PAGE_CHUNKS_MAX
 from dfs_core.model.ids import UPLOADS, check_key, partition_of, split_addresses
-from dfs_core.model.layout import LEVEL_FOLDER_COPIES, LEVEL_MOVES
+from dfs_core.model.layout import LEVEL_FOLDER_COPIES, LEVEL_MOVES, LEVEL_QUORUM_AFTER_PURGE
 
 AFTER_SLASH = "0"  # the character after "/": `folder` + AFTER_SLASH sorts after all keys in the folder
 MOVED_INTO = "/"  # precedes the path of a row in `recount` that visits the moves into a folder; no key starts with it
@@ -174,7 +174,7 @@ def had_smaller_quorum(context: ApplyContext, pages: Sequence[ManifestPage], cop
     """Return whether another upload may have stored a chunk in `pages` with fewer copies than this upload requires.
 
     `copies` is this upload's target number of copies. An upload with a target of N requires ⌊N/2⌋ + 1 (its write
-    quorum).
+    quorum). If the other upload's version is already deleted, its target is unknown, so any unreferenced chunk counts.
     """
     rows = context.rows
     if not rows.counter(FOLDER_COPIES.name) + rows.counter(CHUNK_COPIES.name):
@@ -184,8 +184,11 @@ def had_smaller_quorum(context: ApplyContext, pages: Sequence[ManifestPage], cop
     half = (copies or default) // 2
     if half > default // 2:
         return True
+    checks_unreferenced = half > 0 and rows.counter("level") >= LEVEL_QUORUM_AFTER_PURGE
     for page in pages:
         addresses = split_addresses(page.addresses)
+        if checks_unreferenced and context.references.any_unreferenced(addresses):
+            return True
         query = f"SELECT 1 FROM chunk_copies WHERE address IN ({', '.join('?' * len(addresses))}) AND copies / 2 < ?"
         if rows.execute(query, (*addresses, half)).fetchone():
             return True

@@ -437,6 +437,11 @@ class References:
         self._count(-len(unreferenced), -gone_bytes, len(unreferenced), gone_bytes)
         return unreferenced
 
+    def any_unreferenced(self, addresses: Sequence[bytes]) -> bool:
+        """Return whether one of these chunks has lost its last reference, and has not been condemned since."""
+        self._load(addresses)
+        return any(row is not None and row[0] == 0 for row in map(self._now.get, addresses))
+
     def remove_unreferenced(self, addresses: Sequence[bytes]) -> dict[bytes, int | None]:
         """Delete the rows of these chunks, skipping chunks that are still referenced.
 

@@ -145,6 +145,7 @@ LEVEL_IMPORTED_SECRETS = 7  # access keys whose secret was imported from another
 LEVEL_MOVES = 8  # the catalog links the two keys of a move; raised by the first move if all nodes support it
 LEVEL_SKIPPED_NUMBERS = 8  # `SkipNumbers`, which raises the level itself
 LEVEL_FOLDER_MOVES = 8  # the record of unfinished folder moves; raised on first use
+LEVEL_QUORUM_AFTER_PURGE = 8  # a stricter `had_smaller_quorum`; raised, if possible, when a folder's copies are set
 FEATURE_LEVEL = LEVEL_SKIPPED_NUMBERS
 
 

@@ -22,6 +22,7 @@ from random import Random
 from typing import Any
 from unittest.mock import patch
 
+from dfs_core.catalog import folder_target_copies
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.encoding.commands import AnyCommand, Commit, Condemn, Outcome, SetCopies
 from dfs_core.errors import ChunkNotFound, DfsError, KeyNotFound
@@ -300,7 +301,11 @@ def _slow_down(store: SimChunkStore, rng: Random, slowest_s: float) -> None:
 
 def run(seed: int, *, single: int = 0) -> Stats:
     """Run one seed and return its statistics. Raises ChunkLost or AssertionError, with the seed in a note."""
-    with patch.multiple(gc, FORGET_AFTER_S=FORGET_AFTER_S, STORING_MS=0):
+    with (
+        patch.multiple(gc, FORGET_AFTER_S=FORGET_AFTER_S, STORING_MS=0),
+        # Enable the newer check without raising the level, which would change the races that the chosen seeds produce.
+        patch.object(folder_target_copies, "LEVEL_QUORUM_AFTER_PURGE", LEVEL_FOLDER_COPIES),
+    ):
         return run_seed(seed, lambda folder: GcSimulation(seed, folder, single=single).run())[0]
 
 

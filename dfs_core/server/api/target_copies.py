@@ -10,7 +10,7 @@ from dfs_core.encoding.space_messages import ChooseCopies, CopiesListed, FolderC
 from dfs_core.errors import InvalidInput, Refused
 from dfs_core.limits import COPIES_MAX
 from dfs_core.model.ids import check_key, known_normal_form
-from dfs_core.model.layout import LEVEL_FOLDER_COPIES
+from dfs_core.model.layout import LEVEL_FOLDER_COPIES, LEVEL_QUORUM_AFTER_PURGE
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
@@ -40,6 +40,7 @@ class FolderCopiesApi:
         path = await asyncio.to_thread(self._normal_form, request.path)
         chosen = await asyncio.to_thread(self._catalog.folder_copies)
         if request.copies or path in chosen:
+            await self._levels.raise_if_supported(LEVEL_QUORUM_AFTER_PURGE)
             await self._levels.require(LEVEL_FOLDER_COPIES)
             command = SetCopies(self._context.token(ID_BYTES), path, request.copies)
             outcome = await self._context.consensus.propose(command)

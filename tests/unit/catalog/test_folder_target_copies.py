@@ -8,7 +8,7 @@ import pytest
 from dfs_core.catalog import folder_target_copies as module
 from dfs_core.catalog.schema import logical_rows, open_catalog, recompute
 from dfs_core.encoding.commands import EndVersion, RaiseLevel, Recount, SetCopies
-from dfs_core.model.layout import LEVEL_FOLDER_COPIES
+from dfs_core.model.layout import LEVEL_FOLDER_COPIES, LEVEL_QUORUM_AFTER_PURGE
 
 FOLDERS = ("a", "a/b", "a/b/c", "a!", "b")
 KEYS = (*(f"{folder}/{name}" for folder in FOLDERS for name in "12"), "a", "c")
@@ -123,6 +123,19 @@ def test_an_upload_with_more_copies_counts_only_those_newer_than_all_deletion_re
     assert chosen.apply(drafts.commit("b/1", [drafts.page(1, shared)], as_of=verdict - 1)).reason == "stale"
     assert chosen.apply(drafts.commit("b/1", [drafts.page()], as_of=verdict - 1)).reason == ""
     assert chosen.apply(drafts.commit("b/1", [drafts.page(1, shared)], as_of=verdict)).reason == ""
+
+
+@pytest.mark.parametrize(("level", "reason"), [(LEVEL_FOLDER_COPIES, ""), (LEVEL_QUORUM_AFTER_PURGE, "stale")])
+def test_an_upload_checks_again_if_the_file_that_dropped_a_deletion_record_is_purged(ledger, drafts, level, reason):
+    """Below the feature level, the entry must be applied as older releases apply it."""
+    assert ledger.apply(RaiseLevel(drafts.bytes(), level, 1)).reason == ""
+    ledger.apply(SetCopies(drafts.bytes(), "a", 1))
+    shared = drafts.bytes(32)
+    verdict = ledger.apply(drafts.condemn(shared)).revision
+    assert ledger.apply(drafts.commit("a/1", [drafts.page(1, [shared])], as_of=verdict)).reason == ""
+    assert ledger.apply(drafts.remove("a/1", purge=True)).reason == ""
+    assert ledger.apply(drafts.commit("b/1", [drafts.page(1, [shared])], as_of=verdict - 1)).reason == reason
+    assert ledger.apply(drafts.commit("b/1", [drafts.page(1, [shared])], as_of=verdict)).reason == ""
 
 
 def test_the_audit_rechecks_partitions_whose_number_of_copies_changed(chosen, drafts):
