@@ -1,4 +1,4 @@
-"""What `rm --purge` says about the versions that renamed files have under other names."""
+"""Messages of `rm --purge` about versions that renamed files have under other names."""
 
 from __future__ import annotations
 

@@ -107,7 +107,7 @@ def _steps_after_rejoin(result: RejoinResult) -> Iterator[str]:
 
 @dataclass(slots=True)
 class ImportCounts:
-    """What `recovery import` did with the chunks that it found. The names are fields of --json."""
+    """The numbers of chunks that `recovery import` has found, by outcome. The names are fields of --json."""
 
     found: int = 0
     imported: int = 0
