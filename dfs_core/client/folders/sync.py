@@ -17,6 +17,7 @@ from functools import partial
 from pathlib import Path
 from time import monotonic
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.download import Retrieved
@@ -90,7 +91,7 @@ class Synchroniser:
         - FileUnusable if the directory was moved or replaced, so that its missing files are not real deletions.
         """
         only_downloads = self.options.policy.direction is Direction.DOWN and not self.options.dry_run
-        with contextlib.nullcontext() if only_downloads else confirmed_reads():
+        with disk.confined_to(self.root.path), contextlib.nullcontext() if only_downloads else confirmed_reads():
             return await self._run(only, changed)
 
     async def _run(self, only: Collection[str], changed: Collection[str] | None) -> ComparisonSummary:

@@ -1,0 +1,60 @@
+"""No operation of `confined_disk` reads or changes anything outside its root."""
+
+import os
+
+import pytest
+
+from dfs_core.client import confined_disk as disk
+
+OPERATIONS = {
+    "lstat": disk.lstat,
+    "open": disk.open,
+    "create": lambda path: disk.open(f"{path}.new", os.O_WRONLY | os.O_CREAT),
+    "list": lambda path: disk.listdir(path.parent),
+    "symlink": lambda path: disk.symlink("x", f"{path}.new"),
+    "mkdir": lambda path: disk.mkdir(f"{path}.new"),
+    "unlink": disk.unlink,
+    "replace": lambda path: disk.replace(path, f"{path}.new"),
+    "link": lambda path: disk.link(path, f"{path}.new"),
+    "chmod": lambda path: disk.chmod(path, 0o777),
+    "utime": lambda path: disk.utime(path, 0),
+}
+
+
+@pytest.fixture
+def root(tmp_path):
+    (tmp_path / "outside/deep").mkdir(parents=True)
+    (tmp_path / "outside/deep/diary").write_text("private")
+    (tmp_path / "root/a").mkdir(parents=True)
+    (tmp_path / "root/a/up").symlink_to("../../outside")
+    (tmp_path / "root/diary").symlink_to("../outside/deep/diary")
+    (tmp_path / "alias").symlink_to("root")
+    with disk.confined_to(tmp_path / "alias"):
+        yield tmp_path / "alias"
+
+
+@pytest.mark.parametrize("operation", OPERATIONS)
+def test_no_path_leads_out_of_the_root(root, operation):
+    for path in (root / "a/up/deep/diary", root / "../outside/deep/diary", root.parent / "outside/deep/diary"):
+        with pytest.raises((NotADirectoryError, PermissionError)):
+            OPERATIONS[operation](path)
+
+
+def test_the_last_component_is_followed_only_on_request(root):
+    before = (root / "diary").stat()
+    disk.link(root / "diary", root / "a/copy")
+    disk.utime(root / "diary", 0)
+    for refused in (disk.open, lambda path: disk.chmod(path, 0o777)):
+        with pytest.raises(OSError, match="symbolic links"):
+            refused(root / "diary")
+    assert disk.is_link(root / "a/copy") and disk.is_dir(root)
+    assert disk.lstat(root / "diary", follow=True) == before
+
+
+def test_a_directory_that_was_moved_out_is_not_used_again(root):
+    with disk.batch():
+        disk.mkdir(root / "a/first")
+    (root / "a").rename(root.parent / "moved")
+    (root / "a").symlink_to("../moved")
+    with disk.batch(), pytest.raises(NotADirectoryError):
+        disk.mkdir(root / "a/second")
