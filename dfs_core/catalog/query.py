@@ -548,6 +548,7 @@ class CatalogReader:
             hidden=hidden_keys,
             hidden_bytes=hidden_bytes,
             lost=_lost_versions(known),
+            last_version=known.get("version", 0),
         )
 
     def has_files(self) -> bool:
@@ -931,6 +932,7 @@ class Counts:
     hidden: int = 0  # keys that are not files: folder entries, and parts of multipart uploads
     hidden_bytes: int = 0
     lost: tuple[VersionsLost, ...] = ()
+    last_version: int = 0  # the highest version number that was assigned
 
     @property
     def files(self) -> int:

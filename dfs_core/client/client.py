@@ -699,6 +699,7 @@ class Client(HistoryCalls, AdministrationCalls):
         afterwards: Afterwards | None = None,
         at: datetime | None = None,
         replaces: os.stat_result | None = None,
+        mode: int = 0,
     ) -> Retrieved:
         """Download a file to `path`, which is replaced atomically at the end.
 
@@ -709,14 +710,15 @@ class Client(HistoryCalls, AdministrationCalls):
         `if_exists` says what to do if a file exists at `path` or appears during the download. With `follow=False`, a
         symlink at `path` is itself replaced, instead of the file that it points to. `replaces` is an earlier stat
         result of the existing file; if given, the file is replaced only if it has not changed since. `afterwards`
-        fsyncs directories and deletes leftover temporary files; callers that download many files should share one.
+        fsyncs directories and deletes leftover temporary files; callers that download many files should share one. With
+        REPLACE, a nonzero `mode` takes the place of the stored permissions of a whole file.
 
         Raises KeyNotFound or VersionNotFound if the file does not exist, and FileThere if `if_exists` or `replaces`
         forbids replacing the file at `path`. Raises IntegrityError if the data does not match the stored hash; nothing
         is written then. Raises FileUnusable if permission is denied, the disk is full, or `path` is a directory.
         """
         request = await self._download_request(name, version, start, end, at)
-        place = Place(Path(path), if_exists, replaces)
+        place = Place(Path(path), if_exists, replaces, mode)
 
         def retrieve(link: Link) -> Awaitable[Retrieved]:
             return download.retrieve_to(

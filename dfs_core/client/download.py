@@ -596,7 +596,8 @@ async def _finish(
 
     def finish() -> None:
         partial.check(entry.hash)
-        partial.finish(mode=entry.mode, mtime_ns=entry.mtime_ns, put=final_name.put, afterwards=final_name.afterwards)
+        mode = final_name.mode or entry.mode
+        partial.finish(mode=mode, mtime_ns=entry.mtime_ns, put=final_name.put, afterwards=final_name.afterwards)
 
     await asyncio.to_thread(finish)
     return Retrieved(entry, partial.target, entry.size, resumed, stale, replaced=final_name.replaced)

@@ -425,6 +425,7 @@ class FinalName:
         self.path, self.afterwards = path, afterwards
         self.replaced = False
         self.replaces: os.stat_result | None = None
+        self.mode = 0  # see `Place.mode`
         self._alternatives = alternatives
 
     @classmethod
@@ -435,7 +436,7 @@ class FinalName:
         """
         if place.if_exists is IfExists.REPLACE:
             spot = cls(target, None, afterwards)
-            spot.replaces = place.replaces
+            spot.replaces, spot.mode = place.replaces, place.mode
             return spot
         names = numbered(target) if place.if_exists is IfExists.NUMBER else iter((target,))
         for name in names:

@@ -40,12 +40,16 @@ class PackedStat(bytes):
     __slots__ = ()
 
     @classmethod
-    def of(cls, file_stat: os.stat_result) -> PackedStat:
-        """Pack a stat result. Times are clamped to the years 1677 to 2262, as they are when a file is stored."""
+    def of(cls, file_stat: os.stat_result, mode: int = 0) -> PackedStat:
+        """Pack a stat result. Times are clamped to the years 1677 to 2262, as they are when a file is stored.
+
+        A nonzero `mode` takes the place of the file's own.
+        """
+        mode = mode or file_stat.st_mode
         ctime_ns = max(-TIME_MAX_NS, min(file_stat.st_ctime_ns, TIME_MAX_NS))
         return cls(
             _PACKED_STAT.pack(
-                file_stat.st_mode, file_stat.st_dev, file_stat.st_ino, file_stat.st_size, mtime_of(file_stat), ctime_ns
+                mode, file_stat.st_dev, file_stat.st_ino, file_stat.st_size, mtime_of(file_stat), ctime_ns
             )
         )
 

@@ -18,6 +18,7 @@ _POOLED = frozenset(("btrfs", "zfs"))  # several file systems share one pool of 
 _AUTOMOUNT = "autofs"  # a placeholder that mounts the real file system on first access
 # These do not store the ctime. Once a file has left the cache, its ctime equals its mtime, which programs can set.
 _WITHOUT_CTIME = frozenset(("vfat", "msdos", "exfat", "lifs", "macfuse", "osxfuse"))
+_WITHOUT_MODES = frozenset(("vfat", "msdos", "exfat", "fuse.exfat"))  # all files get the mode of a mount option
 # A FUSE server chooses which ctime to report. These report a real one, from the underlying files or their own records.
 # Others, such as those for SFTP and WebDAV, report the mtime.
 _FUSE_WITH_CTIME = frozenset(
@@ -112,6 +113,19 @@ def devices_without_ctime(path: Path) -> frozenset[int]:
     if table is None:
         return _portable_devices_without_ctime(Path(os.path.realpath(path)))
     return frozenset(mount.device for mount in table if not _keeps_ctime(mount.kind, mount.source))
+
+
+def devices_without_modes(path: Path) -> frozenset[int]:
+    """Return the device numbers of the FAT and exFAT file systems at or below `path`, which store no permissions.
+
+    Does blocking I/O.
+    """
+    found = set()
+    for mount in mounts_of(path):
+        if mount.kind in _WITHOUT_MODES or (mount.kind == "fuseblk" and not _keeps_ctime(mount.kind, mount.source)):
+            with suppress(OSError):  # it was just unmounted
+                found.add(mount.device or mount.path.stat().st_dev)
+    return frozenset(found)
 
 
 def _keeps_ctime(kind: str, source: str) -> bool:

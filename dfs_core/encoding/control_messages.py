@@ -692,6 +692,7 @@ class NodeStatus(Message, frozen=True, tag="node_status"):
     versions_lost: list[VersionsLost] = msgspec.field(default_factory=list)  # in order
     room: Room = Room()
     unfinished_moves: list[UnfinishedMove] = msgspec.field(default_factory=list)  # the newest first
+    last_version: int = -1  # the highest version number that the cluster has assigned; -1 if unknown
 
 
 class GetStatus(ClientRequest, frozen=True, tag="get_status"):

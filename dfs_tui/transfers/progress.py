@@ -74,18 +74,19 @@ class UploadTracker:
         names: Mapping[str, str],
         *,
         compare: bool = True,
+        directories: Sequence[str] = (),
     ) -> None:
         """Prepare the upload of `files`.
 
         `names` maps node ids to names, for error messages. If `compare` is set, a file is skipped if its key already
-        has the same content.
+        has the same content. `directories` are the dropped directories, which each get a sync base.
         """
         self.turn, self.compare, self._names = turn, compare, names
         self.files = {file.key: file for file in files}
         self.failures: dict[str, str] = {}  # error messages by key
         self.same: set[str] = set()  # keys that were skipped because they already had the same content
         self.made: dict[str, int] = {}  # the versions that this upload has created, by key
-        self._folders = folders
+        self._folders, self._directories = folders, directories
         self._report = report
         self._stored: set[str] = set()
         self._stored_bytes = 0
@@ -114,7 +115,9 @@ class UploadTracker:
         """
         from dfs_core.client.folders.file_list_upload import store_named  # imported here for a faster start
 
-        await store_named(client, self.begin(), self, compare=self.compare, turn=self.turn)
+        await store_named(
+            client, self.begin(), self, compare=self.compare, turn=self.turn, directories=self._directories
+        )
 
     def moved(self, count: int) -> None:
         """Record that `count` more bytes were sent or did not need to be sent, and report the progress."""
@@ -172,7 +175,14 @@ class FolderDownloadTracker:
         if_exists = IfExists.SKIP if request.if_exists is IfExists.SKIP else IfExists.REPLACE
         at = datetime.fromtimestamp(request.at_s, UTC) if request.at_s else None
         await retrieve_folder(
-            client, request.key.rstrip("/"), self.path, self, if_exists=if_exists, keep_same=True, at=at
+            client,
+            request.key.rstrip("/"),
+            self.path,
+            self,
+            if_exists=if_exists,
+            keep_same=True,
+            at=at,
+            leave_base=True,
         )
 
     def retrieved(self, outcome: Retrieved) -> None:

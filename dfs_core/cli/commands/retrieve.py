@@ -218,7 +218,9 @@ async def _retrieve_folder(
                 with contextlib.suppress(Refused):  # older nodes do not support this request
                     totals = (await client.folder_totals(prefix, at=at)).totals
                     report.bar.set_total(sum(one.bytes for one in totals))
-            await retrieve_folder(client, prefix, target, report, if_exists=policy, keep_same=True, at=at)
+            await retrieve_folder(
+                client, prefix, target, report, if_exists=policy, keep_same=True, at=at, leave_base=True
+            )
     except KeyNotFound:
         try:
             if not prefix:

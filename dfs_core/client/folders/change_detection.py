@@ -37,7 +37,12 @@ class KnownFile(NamedTuple):
     mtime_ns: int
     ctime_ns: int
     mode: int
-    shared: bool = False  # used only by `sync` (see `state_db.SyncBaseEntry`)
+    # The other fields are used only by `sync` (see `state_db.SyncBaseEntry`).
+    shared: bool = False
+    hash: str = ""
+    stored_mtime_ns: int = 0
+    stored_mode: int = -1
+    is_saved: bool = True
 
     @classmethod
     def of(cls, key: str, version: int, file_stat: os.stat_result) -> Self:
@@ -125,12 +130,12 @@ def has_attributes(found: Found, entry: KeyEntry, known: KnownFile | None = None
     return has_mode and has_mtime(found, entry)
 
 
-def attributes_match(found: Found, entry: KeyEntry) -> bool:
+def attributes_match(found: Found, entry: KeyEntry, known: KnownFile | None = None) -> bool:
     """Return whether a local file has the size, type, mtime and permissions of the stored version `entry`.
 
     The file must still be read to know whether the content is the same.
     """
-    return compare(found, entry) is not ContentMatch.NO and has_attributes(found, entry)
+    return compare(found, entry, known) is not ContentMatch.NO and has_attributes(found, entry, known)
 
 
 def newer_side(found: Found, entry: KeyEntry) -> str:

@@ -1,6 +1,6 @@
 """Propagate deletions during a sync without losing content.
 
-A local file is deleted only if its content is in the history of its key. A two-way sync removes a key only if its
+A local file is deleted only if `safe_replace.is_dispensable` allows it. A two-way sync removes a key only if its
 current version is still the one that was compared.
 """
 
@@ -18,7 +18,8 @@ from dfs_core.client.client import Client
 from dfs_core.client.filename_key_mapping import file_name, folder_key, is_folder_key, key_part
 from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.folders.plan import Step, SyncAction
-from dfs_core.client.folders.safe_replace import conflict_name, is_in_history, restat, unchanged_since_sync
+from dfs_core.client.folders.safe_replace import conflict_name, is_dispensable, is_unchanged, restat
+from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.local_writer import BAD_NAME_ERRNOS, is_untouched, random_partial_name, rename_no_replace
 from dfs_core.client.tree import Problem
@@ -66,8 +67,8 @@ class Remover:
 async def delete_files(run: SyncRun, steps: list[Step]) -> list[Step]:
     """Carry out the DELETE steps of a sync: delete the local files, then the directories that became empty.
 
-    A file is deleted only if the cluster still has its content in the key's history. In a two-way sync, a file that
-    turns out to have local changes is uploaded instead. Returns `steps` with those uploads added.
+    In a two-way sync, a file that turns out to have local changes is uploaded instead. Returns `steps` with those
+    uploads added.
     """
     changed: list[Step] = []
     deleted = [step for step in steps if step.action is SyncAction.DELETE]
@@ -77,9 +78,13 @@ async def delete_files(run: SyncRun, steps: list[Step]) -> list[Step]:
         assert found is not None
         with run.per_file_errors(found.path):
             pair, file_stat = await asyncio.to_thread(restat, step.pair)
-            if not await is_in_history(run, pair, step.base):
-                if run.is_two_way and not unchanged_since_sync(pair, step.base):
-                    changed.append(Step(pair, SyncAction.STORE))
+            unchanged = await is_unchanged(pair, step.base)
+            is_edited = run.is_two_way and not unchanged and step.base is not None and step.base.is_complete
+            if is_edited or not await is_dispensable(
+                run, pair, step.base, step.base.hash if unchanged and step.base else ""
+            ):
+                if run.is_two_way and not unchanged:
+                    changed.append(Step(pair, SyncAction.STORE, step.base))
                     return
                 text = "was not deleted: its content is not in the cluster. Store it, or delete it yourself"
                 raise FileUnusable(found.path, text)
@@ -93,6 +98,9 @@ async def delete_files(run: SyncRun, steps: list[Step]) -> list[Step]:
     run.removed_locally += [step.pair.found for step in deleted if step.pair.found]
     await remove_empty(run)
     run.obsolete_keys += [step.pair.key for step in deleted if step.is_folder]
+    for (key, found, _), _, base in deleted:  # a directory that stays must not upload a mode that no user chose
+        if found and base and is_folder_key(key) and base.mode == found.facts.st_mode != base.last_stored_mode:
+            run.planner.directory_modes.adopted[key] = SyncBaseEntry.of_directory(base.mode)
     return [*steps, *changed]
 
 

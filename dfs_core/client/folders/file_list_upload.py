@@ -15,6 +15,7 @@ from dfs_core.client.folders.store import (
     StoreWatcher,
     Turn,
     UploadCandidate,
+    leaving_base,
     no_turn,
     open_stat_cache,
 )
@@ -31,15 +32,20 @@ async def store_named(
     *,
     compare: bool = True,
     turn: Turn = no_turn,
+    directories: Sequence[str] = (),
 ) -> None:
     """Upload files and directory entries, given as (path, key) pairs, in the same way as `store_roots`.
 
-    If `compare` is false, unchanged files get a new version too.
+    If `compare` is false, unchanged files get a new version too. `directories` are the paths of the directories that
+    are uploaded as a whole; each gets a sync base.
     """
-    async with open_stat_cache(client, is_needed=len(files) > 1) as stat_cache:
-        scanner = ChangeScanner(client, watcher, stat_cache)
+    async with (
+        open_stat_cache(client, is_needed=len(files) > 1) as stat_cache,
+        leaving_base(client, watcher, directories) as recorder,
+    ):
+        scanner = ChangeScanner(client, recorder, stat_cache)
         candidates = _compare_files(scanner, files) if compare else scanner.without_comparing(map(_stat_file, files))
-        await FolderUploader(client, watcher, STORE, turn=turn, stat_cache=stat_cache).run(candidates)
+        await FolderUploader(client, recorder, STORE, turn=turn, stat_cache=stat_cache).run(candidates)
 
 
 async def _compare_files(scanner: ChangeScanner, files: Sequence[tuple[str, str]]) -> AsyncIterator[UploadCandidate]:

@@ -11,13 +11,11 @@ import asyncio
 import os
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from enum import StrEnum
-from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import NamedTuple, cast
 
 from dfs_core.client.client import Client
-from dfs_core.client.connection import with_reconnect
 from dfs_core.client.excludes import Excluded, Rules
 from dfs_core.client.filename_key_mapping import (
     CONFLICT_MARK,
@@ -28,19 +26,14 @@ from dfs_core.client.filename_key_mapping import (
     is_folder_key,
     to_nfc,
 )
+from dfs_core.client.folders.attribute_merge import outdated_sides, usual_mode, with_usual_mode
 from dfs_core.client.folders.batch_listing_and_hashing import (
-    PER_FILE_ERRORS,
     PageRetry,
-    as_async,
-    batched,
-    hash_small_files,
-    local_hash,
-    run_concurrently,
-    stored_hash,
 )
-from dfs_core.client.folders.change_detection import ContentMatch, compare, has_attributes
 from dfs_core.client.folders.comparison_policy import SYNC, Direction, FolderPolicy, ReadPolicy, SymlinkPolicy
+from dfs_core.client.folders.content_comparison import ContentComparer, Contents
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
+from dfs_core.client.folders.directory_modes import DirectoryModes, needs_step
 from dfs_core.client.folders.merge_join import Pair, unreadable_below
 from dfs_core.client.folders.state_db import (
     EXCLUDED_NS,
@@ -52,11 +45,8 @@ from dfs_core.client.folders.state_db import (
 )
 from dfs_core.client.folders.tree_diff import IgnoredKeys, TreeDiff, is_at_or_below, merge_remapped
 from dfs_core.client.folders.tree_overlap import Overlap
-from dfs_core.client.tree import PackedStat, Problem, Root, Walked, needs_entry
-from dfs_core.disk.mounts import devices_without_ctime
-from dfs_core.limits import INLINE_BYTES_MAX, LIST_PAGE_MAX
-
-_HASH_LISTING_MIN = 100
+from dfs_core.client.tree import PackedStat, Problem, Root, Walked
+from dfs_core.disk.mounts import devices_without_ctime, devices_without_modes
 
 
 class SyncAction(StrEnum):
@@ -110,50 +100,42 @@ class Step(NamedTuple):
         return self.base is None or self.base.ctime_ns == NEVER_SHARED_NS
 
 
-def decide(
-    pair: Pair, policy: FolderPolicy, base: SyncBaseEntry | None = None, same: ContentMatch = ContentMatch.SURE
-) -> SyncAction:
-    """Choose the sync action for one file.
+def decide(pair: Pair, policy: FolderPolicy, base: SyncBaseEntry | None, contents: Contents) -> SyncAction:
+    """Choose the sync action for one file. `base` is its state at the last sync, if known.
 
-    `base` is the file's state at the last sync, if known. `same` says whether both sides have the same content.
+    The content decides first. Permissions and the mtime matter only if both sides have the same content.
     """
     key, found, entry = pair
     if found is None or entry is None:
-        return _decide_one_sided(pair, policy, base)
-    is_two_way = policy.direction is Direction.BOTH
-    now = SyncBaseEntry.of(key, 0, found.facts)
-    is_current = base is not None and base.version == entry.version
-    if same is not ContentMatch.NO and has_attributes(found, entry, base):
-        is_recorded = (
-            base is not None and is_current and base.has_same_attributes(now) and base.certainly_unchanged(now)
-        )
-        return (
-            SyncAction.NONE
-            if is_recorded and base is not None and (base.shared or not policy.shared_only)
-            else SyncAction.AGREE
-        )
-    if not is_two_way:
+        return _decide_one_sided(pair, policy, base, contents)
+    if contents.same:
+        outdated = outdated_sides(pair, base, policy.direction)
+        if outdated.disk or outdated.cluster:
+            return SyncAction.RETRIEVE if outdated.disk else SyncAction.STORE
+        if base is None or base.version != entry.version or not (base.is_complete and base.is_saved):
+            return SyncAction.AGREE
+        now = SyncBaseEntry.of(key, 0, found.facts)
+        is_recorded = base.has_same_attributes(now) and base.certainly_unchanged(now)
+        return SyncAction.NONE if is_recorded and (base.shared or not policy.shared_only) else SyncAction.AGREE
+    if policy.direction is not Direction.BOTH:
         return SyncAction.STORE if policy.direction is Direction.UP else SyncAction.RETRIEVE
-    if is_current or (base is not None and base.is_newer_than(entry)):
+    if not contents.stored_changed or (base is not None and base.is_newer_than(entry)):
         return SyncAction.STORE
-    had_content = base is not None and base.probably_unchanged(now)
-    return SyncAction.RETRIEVE if had_content or is_folder_key(key) else SyncAction.CONFLICT
+    return SyncAction.CONFLICT if contents.local_changed else SyncAction.RETRIEVE
 
 
-def _decide_one_sided(pair: Pair, policy: FolderPolicy, base: SyncBaseEntry | None) -> SyncAction:
+def _decide_one_sided(pair: Pair, policy: FolderPolicy, base: SyncBaseEntry | None, contents: Contents) -> SyncAction:
     """Choose the sync action for a file that exists on only one side."""
-    key, found, entry = pair
-    had_both = base is not None and base.shared and (entry is None or base.version == entry.version)
-    removes = policy.removes and (had_both or not policy.shared_only)
+    _, found, entry = pair
+    had_both = base is not None and base.shared and (entry is None or not contents.stored_changed)
+    removes = policy.removes and (had_both or not policy.shared_only) and not (base is not None and base.was_refused)
     if policy.direction is Direction.UP:
         return SyncAction.STORE if found is not None else SyncAction.REMOVE if removes else SyncAction.KEEP
     if policy.direction is Direction.DOWN:
         return SyncAction.RETRIEVE if entry is not None else SyncAction.DELETE if removes else SyncAction.KEEP
     if entry is not None:
         return SyncAction.REMOVE if removes else SyncAction.RETRIEVE
-    assert found is not None
-    unchanged = base is not None and base.probably_unchanged(SyncBaseEntry.of(key, 0, found.facts))
-    return SyncAction.DELETE if removes and unchanged else SyncAction.STORE
+    return SyncAction.DELETE if removes and not contents.local_changed else SyncAction.STORE
 
 
 class SyncOptions(NamedTuple):
@@ -163,6 +145,7 @@ class SyncOptions(NamedTuple):
     confirmation only if hardly any files would be left. A nonzero `confirmed` is the number of removals that the user
     has allowed for this run, and overrides `max_delete`. `confirmation` identifies specific files whose removal the
     user has allowed. `node_arguments` are the command-line options that select the node, for suggested commands.
+    With `brings_back`, files that went back to older versions get the stored version again (see `revert_guard`).
     """
 
     policy: FolderPolicy = SYNC[Direction.UP]
@@ -172,6 +155,7 @@ class SyncOptions(NamedTuple):
     max_delete: int | None = None
     confirmation: DeleteConfirmation = DeleteConfirmation()
     node_arguments: tuple[str, ...] = ()
+    brings_back: bool = False
 
 
 class ComparisonSummary(NamedTuple):
@@ -199,7 +183,11 @@ class Planner:
     ) -> None:
         """`failed` is called for each file that cannot be compared."""
         self._client, self._root, self._policy = client, root, options.policy
-        self._sync_base, self._stat_cache = sync_base, stat_cache
+        self._sync_base = sync_base
+        reads_all = options.policy.reads is ReadPolicy.ALL
+        self._comparer = ContentComparer(client, f"{root.key}/", stat_cache, failed, reads_all=reads_all)
+        self.directory_modes = DirectoryModes(client, sync_base, options.policy.direction)
+        self.without_modes: frozenset[int] = frozenset()  # the devices that store no permissions
         self._how = Walked(options.policy.links is SymlinkPolicy.KEEP, folders=True, excluded=options.excluded)
         self._failed = failed
         self.comparison = ComparisonSummary(0, False, [])
@@ -229,6 +217,7 @@ class Planner:
         self.compared_keys = _parts(only, self._root.key)
         if self._policy.direction is not Direction.DOWN and self.compared_keys == [self._root.key]:
             self.unreadable_keys = await unreadable_below(self._client, f"{self._root.key}/")
+        self.without_modes = await asyncio.to_thread(devices_without_modes, Path(self._root.path))
         found: list[Step] = []
         ignored = IgnoredKeys(
             self._root, self._how
@@ -258,7 +247,15 @@ class Planner:
                     self.recovered_uploads[pair.key] = row
             if row is not None and row.is_version_reused(pair.entry):
                 row = row.without_version()
-            if row is None or pair.found is None or pair.found.facts.st_dev not in without_ctime:
+            if row is None or pair.found is None:
+                return row
+            if row.was_refused:  # the user has created the file since
+                return None
+            if self.without_modes and pair.found.facts.st_dev in self.without_modes:
+                row = row._replace(mode=usual_mode(row.mode))
+            if reads_all and not is_folder_key(pair.key):
+                return row.without_ctime()
+            if pair.found.facts.st_dev not in without_ctime:
                 return row
             named = self._changed is None or (bool(self._changed) and _normalize_key(pair.found.key) in self._changed)
             # A file that may be deleted or replaced is always read first.
@@ -267,6 +264,8 @@ class Planner:
 
         def differing(pair: Pair) -> Pair | None:
             nonlocal same
+            if self.without_modes and pair.found is not None:
+                pair = pair._replace(found=with_usual_mode(pair.found, self.without_modes))
             name, found, entry = pair
             is_folder = is_folder_key(name)
             if is_folder and entry is not None:
@@ -275,18 +274,12 @@ class Planner:
             if found is not None and CONFLICT_MARK in name:
                 conflicts.append(found.path)
             row = trusted_entry(pair, rows.at(name))
-            if found is not None and entry is not None and name not in self.unreadable_keys:
-                is_recorded = (
-                    row is not None and (row.shared or not shared_only) and row.matches_both_sides(found, entry)
-                )
-                if is_recorded and not reads_all:
+            if found is not None and entry is not None and row is not None and name not in self.unreadable_keys:
+                is_recorded = row.is_complete and (row.shared or not shared_only)
+                if is_recorded and row.matches_both_sides(found, entry):
                     same += 1
                     return None
-                is_same = self._compare(pair, row)
-                if is_same is not ContentMatch.LIKELY and decide(pair, self._policy, row, is_same) is SyncAction.NONE:
-                    same += not is_folder
-                    return None
-            elif is_folder and found is not None and entry is None and row is None and not needs_entry(found):
+            elif is_folder and found is not None and entry is None and not needs_step(found, row):
                 return None
             if row is not None:
                 known[name] = row
@@ -314,26 +307,16 @@ class Planner:
         )
         return [step for step in steps if step.action is not SyncAction.NONE]
 
-    def _compare(self, pair: Pair, row: SyncBaseEntry | None) -> ContentMatch:
-        _, found, entry = pair
-        return ContentMatch.NO if found is None or entry is None else compare(found, entry, row, self._policy.reads)
-
     async def _assign_actions(self, steps: Sequence[Step]) -> list[Step]:
         """Choose the action of each step, reading local files if necessary. Drop the steps of unreadable files."""
-        likely = [self._compare(step.pair, step.base) for step in steps]
-        read = await self._compare_contents(
-            [step for step, same in zip(steps, likely, strict=True) if same is ContentMatch.LIKELY]
+        files = await self.directory_modes.with_implied_entries(
+            [(step.pair, step.base) for step in steps], self.overlap
         )
         decided = []
-        for step, same in zip(steps, likely, strict=True):
-            sure = read.get(step.pair.key) if same is ContentMatch.LIKELY else same
-            if sure is not None:
-                action = decide(step.pair, self._policy, step.base, sure)
-                decided.append(
-                    step._replace(
-                        action=SyncAction.STORE if action in _SAME and step.pair.key in self.unreadable_keys else action
-                    )
-                )
+        for pair, base, contents in await self._comparer.compare(files):
+            action = decide(pair, self._policy, base, contents)
+            is_lost = action in _SAME and pair.key in self.unreadable_keys
+            decided.append(Step(pair, SyncAction.STORE if is_lost else action, base))
         return decided
 
     def _record_remapped_names(self, steps: Sequence[Step]) -> None:
@@ -382,72 +365,10 @@ class Planner:
             excluded=self.comparison.excluded + scan.excluded,
         )
 
-    async def _compare_contents(self, steps: Sequence[Step]) -> dict[str, ContentMatch]:
-        """Hash the local files of these steps and return, by key, whether each matches its stored version.
-
-        Files that cannot be read are reported as failed and left out of the result.
-        """
-        same = (
-            {} if self._policy.reads is ReadPolicy.ALL else await asyncio.to_thread(self._known_from_stat_cache, steps)
-        )
-        hashes = await self._hashes([step.pair.key for step in steps if step.pair.key not in same])
-
-        async def read(group: Sequence[Step]) -> None:
-            files = [step.pair.found for step in group if step.pair.found is not None]
-            contents = await asyncio.to_thread(hash_small_files, files) if len(files) > 1 else [""]
-            for step, found, content in zip(group, files, contents, strict=True):
-                entry = step.pair.entry
-                assert entry is not None
-                try:
-                    stored = hashes.get((entry.key, entry.version)) or await stored_hash(self._client, entry)
-                    is_same = (content or await local_hash(found)) == stored
-                    same[step.pair.key] = ContentMatch.SURE if is_same else ContentMatch.NO
-                except PER_FILE_ERRORS as error:
-                    self._failed(Problem(found.path, error, step.pair.key))
-
-        await run_concurrently(batched(as_async(step for step in steps if step.pair.key not in same), _is_small), read)
-        return same
-
-    async def _hashes(self, keys: Sequence[str]) -> dict[tuple[str, int], str]:
-        """Fetch the content hashes of many keys with one listing, and return them by key and version.
-
-        The main listing omits hashes because that is faster. Returns an empty dict if there are too few keys to justify
-        a second listing.
-        """
-        if len(keys) < _HASH_LISTING_MIN:
-            return {}
-        first, last, wanted = min(keys), max(keys), set(keys)
-        found: dict[tuple[str, int], str] = {}
-        after = first[:-1]
-        while after and after < last:
-            page = await with_reconnect(
-                partial(self._client.page_keys, f"{self._root.key}/", after, LIST_PAGE_MAX, folders=True, hashes=True)
-            )
-            found |= {(entry.key, entry.version): entry.hash for entry in page.entries if entry.key in wanted}
-            after = page.after
-        return found
-
-    def _known_from_stat_cache(self, steps: Sequence[Step]) -> dict[str, ContentMatch]:
-        """Use the stat cache to compare the files that no earlier sync has recorded. Does blocking I/O.
-
-        `store -r` may have put them in the cache. Returns `ContentMatch.SURE` by key for each file that the cache
-        proves equal to its stored version.
-        """
-        return {
-            key: ContentMatch.SURE
-            for (key, found, entry), _, base in steps
-            if base is None and found is not None and entry is not None
-            if compare(found, entry, self._stat_cache.lookup(key, found.path, found.facts)) is ContentMatch.SURE
-        }
-
 
 def _normalize_key(key: str) -> str:
     """Normalize the case and Unicode form of `key`, for comparing names that a file system may treat as the same."""
     return to_nfc(key).casefold()
-
-
-def _is_small(step: Step) -> bool:
-    return step.pair.found is not None and step.pair.found.facts.st_size <= INLINE_BYTES_MAX
 
 
 def _compact(pair: Pair) -> Pair:

@@ -12,38 +12,45 @@ import asyncio
 import contextlib
 import os
 import stat
-from collections import defaultdict
-from collections.abc import Callable, Container, Iterable, Mapping, Sequence
-from itertools import chain
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+import msgspec
+
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import folders_above, is_below, is_folder_key, key_part
+from dfs_core.client.folders.attribute_merge import outdated_sides
 from dfs_core.client.folders.batch_listing_and_hashing import (
     PER_FILE_ERRORS,
     as_async,
-    local_hash,
     run_concurrently,
-    stored_hash,
 )
-from dfs_core.client.folders.change_detection import attributes_match
+from dfs_core.client.folders.change_detection import UNKNOWN_NS, KnownFile, attributes_match
+from dfs_core.client.folders.content_index import ContentIndex, hash_lookalikes
+from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.renamed_folder_copies import RenamedFolderCopies
+from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.local_writer import SameContent, substitute_name
 from dfs_core.client.tree import Found, Problem
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import InvalidInput, NotEnoughCopies
-from dfs_core.limits import FILES_IN_FLIGHT, METADATA_OPS_IN_FLIGHT
+from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 
 
 class _Match(NamedTuple):
-    """A new local file, its key, and a stored version with the same content. `moves` is false if the old key stays."""
+    """A new local file, its key, and a stored version with the same content. `moves` is false if the old key stays.
+
+    `base` is the entry of the old key in the sync base, if that has the same content.
+    """
 
     key: str
     found: Found
     entry: KeyEntry
     moves: bool
+    base: SyncBaseEntry | None = None
 
 
 async def rename_keys(run: SyncRun, steps: list[Step], copies: RenamedFolderCopies) -> list[Step]:
@@ -58,7 +65,7 @@ async def rename_keys(run: SyncRun, steps: list[Step], copies: RenamedFolderCopi
 
     async def rename(match: _Match) -> None:
         try:
-            await _copy_key(run, match.key, match.found, match.entry, moves=match.moves)
+            await _copy_key(run, match)
             if match.moves:
                 moved[match.entry.key] = match.key
         except PER_FILE_ERRORS:  # fall back to an upload
@@ -69,72 +76,60 @@ async def rename_keys(run: SyncRun, steps: list[Step], copies: RenamedFolderCopi
 
     await run_concurrently(as_async(matches), rename, METADATA_OPS_IN_FLIGHT)
     await copies.report(moved)
-    await run_concurrently(as_async(_match_empty(steps, moved)), rename, METADATA_OPS_IN_FLIGHT)
+    folders = _renamed_folders(moved)
+    await run_concurrently(as_async(_match_empty(steps, folders)), rename, METADATA_OPS_IN_FLIGHT)
+    if folders:
+        done.update(await asyncio.to_thread(run.planner.directory_modes.follow_renames, folders, _new_folders(steps)))
     return [step for step in steps if step.pair.key not in done]
 
 
 async def _match_new_files(run: SyncRun, steps: list[Step]) -> list[_Match]:
     """Return the new local files whose content the cluster has under a key that has no local file."""
-    stored: defaultdict[int, list[Step]] = defaultdict(list)
-    by_name: defaultdict[tuple[int, str], list[Step]] = defaultdict(list)
-    for step in steps:
-        if step.pair.found is None and step.size and step.pair.key not in run.planner.unreadable_keys:
-            stored[step.size].append(step)
-            by_name[step.size, step.pair.key.rpartition("/")[2]].append(step)
-    matches: list[_Match] = []
-    moved: set[str] = set()
-    reading = asyncio.Semaphore(FILES_IN_FLIGHT)
-
-    async def match(step: Step) -> None:
-        found = step.pair.found
-        assert found is not None
-        with contextlib.suppress(*PER_FILE_ERRORS):  # fall back to an upload
-            # Of several equal files, the one that was renamed probably has the same name.
-            namesakes = by_name[step.size, step.pair.key.rpartition("/")[2]]
-            candidate = await _find_same_content(run, found, chain(namesakes, stored[step.size]), moved, reading)
-            if candidate is not None and (entry := candidate.pair.entry) is not None:
-                moves = candidate.action is SyncAction.REMOVE and entry.key not in moved
-                moved.add(entry.key)
-                matches.append(_Match(step.pair.key, found, entry, moves))
-
-    def is_new(step: Step) -> bool:
-        pair = step.pair
-        return step.action is SyncAction.STORE and pair.entry is None and not step.is_folder and step.size in stored
-
-    await run_concurrently(as_async(filter(is_new, steps)), match, METADATA_OPS_IN_FLIGHT)
+    new = [step for step in steps if step.action is SyncAction.STORE and step.pair.entry is None]
+    old = [step for step in steps if step.pair.found is None and step.pair.key not in run.planner.unreadable_keys]
+    local, stored = await hash_lookalikes(run, new, old)
+    index = ContentIndex()
+    for step, content in sorted(stored, key=lambda one: one[0].action is not SyncAction.REMOVE):
+        assert step.pair.entry is not None
+        # Without a sync base, other permissions would be those of the wrong file.
+        index.add(step, content, 0 if _same_base(step) else step.pair.entry.mode)
+    matches = []
+    for step, content in local:
+        assert step.pair.found is not None
+        source, is_first = index.take(step, content, step.pair.found.facts.st_mode)
+        if source is not None and source.pair.entry is not None:
+            moves = is_first and source.action is SyncAction.REMOVE
+            matches.append(_Match(step.pair.key, step.pair.found, source.pair.entry, moves, _same_base(source)))
     return matches
 
 
-async def _find_same_content(
-    run: SyncRun, found: Found, stored: Iterable[Step], taken: Container[str], reading: asyncio.Semaphore
-) -> Step | None:
-    """Return the step among `stored` whose stored version has the same content as the local file `found`, or None.
-
-    A step whose key is in `taken` is returned only if no other matches.
-    """
-    content, fallback = "", None
-    for step in stored:
-        entry = step.pair.entry
-        if entry is not None and not (fallback and entry.key in taken) and attributes_match(found, entry):
-            async with reading:
-                content = content or await local_hash(found)
-            if await stored_hash(run.client, entry) == content:
-                if entry.key not in taken:
-                    return step
-                fallback = step
-    return fallback
+def _same_base(step: Step) -> SyncBaseEntry | None:
+    """Return the step's entry in the sync base if it has the content of the stored version."""
+    base, entry = step.base, step.pair.entry
+    return base if base is not None and entry is not None and base.is_complete and base.has_content_of(entry) else None
 
 
-def _match_empty(steps: Sequence[Step], moved: Mapping[str, str]) -> list[_Match]:
-    """Return the empty files and folder entries of renamed directories, which have no content to recognise them by.
-
-    `moved` maps the old keys of the other files to their new ones, and so shows which directories were renamed.
-    """
+def _renamed_folders(moved: Mapping[str, str]) -> dict[str, str]:
+    """Return the new key prefix of each renamed directory, given the old and new keys of the renamed files."""
     folders: dict[str, str] = {}
     for old, new in moved.items():
         for above_old, above_new in zip(folders_above(old), folders_above(new), strict=False):
             if old[len(above_old) :] == new[len(above_new) :]:
                 folders[above_old] = above_new
+    return folders
+
+
+def _new_folders(steps: Sequence[Step]) -> dict[str, Found]:
+    """Return the directories that are about to get their first folder entry, by its key."""
+    return {
+        key: found
+        for (key, found, entry), action, base in steps
+        if action is SyncAction.STORE and found is not None and entry is None and base is None and is_folder_key(key)
+    }
+
+
+def _match_empty(steps: Sequence[Step], folders: Mapping[str, str]) -> list[_Match]:
+    """Return the empty files and folder entries of renamed directories, which have no content to recognise them by."""
     added = {
         step.pair.key: step.pair.found
         for step in steps
@@ -146,12 +141,13 @@ def _match_empty(steps: Sequence[Step], moved: Mapping[str, str]) -> list[_Match
         if step.action is SyncAction.REMOVE and entry is not None and not step.size:
             folder = next((above for above in folders_above(entry.key) if above in folders), None)
             key = folders[folder] + entry.key[len(folder) :] if folder else ""
-            if (found := added.pop(key, None)) is not None and attributes_match(found, entry):
-                matches.append(_Match(key, found, entry, moves=True))
+            if (found := added.pop(key, None)) is not None and attributes_match(found, entry, step.base):
+                matches.append(_Match(key, found, entry, True, _same_base(step)))
     return matches
 
 
-async def _copy_key(run: SyncRun, key: str, found: Found, entry: KeyEntry, *, moves: bool) -> None:
+async def _copy_key(run: SyncRun, match: _Match) -> None:
+    key, found, entry, moves, base = match
     action = "rename" if moves else "store"
     expects = 0 if run.is_two_way else -1  # another machine may have created this key in the meantime
     if not run.dry_run:
@@ -160,7 +156,13 @@ async def _copy_key(run: SyncRun, key: str, found: Found, entry: KeyEntry, *, mo
             run.obsolete_keys.append(entry.key)
         else:
             outcome = await run.client.copy(entry.key, key, entry.version, expects=expects)
-        run.mark_synced(key, outcome.version, found)
+        copy = msgspec.structs.replace(entry, key=key, version=outcome.version, hash=outcome.hash)
+        if base is not None and any(outdated_sides(Pair(key, found, copy), base, run.options.policy.direction)):
+            # Keep the earlier attributes, so that the next pass merges the changes to them.
+            run.mark_entry(key, base._replace(version=outcome.version, ctime_ns=UNKNOWN_NS))
+            run.needs_repeat = True
+        else:
+            run.mark_synced(found, copy)
     if not is_folder_key(key):
         run.report(action, key, found.path, found.facts.st_size, entry.key if moves else "")
 
@@ -171,54 +173,50 @@ async def find_on_disk(run: SyncRun, steps: list[Step]) -> list[Step]:
     The matches are recorded in `run.local_files`. Returns `steps` without the deletions of the files that will be
     renamed.
     """
-    local_by_size: defaultdict[int, list[Step]] = defaultdict(list)
-    for step in steps:
-        if step.pair.entry is None and not step.is_folder and step.size:
-            local_by_size[step.size].append(step)
+    new = [step for step in steps if step.action is SyncAction.RETRIEVE and step.pair.found is None]
+    local, stored = await hash_lookalikes(run, [step for step in steps if step.pair.entry is None], new)
+    file_stats = await asyncio.to_thread(_unchanged_files, [step.pair.found for step, _ in local if step.pair.found])
+    index = ContentIndex()
+    for step, content in sorted(local, key=lambda one: one[0].action is not SyncAction.DELETE):
+        if step.pair.found is not None and step.pair.found.path in file_stats:
+            index.add(step, content)
     same: dict[str, SameContent] = {}
     moved: set[str] = set()
-
-    async def find(step: Step) -> None:
-        entry = step.pair.entry
-        assert entry is not None
-        for candidate in local_by_size[entry.size]:
-            found = candidate.pair.found
-            if found is None or candidate.pair.key in moved or not attributes_match(found, entry):
-                continue
-            if is_below(candidate.pair.key, entry.key) or is_below(
-                entry.key, candidate.pair.key
-            ):  # one blocks the other's path
-                continue
-            with contextlib.suppress(*PER_FILE_ERRORS, OSError):
-                file_stat = await asyncio.to_thread(os.lstat, found.path)
-                content = await local_hash(found)
-                if content != await stored_hash(run.client, entry):
-                    continue
-                moves = (
-                    candidate.action is SyncAction.DELETE
-                    and stat.S_ISREG(file_stat.st_mode)
-                    and candidate.pair.key not in moved
-                )
-                if moves:
-                    moved.add(candidate.pair.key)
-                    run.removed_locally.append(found)
-                same[entry.key] = SameContent(Path(found.path), content, file_stat, moves)
-                return
-
-    def is_new(step: Step) -> bool:
-        return (
-            step.action is SyncAction.RETRIEVE
-            and step.pair.found is None
-            and not step.is_folder
-            and step.size in local_by_size
-        )
-
-    await run_concurrently(as_async(filter(is_new, steps)), find)
+    for step, content in stored:
+        source, is_first = index.take(step, content)
+        if source is None or (found := source.pair.found) is None:
+            continue
+        key, old_key, file_stat = step.pair.key, source.pair.key, file_stats[found.path]
+        moves = source.action is SyncAction.DELETE and stat.S_ISREG(file_stat.st_mode)
+        # A file that is moved cannot be copied any more, and one path may block the other.
+        if (moves and not is_first) or is_below(old_key, key) or is_below(key, old_key):
+            continue
+        if moves:
+            moved.add(old_key)
+            run.removed_locally.append(found)
+            run.plan_download_mode(step.pair._replace(found=found), source.base)
+        same[key] = SameContent(Path(found.path), content, file_stat, moves)
     if not run.dry_run:
         await asyncio.to_thread(_change_case, run, same)
     downloaded_keys = [step.pair.key for step in steps if step.action is SyncAction.RETRIEVE]
     run.local_files = run.local_files._replace(same=same, may_rename=downloaded_keys)
     return [step for step in steps if step.pair.key not in moved]
+
+
+def _unchanged_files(files: Iterable[Found]) -> dict[str, os.stat_result]:
+    """Return by path the `lstat` results of the files that have not changed since the comparison. Does blocking I/O.
+
+    A symlink always counts as unchanged, since the hash of a copy is checked.
+    """
+    file_stats = {}
+    for found in files:
+        with contextlib.suppress(OSError):
+            now = disk.lstat(found.path)
+            if stat.S_ISLNK(now.st_mode) or KnownFile.of("", 0, now).certainly_unchanged(
+                KnownFile.of("", 0, found.facts)
+            ):
+                file_stats[found.path] = now
+    return file_stats
 
 
 def _change_case(run: SyncRun, same: dict[str, SameContent]) -> None:

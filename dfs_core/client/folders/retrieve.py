@@ -188,6 +188,7 @@ async def retrieve_folder(
     if_exists: IfExists = IfExists.REPLACE,
     keep_same: bool = False,
     at: datetime | None = None,
+    leave_base: bool = False,
 ) -> bool:
     """Download every key below the folder `prefix` ("" for all keys) into the local directory `folder`.
 
@@ -196,7 +197,8 @@ async def retrieve_folder(
 
     With `keep_same`, a file that already has the stored content is not downloaded again, even if `if_exists` says to
     replace it; it only gets the stored mtime and permissions. With `at`, the folder is downloaded as it was at that
-    point in time (see `Client.page_keys`).
+    point in time (see `Client.page_keys`). With `leave_base`, a later sync of `folder` and `prefix` knows the current
+    versions that were downloaded, and so which side has changed a file since.
 
     Returns whether the key listing may be stale. Raises KeyNotFound if there is no key below `prefix`.
     """
@@ -218,10 +220,15 @@ async def retrieve_folder(
         if _is_folder(entry):
             with contextlib.suppress(InvalidInput):  # reported later
                 modes[folder_of(folder, prefix, entry.key)] = entry.mode
-    downloader = _TreeDownloader(client, prefix, folder, watcher, if_exists, keep_same=keep_same, modes=modes)
     use_batches = release_of(await with_reconnect(client.node_version)) >= BATCHING_RELEASE
-    with track_reads() as reads:
-        await downloader.download(_entries(functools.partial(page, below), first), use_batches=use_batches)
+    async with contextlib.AsyncExitStack() as stack:
+        if leave_base and prefix and at is None:
+            from dfs_core.client.folders.transfer_base import recording_base  # other calls need no SQLite
+
+            watcher = await stack.enter_async_context(recording_base(client, watcher, [folder], prefix))
+        downloader = _TreeDownloader(client, prefix, folder, watcher, if_exists, keep_same=keep_same, modes=modes)
+        with track_reads() as reads:
+            await downloader.download(_entries(functools.partial(page, below), first), use_batches=use_batches)
     return first.stale or reads.stale
 
 
@@ -232,6 +239,7 @@ class LocalFiles(NamedTuple):
     same: Mapping[str, SameContent]
     may_rename: Collection[str] = ()  # keys of files that get a substitute name if a directory has theirs
     key_of: Callable[[str], str] = str  # maps a stored key to its spelling on disk (see `NameMapper`)
+    modes: Mapping[str, int] = {}  # the modes of files and directories that must not get the stored one
 
 
 async def retrieve_entries(
@@ -252,7 +260,9 @@ async def retrieve_entries(
     for entry in entries:
         if _is_folder(entry):
             with contextlib.suppress(InvalidInput):  # reported later
-                modes[folder_of(folder, prefix, local_files.key_of(entry.key))] = entry.mode
+                modes[folder_of(folder, prefix, local_files.key_of(entry.key))] = local_files.modes.get(
+                    entry.key, entry.mode
+                )
     downloader = _TreeDownloader(
         client, prefix, folder, watcher, IfExists.FAIL, keep_same=True, modes=modes, local_files=local_files
     )
@@ -508,9 +518,10 @@ class _TreeDownloader:
     async def _retrieve(self, entry: KeyEntry, destination: _Destination) -> Retrieved:
         path = destination.path
         replaces = self._local_files.replaced.get(entry.key)
-        same = self._local_files.same.get(entry.key)
+        same, mode = self._local_files.same.get(entry.key), self._local_files.modes.get(entry.key, 0)
         if destination.existing is _ExistingKind.NOTHING and same is not None:
-            if await asyncio.to_thread(reuse_local_file, same, path, entry, self._afterwards):
+            wanted = msgspec.structs.replace(entry, mode=mode or entry.mode)
+            if await asyncio.to_thread(reuse_local_file, same, path, wanted, self._afterwards):
                 return Retrieved(entry, path, 0, 0, False)
         elif destination.existing is not _ExistingKind.NOTHING and self._compares and replaces is None:
             found = await self._compare(entry, path, destination.existing)
@@ -531,6 +542,7 @@ class _TreeDownloader:
                 follow=False,
                 afterwards=self._afterwards,
                 replaces=replaces,
+                mode=mode,
             )
         )
 

@@ -1,8 +1,9 @@
 """Make sure that `sync` loses no content when it overwrites or deletes a local file.
 
 The cluster keeps replaced and removed versions in its history, but a local disk does not. A local file is therefore
-overwritten or deleted only if its content is in the history of its key. Otherwise, a file that was to be deleted stays
-where it is, and a file that was to be overwritten is first renamed to a "conflict copy" (see `conflict_name`).
+overwritten or deleted only if it still has the content of the last sync, or else a content that is in the history of
+its key. Otherwise, a file that was to be deleted stays where it is, and a file that was to be overwritten is first
+renamed to a "conflict copy" (see `conflict_name`).
 """
 
 from __future__ import annotations
@@ -14,11 +15,15 @@ import platform
 import re
 import stat
 import time
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from functools import partial
 from pathlib import Path
 
+import msgspec
+
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import CONFLICT_MARK, folders_above, key_part
+from dfs_core.client.folders.attribute_merge import with_mode, with_usual_mode
 from dfs_core.client.folders.batch_listing_and_hashing import (
     PER_FILE_ERRORS,
     as_async,
@@ -28,6 +33,7 @@ from dfs_core.client.folders.batch_listing_and_hashing import (
 )
 from dfs_core.client.folders.change_detection import attributes_match
 from dfs_core.client.folders.comparison_policy import SymlinkPolicy
+from dfs_core.client.folders.content_comparison import recorded_hash
 from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.state_db import SyncBaseEntry
@@ -57,14 +63,19 @@ async def prepare_overwrites(run: SyncRun, steps: list[Step]) -> list[Step]:
             pair, file_stat = await asyncio.to_thread(restat, step.pair)
             found, entry = pair.found, pair.entry
             assert found is not None and entry is not None
-            content = await local_hash(found) if found.facts.st_size == entry.size else ""
-            if content and content == await stored_hash(run.client, entry):
-                await _touch(run, pair, found, entry)
-                return
+            content = recorded_hash(pair, step.base)
+            if found.facts.st_size == entry.size and stat.S_ISLNK(found.facts.st_mode) == stat.S_ISLNK(entry.mode):
+                content = content or await local_hash(found)
+                entry = msgspec.structs.replace(entry, hash=await stored_hash(run.client, entry))
+                if content == entry.hash:
+                    run.plan_download_mode(step.pair, step.base)
+                    await _touch(run, pair, found, entry)
+                    return
             # In a conflict, the local file may be a version newer than the sync base: it was downloaded, but the record
             # of that was lost.
             after = None if step.action is SyncAction.RETRIEVE or step.base is None else step.base.version
-            if (after is None or after > 0) and await is_in_history(run, pair, step.base, content, after or 0):
+            if (after is None or after > 0) and await is_dispensable(run, pair, step.base, content, after or 0):
+                run.plan_download_mode(step.pair, step.base)
                 if stat.S_ISLNK(file_stat.st_mode) and not stat.S_ISLNK(entry.mode):
                     text = "this symlink was replaced by the stored file; the file that it pointed to is unchanged"
                     run.watcher.noted(found.path, f"{found.path}: {text}")
@@ -73,7 +84,7 @@ async def prepare_overwrites(run: SyncRun, steps: list[Step]) -> list[Step]:
                 return
             copy = await _make_conflict_copy(run, pair, found)
             if copy is not None and run.is_two_way:
-                following.append(copy)
+                following.append(copy._replace(base=step.base))  # for its mode
             following.append(Step(Pair(entry.key, None, entry), SyncAction.RETRIEVE))
 
     def replaces(step: Step) -> bool:
@@ -82,13 +93,16 @@ async def prepare_overwrites(run: SyncRun, steps: list[Step]) -> list[Step]:
         return may_overwrite and pair.found is not None and pair.entry is not None
 
     await run_concurrently(as_async(filter(replaces, steps)), decide)
+    for step in steps:
+        if step.action is SyncAction.RETRIEVE and step.pair.found is not None and step.is_folder:
+            run.plan_download_mode(step.pair, step.base)
     run.local_files = run.local_files._replace(replaced=replaced)
     return [*(step for step in steps if not replaces(step)), *following]
 
 
 async def _touch(run: SyncRun, pair: Pair, found: Found, entry: KeyEntry) -> None:
     """Set the stored mtime and permissions on a local file that already has the stored content."""
-    path = Path(found.path)
+    path, mode = Path(found.path), run.local_files.modes.get(pair.key, entry.mode)
 
     def touch() -> bool:
         if path.is_symlink() and not stat.S_ISLNK(entry.mode):
@@ -97,12 +111,31 @@ async def _touch(run: SyncRun, pair: Pair, found: Found, entry: KeyEntry) -> Non
             if stat.S_ISLNK(entry.mode):
                 os.utime(path, ns=(entry.mtime_ns, entry.mtime_ns), follow_symlinks=False)
             else:
-                set_metadata(path, mode=entry.mode, mtime_ns=entry.mtime_ns)
-        return attributes_match(found._replace(facts=path.lstat()), entry)
+                set_metadata(path, mode=mode, mtime_ns=entry.mtime_ns)
+        return attributes_match(found._replace(facts=path.lstat()), msgspec.structs.replace(entry, mode=mode))
 
     if run.dry_run or await asyncio.to_thread(touch):
         run.report("touch", pair.key, found.path, found.facts.st_size)
     run.mark_downloaded(entry, path)
+
+
+def prepare_uploads(run: SyncRun, steps: Sequence[Step]) -> list[Step]:
+    """Choose the mode of each upload, and give the local file a mode that was changed in the cluster meanwhile.
+
+    Returns the updated steps. Does blocking I/O.
+    """
+    prepared = []
+    for step in steps:
+        assert step.pair.found is not None
+        found = with_usual_mode(step.pair.found, run.planner.without_modes)
+        if step.base is not None or step.pair.entry is not None or run.planner.without_modes:
+            mode = run.plan_upload_mode(step.pair._replace(found=found), step.base)
+            if mode != found.facts.st_mode and not run.dry_run:
+                with contextlib.suppress(OSError):  # the mode on disk then stays different, as on a FAT disk
+                    disk.chmod(found.path, stat.S_IMODE(mode))
+                    found = with_mode(found, mode) if disk.lstat(found.path).st_mode == mode else found
+        prepared.append(step if found is step.pair.found else step._replace(pair=step.pair._replace(found=found)))
+    return prepared
 
 
 async def _make_conflict_copy(run: SyncRun, pair: Pair, found: Found) -> Step | None:
@@ -196,36 +229,47 @@ def restat(pair: Pair) -> tuple[Pair, os.stat_result]:
     return pair._replace(found=found._replace(facts=path.stat() if followed else file_stat)), file_stat
 
 
-def unchanged_since_sync(pair: Pair, base: SyncBaseEntry | None) -> bool:
-    """Return whether the attributes of the local file, including its ctime, prove it unchanged since the last sync."""
+async def is_unchanged(pair: Pair, base: SyncBaseEntry | None, content: str = "") -> bool:
+    """Return whether the local file has the content of the last sync. `content` is its hash, if that is known."""
     key, found, _ = pair
-    return found is not None and base is not None and base.certainly_unchanged(SyncBaseEntry.of(key, 0, found.facts))
+    if found is None or base is None or found.facts.st_size != base.size:
+        return False
+    if not content and base.certainly_unchanged(SyncBaseEntry.of(key, 0, found.facts)):
+        return True
+    return bool(base.hash) and base.hash == (content or await local_hash(found))
 
 
-async def is_in_history(
+async def is_dispensable(
     run: SyncRun, pair: Pair, base: SyncBaseEntry | None = None, content: str = "", after: int = 0
 ) -> bool:
-    """Return whether the local file's content can still be retrieved as a version of its key.
+    """Return whether the local file may be replaced or deleted.
 
-    Only versions with a number above `after` count. `content` is the file's hash, if the caller has already computed
-    it.
+    That is so if a user has replaced or removed its content in the cluster, whether or not the history still has it.
+    It is also so if the content can be retrieved as a version of its key with a number above `after`. `content` is the
+    file's hash, if the caller has already computed it.
     """
     assert pair.found is not None
+    unchanged = await is_unchanged(pair, base, content)
+    # If the node does not report its last version, or the key went back, the cluster may have lost the file instead.
+    is_superseded = unchanged and base is not None and 0 < base.version <= run.last_version
+    is_superseded &= base is not None and (pair.entry is None or pair.entry.version >= base.version)
+    if is_superseded and not await run.has_unreadable_content():
+        return True
     try:
         versions = (await run.client.page_history(pair.key, hashes=True)).entries
     except KeyNotFound:
-        return False
+        return is_superseded
     kept = [entry for entry in versions if not entry.removed and entry.version > after]
-    if base is not None and unchanged_since_sync(pair, base):
-        same = [entry for entry in kept if entry.version == base.version]
-    else:
-        same = [entry for entry in kept if entry.size == pair.found.facts.st_size]
-        content = content or await local_hash(pair.found) if same else ""
+    same = [entry for entry in kept if entry.size == pair.found.facts.st_size]
+    if unchanged and base is not None:
+        same = [entry for entry in same if base.has_content_of(entry)]
+    elif same:
+        content = content or await local_hash(pair.found)
         same = [entry for entry in same if entry.hash == content]
     for entry in same:
         if await run.is_readable(entry):
             return True
-    return False
+    return is_superseded and not same
 
 
 def rename_to_conflict_copy(path: Path) -> Path:

@@ -9,10 +9,11 @@ file times. That resolution is up to 2 s (FAT), and a write to mapped memory may
 old. A row is therefore trusted only if the file had been unchanged for SETTLE_S when it was read. Only times from this
 machine's clock are compared. On file systems that do not store the ctime, no row is trusted.
 
-`SyncBase` records the state after the last `sync`, like git's merge base: which files both sides had, and which stored
-version each local file matched. There is one such database per pair of local directory and key prefix. `sync` decides
-from it which files to remove, so no other command writes to it, and changes are written in one transaction. A file
-without a row counts as new on both sides, so a missing row never causes a removal.
+`SyncBase` records the state after the last `sync`, like git's merge base: which files both sides had, their content
+hashes, and their attributes on each side. There is one such database per pair of local directory and key prefix, and
+changes are written in one transaction. Only `sync` marks a file as one that both sides have, which allows its removal;
+other transfers add rows without that mark (`transfer_base`). A file without a row counts as new on both sides, so a
+missing row never causes a removal.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from __future__ import annotations
 import contextlib
 import os
 import sqlite3
+import stat
 import threading
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
@@ -30,11 +32,11 @@ from blake3 import blake3
 
 from dfs_core.advice import WRITABLE, with_advice
 from dfs_core.client.folders.change_detection import SETTLE_S, UNKNOWN_NS, KnownFile
-from dfs_core.client.tree import STAT_CACHE_NAME, STATE_DIR, SYNC_BASE_NAME, Found, mtime_of
+from dfs_core.client.tree import FOLDER_MODE, STAT_CACHE_NAME, STATE_DIR, SYNC_BASE_NAME, Found, mtime_of
 from dfs_core.disk.mounts import devices_without_ctime
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import DfsError
-from dfs_core.model.file_version import VersionsLost
+from dfs_core.model.file_version import VersionsLost, stored_mode
 from dfs_core.paths import home
 
 
@@ -243,6 +245,7 @@ class StatCache:
 EXCLUDED_NS = -2  # like UNKNOWN_NS, because the file was excluded at the last run
 UNCONFIRMED_NS = -3  # the file is gone on one side, and the user has not confirmed its deletion yet
 NEVER_SHARED_NS = -4  # the same, for a file that was never on both sides
+REFUSED_NS = -5  # the file could not be created on this disk, so its absence is no deletion
 
 
 class SyncBaseEntry(KnownFile):
@@ -250,10 +253,49 @@ class SyncBaseEntry(KnownFile):
 
     `shared` is true if both sides had the file after the last two-way sync or the last run of the sync daemon. If one
     side lacks such a file now, the user has removed it there. `version` is negative if the cluster lost that version in
-    a recovery (see `after_rollback`).
+    a recovery (see `after_rollback`), and 0 for a directory that has no folder entry.
+
+    `size`, `mtime_ns`, `ctime_ns` and `mode` describe the file on this disk. `hash`, `stored_mtime_ns` and
+    `stored_mode` describe the stored version. Releases before 0.9.0 did not record these three (see `is_complete`).
+    `is_saved` is false if they were added after the entry was read from the database.
     """
 
     __slots__ = ()
+
+    @classmethod
+    def of_directory(cls, mode: int) -> SyncBaseEntry:
+        """Return the entry for a directory with this `st_mode` that has no folder entry in the cluster."""
+        return cls(0, 0, 0, 0, mode, stored_mode=stat.S_IFDIR | FOLDER_MODE)
+
+    @classmethod
+    def of_refused(cls) -> SyncBaseEntry:
+        """Return the entry for a stored file that could not be created on this disk."""
+        return cls(0, 0, 0, REFUSED_NS, 0)
+
+    def with_stored(self, entry: KeyEntry) -> SyncBaseEntry:
+        """Return a copy of this entry with the hash and attributes of the stored version `entry`."""
+        is_known = entry.hash or stat.S_ISDIR(self.mode)
+        return self._make((*self[:6], entry.hash, entry.mtime_ns, entry.mode, True)) if is_known else self
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the hash and the attributes of the stored version are known."""
+        return self.stored_mode >= 0
+
+    @property
+    def last_stored_mode(self) -> int:
+        """The mode of the stored version. If it is unknown, the mode on disk is the best guess."""
+        return self.stored_mode if self.is_complete else stored_mode(self.mode)
+
+    @property
+    def last_stored_mtime_ns(self) -> int:
+        """The mtime of the stored version. If it is unknown, the mtime on disk is the best guess."""
+        return self.stored_mtime_ns if self.is_complete else self.mtime_ns
+
+    def has_content_of(self, entry: KeyEntry) -> bool:
+        """Return whether `entry` is the version recorded here, or is known to have the same content and file type."""
+        is_same_type = stat.S_ISLNK(self.mode) == stat.S_ISLNK(entry.mode)
+        return self.version == entry.version or (bool(self.hash) and self.hash == entry.hash and is_same_type)
 
     def without_ctime(self) -> SyncBaseEntry:
         """Return a copy of this entry with an unknown ctime, which forces the file to be read again.
@@ -289,13 +331,17 @@ class SyncBaseEntry(KnownFile):
         """Work out the sync base entry for an upload whose response was lost. `self` describes the file as it was sent.
 
         `before` is the entry from before the upload, and `entry` is the current version in the cluster. Returns
-        `before` if the upload did not take effect, and an entry for the new version if it did. Returns None if some
-        other version is current; only the key's history can then show whether the upload succeeded.
+        an entry for that version if it is the upload, and otherwise `before`.
         """
         if entry is None or (before is not None and before.version == entry.version):
             return before
         is_stored = (self.size, self.mtime_ns) == (entry.size, entry.mtime_ns)
-        return self._replace(version=entry.version) if is_stored else None
+        return self._replace(version=entry.version) if is_stored else before
+
+    @property
+    def was_refused(self) -> bool:
+        """Whether the file was never on this disk, because its download failed."""
+        return self.ctime_ns == REFUSED_NS
 
     @property
     def was_excluded(self) -> bool:
@@ -309,14 +355,34 @@ class SyncBaseEntry(KnownFile):
 
 
 _FOLDER = "sync"
+UNUSED_MARK = "unused"  # a file next to a sync base that only transfers have written (see `transfer_base`)
+# Releases before 0.9.0 need `agreed` to have exactly these columns. They do not update `stored`, so a row of `stored`
+# counts only if its version is that of the row in `agreed`.
 _SYNC_BASE_SCHEMA = """
+CREATE TABLE IF NOT EXISTS stored (
+    key BLOB PRIMARY KEY, number INTEGER, hash TEXT, stored_mtime_ns INTEGER, stored_mode INTEGER
+) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS reverted (key BLOB PRIMARY KEY, noticed_s INTEGER, held INTEGER) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS mounts (path BLOB PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS sent (key BLOB PRIMARY KEY, size INTEGER, mtime_ns INTEGER, mode INTEGER) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS agreed (
     key BLOB PRIMARY KEY, version INTEGER, size INTEGER, mtime_ns INTEGER, ctime_ns INTEGER, mode INTEGER
 ) WITHOUT ROWID
 """
-_ROWS = "SELECT key, version, size, mtime_ns, ctime_ns, mode FROM agreed"
+_ROWS = """
+SELECT key, abs(version), size, mtime_ns, ctime_ns, mode, version > 0, ifnull(hash, ''), ifnull(stored_mtime_ns, 0),
+    CASE number WHEN abs(version) THEN stored_mode ELSE -1 END, TRUE
+FROM agreed LEFT JOIN stored USING (key)
+"""
+_ADD_AGREED = """
+INSERT INTO agreed VALUES (?1, -?2, ?3, ?4, ?5, ?6) ON CONFLICT (key) DO UPDATE
+SET version = CASE WHEN version > 0 THEN ?2 ELSE -?2 END, size = ?3,
+    mtime_ns = ?4, ctime_ns = ?5, mode = ?6 WHERE abs(version) < ?2
+"""
+_ADD_STORED = """
+INSERT INTO stored VALUES (?1, ?2, ?3, ?4, ?5) ON CONFLICT (key) DO UPDATE
+SET number = ?2, hash = ?3, stored_mtime_ns = ?4, stored_mode = ?5 WHERE number < ?2
+"""
 _BELOW = "WHERE key = ? OR key > ? AND key < ? ORDER BY key"
 
 
@@ -327,15 +393,24 @@ class SyncBase:
     """
 
     def __init__(
-        self, cluster: str, folder: Path, key: str, *, lost: Sequence[VersionsLost] = (), path: Path | None = None
+        self,
+        cluster: str,
+        folder: Path,
+        key: str,
+        *,
+        lost: Sequence[VersionsLost] = (),
+        path: Path | None = None,
+        for_transfer: bool = False,
     ) -> None:
         """Open the sync base for the directory `folder` and the key prefix `key` of `cluster`.
 
         `lost` are the ranges of versions that the cluster lost in recoveries (`NodeStatus.versions_lost`). `path`
-        overrides the default location of the database.
+        overrides the default location of the database. Unless `for_transfer` is set, the base counts as used by a sync.
         """
         self.lost = lost
-        self._state_file = StateFile(path or _sync_base_path(cluster, folder, key), _SYNC_BASE_SCHEMA)
+        self.path = path or _sync_base_path(cluster, folder, key)
+        self.is_unused = self.path is not None and _update_unused_mark(self.path, for_transfer=for_transfer)
+        self._state_file = StateFile(self.path, _SYNC_BASE_SCHEMA)
 
     def below(self, key: str) -> SyncBaseCursor:
         """Return a cursor over the entries of `key` and all keys below it.
@@ -343,6 +418,11 @@ class SyncBase:
         Do not write to the database until the cursor has been read to the end.
         """
         return SyncBaseCursor(self._state_file.read(f"{_ROWS} {_BELOW}", *_range(key)), self.lost)
+
+    def has_files_below(self, folder: str) -> bool:
+        """Return whether any file below the key prefix `folder` was on this disk at an earlier sync."""
+        query = "SELECT 1 FROM agreed WHERE key > ? AND key < ? AND version AND mode & ? != ? LIMIT 1"
+        return bool(list(self._state_file.read(query, *_range(folder)[1:], 0o170000, stat.S_IFDIR)))
 
     def record_uploads(self, files: Iterable[Found]) -> None:
         """Record that these files are about to be uploaded. `write` clears each record once the outcome is known.
@@ -370,6 +450,8 @@ class SyncBase:
         self._state_file.write(
             ("DELETE FROM sent WHERE key = ?", chain(gone, ((key.encode(),) for key in entries))),
             ("DELETE FROM agreed WHERE key = ?", gone),
+            ("DELETE FROM stored WHERE key = ?", gone),
+            ("INSERT OR REPLACE INTO stored VALUES (?, ?, ?, ?, ?)", _stored_rows(entries)),
             (
                 "INSERT OR REPLACE INTO agreed VALUES (?, ?, ?, ?, ?, ?)",
                 (
@@ -378,6 +460,24 @@ class SyncBase:
                 ),
             ),
         )
+
+    def add(self, entries: Mapping[str, SyncBaseEntry]) -> None:
+        """Save those of `entries` that are new or have a later version. No file becomes or stops being shared."""
+        agreed = ((key.encode(), *row[:5]) for key, row in entries.items())
+        self._state_file.write((_ADD_AGREED, agreed), (_ADD_STORED, _stored_rows(entries)))
+
+    def forget_versions_after(self, number: int) -> None:
+        """Turn the entries with a version above `number` into entries that prove nothing about the cluster."""
+        self._state_file.write(("UPDATE agreed SET version = 0 WHERE abs(version) > ?", [(number,)]))
+
+    def reverted(self) -> dict[str, tuple[int, bool]]:
+        """Return the records of `revert_guard`: by key, when the file went back, and whether its step is held back."""
+        return {key.decode(): (at_s, bool(held)) for key, at_s, held in self._state_file.read("SELECT * FROM reverted")}
+
+    def write_reverted(self, records: Mapping[str, tuple[int, bool]]) -> None:
+        """Replace all records of `revert_guard`."""
+        rows = ((key.encode(), *record) for key, record in records.items())
+        self._state_file.write(("DELETE FROM reverted", [()]), ("INSERT INTO reverted VALUES (?, ?, ?)", rows))
 
     def clear_shared(self) -> None:
         """Forget which files both sides had, and clear the recorded mounts and pending uploads.
@@ -399,6 +499,10 @@ class SyncBase:
                 ("DELETE FROM mounts", [()]),
                 ("INSERT INTO mounts VALUES (?)", [(os.fsencode(path),) for path in mounts]),
             )
+
+    def entry_count(self) -> int:
+        """Return the number of entries, including those of directories and empty files."""
+        return sum(count for (count,) in self._state_file.read("SELECT count(*) FROM agreed"))
 
     def file_count(self) -> int:
         """Return the number of non-empty files in the sync base."""
@@ -427,7 +531,7 @@ class SyncBaseCursor:
         if row is None:
             self._next = None
             return
-        entry = SyncBaseEntry._make((abs(row[1]), *row[2:], row[1] > 0))
+        entry = SyncBaseEntry._make(row[1:] if row[9] >= 0 else (*row[1:7], "", 0, -1, True))
         for numbers in self._lost:
             if numbers.first <= entry.version <= numbers.last:
                 entry = entry.after_rollback(numbers)
@@ -454,6 +558,23 @@ class SyncBaseCursor:
             self._skipped[self._next[0]] = self._next[1]
             self._advance()
         return self._skipped
+
+
+def _update_unused_mark(path: Path, *, for_transfer: bool) -> bool:
+    """Create, renew or remove the UNUSED_MARK of the sync base at `path`, and return whether it has one now."""
+    mark = path.with_name(UNUSED_MARK)
+    with contextlib.suppress(OSError):
+        if not for_transfer:
+            mark.unlink()
+        elif mark.exists() or not path.exists():
+            path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            mark.touch()
+            return True
+    return False
+
+
+def _stored_rows(entries: Mapping[str, SyncBaseEntry]) -> Iterator[tuple[object, ...]]:
+    return ((key.encode(), abs(row.version), *row[6:9]) for key, row in entries.items())
 
 
 def _range(key: str) -> tuple[bytes, bytes, bytes]:

@@ -40,7 +40,7 @@ from dfs_core.client.folders.comparison_policy import STORE, FolderPolicy, Vanis
 from dfs_core.client.folders.merge_join import FolderScan, Pair, unreadable_below
 from dfs_core.client.folders.name_mapping import NameMapper, fetch_listing, resolve_root
 from dfs_core.client.read_scope import confirmed_reads
-from dfs_core.client.tree import Found, Problem, Root, Walked, mtime_of, needs_entry, walk
+from dfs_core.client.tree import FOLDER_MODE, Found, Problem, Root, Walked, mtime_of, needs_entry, walk
 from dfs_core.client.upload import FileSource, new_upload_id, open_file_blocking, open_found
 from dfs_core.encoding.control_messages import FileStored, KeyEntry, SmallFile
 from dfs_core.errors import (
@@ -121,9 +121,13 @@ async def store_roots(
         raise InvalidInput(f"the node runs dfs {version}, which cannot store symlinks: upgrade it first")
     how = Walked(keep_links, folders=True, excluded=excluded or Excluded())
     named = as_list(roots, Root)
-    dedup_watcher, vanished = _DedupWatcher(watcher), list[str]()
+    vanished, directories = list[str](), [root.path for root in named if root.folder]
     how = how._replace(gone=vanished.append)
-    async with open_stat_cache(client, is_needed=any(root.folder for root in named)) as stat_cache:
+    async with (
+        open_stat_cache(client, is_needed=bool(directories)) as stat_cache,
+        leaving_base(client, watcher, directories) as recorder,
+    ):
+        dedup_watcher = _DedupWatcher(recorder)
         for _ in range(PASSES_MAX):
             scanner = ChangeScanner(client, dedup_watcher, stat_cache)
             uploader = FolderUploader(
@@ -186,12 +190,27 @@ async def open_stat_cache(client: Client, *, is_needed: bool) -> AsyncIterator[S
         await asyncio.to_thread(stat_cache.close)
 
 
+def leaving_base(
+    client: Client, watcher: StoreWatcher, directories: Sequence[str]
+) -> contextlib.AbstractAsyncContextManager[StoreWatcher]:
+    """Return a context with a stand-in for `watcher` that leaves a sync base for each of the uploaded `directories`."""
+    if not directories:
+        return contextlib.nullcontext(watcher)
+    from dfs_core.client.folders.transfer_base import recording_base  # imported here, since other calls need no SQLite
+
+    return recording_base(client, watcher, directories)
+
+
 class UploadCandidate(NamedTuple):
-    """A local file that may need uploading, its stored version, and how certain it is that the two match."""
+    """A local file that may need uploading, its stored version, and how certain it is that the two match.
+
+    `mode` is the mode to store, or None for that of the file.
+    """
 
     found: Found
     entry: KeyEntry | None
     same: ContentMatch = ContentMatch.NO
+    mode: int | None = None
 
 
 class ChangeScanner:
@@ -251,7 +270,7 @@ class ChangeScanner:
             while scan.problems:
                 self._watcher.failed(scan.problems.pop(0))
             for candidate in batch:
-                found, entry, _ = candidate
+                found, entry = candidate[:2]
                 if entry is None and name_mapper is not None and name_mapper.may_differ(found.key):
                     key, entry = await name_mapper.find(found.key)
                     again = await asyncio.to_thread(self._compare, found._replace(key=key), entry, lost)
@@ -331,7 +350,7 @@ class FolderUploader:
 
         It must be a small regular file. If it may be unchanged, the hash of its stored version must already be known.
         """
-        found, entry, same = candidate
+        found, entry, same, _ = candidate
         return (
             stat.S_ISREG(found.facts.st_mode)
             and found.facts.st_size <= self._batched_file_bytes_max
@@ -348,16 +367,16 @@ class FolderUploader:
 
     async def _store(self, candidate: UploadCandidate) -> None:
         """Upload one file, unless reading it shows that it is unchanged."""
-        found, entry, same = candidate
+        found, entry, same, mode = candidate
         large = found.facts.st_size > LARGE_BYTES
         try:
             async with self._turn(found.facts.st_size), self._large_file_slots if large else contextlib.nullcontext():
                 if is_folder_key(found.key):
-                    await self._store_folder(found, entry)
+                    await self._store_folder(found, entry, mode)
                 elif same is ContentMatch.LIKELY and entry is not None and await self._has_stored_content(found, entry):
                     self._skip_unchanged(found, entry)
                 else:
-                    await self._store_file(found, self._expected(entry))
+                    await self._store_file(found, self._expected(entry), mode)
         except PER_FILE_ERRORS as error:
             ignores = self._policy.vanished is VanishedPolicy.IGNORE and isinstance(error, FileUnusable)
             if ignores and await asyncio.to_thread(_was_deleted, found):
@@ -408,7 +427,7 @@ class FolderUploader:
                 candidate.found.key,
                 new_upload_id(),
                 source.mtime_ns,
-                source.mode,
+                source.mode if candidate.mode is None else candidate.mode,
                 source.first_block,
                 self._expected(candidate.entry),
             )
@@ -434,14 +453,14 @@ class FolderUploader:
             if isinstance(outcome, FileStored):
                 self._remember(candidate.found, outcome.version, source)
 
-    async def _store_folder(self, found: Found, entry: KeyEntry | None) -> None:
+    async def _store_folder(self, found: Found, entry: KeyEntry | None, mode: int | None) -> None:
         """Upload the folder entry of a directory: the empty file that represents it in the cluster.
 
         A directory without an entry gets one only if it is empty or has unusual permissions.
         """
-        if entry is None and not await asyncio.to_thread(needs_entry, found):
+        mode, mtime_ns = mode or stored_mode(found.facts.st_mode), mtime_of(found.facts)
+        if entry is None and stat.S_IMODE(mode) == FOLDER_MODE and not await asyncio.to_thread(needs_entry, found):
             return
-        mode, mtime_ns = stored_mode(found.facts.st_mode), mtime_of(found.facts)
         outcome = await self._client.store(found.key, b"", mode=mode, mtime_ns=mtime_ns, expects=self._expected(entry))
         _call_optional(self._watcher, "stored_folder", found, outcome)
 
@@ -452,7 +471,7 @@ class FolderUploader:
         except FileChanged:  # the upload will report this, unless the file has stopped changing by then
             return False
 
-    async def _store_file(self, found: Found, expects: int) -> None:
+    async def _store_file(self, found: Found, expects: int, mode: int | None) -> None:
         """Upload one file. Retry if it changes while being read, or if the connection to the node is lost."""
         changes, waits = 1, self._node_waits_for_peers
         lost: list[PeerUnreachable] = []
@@ -460,6 +479,7 @@ class FolderUploader:
             moved = ProgressDelta(self._watcher.moved)
             try:
                 source = await open_found(found)
+                source.mode = source.mode if mode is None else mode
                 outcome = await self._client.store_source(
                     source, found.key, min_copies=self._min_copies, progress=moved, expects=expects
                 )

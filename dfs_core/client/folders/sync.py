@@ -32,7 +32,8 @@ from dfs_core.client.folders.readonly_dirs import ReadOnlyDirs
 from dfs_core.client.folders.rename import find_on_disk, rename_keys
 from dfs_core.client.folders.renamed_folder_copies import RenamedFolderCopies
 from dfs_core.client.folders.retrieve import folder_of, retrieve_entries
-from dfs_core.client.folders.safe_replace import prepare_overwrites, resolve_name_clashes
+from dfs_core.client.folders.revert_guard import RevertGuard
+from dfs_core.client.folders.safe_replace import prepare_overwrites, prepare_uploads, resolve_name_clashes
 from dfs_core.client.folders.state_db import StatCache, SyncBase
 from dfs_core.client.folders.store import FolderUploader, UploadCandidate
 from dfs_core.client.folders.sync_pass_state import SyncRun, SyncWatcher
@@ -209,7 +210,7 @@ class _SyncPass:
         started = monotonic()
         steps = await run.planner.steps(only, changed)
         self.took_s = monotonic() - started
-        if steps and not run.dry_run and await self._update_lost_versions():
+        if steps and await self._update_lost_versions(steps):
             run.needs_repeat = True
             return run.planner.comparison
         if (
@@ -220,7 +221,11 @@ class _SyncPass:
         if run.planner.comparison.stale:
             # The listing may lack keys or show replaced versions, so it must not change a file that exists.
             steps = [step for step in steps if step.action is SyncAction.RETRIEVE and step.pair.found is None]
+        revert_guard = RevertGuard(run)
+        await revert_guard.examine(steps)
         steps = await self._apply_guard(steps, whole=run.planner.compared_keys == [run.root.key])
+        steps = revert_guard.hold_back(steps)
+        self.confirmation_error = revert_guard.question or self.confirmation_error
         try:
             await asyncio.to_thread(self._make_writable, steps)
             await self._carry_out(steps)
@@ -233,13 +238,20 @@ class _SyncPass:
             raise unconfirmed_error(await run.client.status())
         return run.planner.comparison
 
-    async def _update_lost_versions(self) -> bool:
-        """Return whether the cluster has recorded lost versions during this sync, which makes the plan invalid.
+    async def _update_lost_versions(self, steps: Sequence[Step]) -> bool:
+        """Return whether the cluster turns out to have lost versions, which makes the plan invalid.
 
         A node that was restored from a backup records them only once it has a leader, which the listing waits for.
         """
-        before = self._sync_base.lost
-        self._sync_base.lost = (await with_reconnect(self._run.client.status)).versions_lost
+        run, before = self._run, self._sync_base.lost
+        status = await with_reconnect(run.client.status)
+        self._sync_base.lost, run.last_version = status.versions_lost, status.last_version
+        if run.dry_run or run.planner.comparison.stale:
+            return False
+        if any(step.base is not None and 0 <= run.last_version < step.base.version for step in steps):
+            # The cluster was rolled back without noticing it, and will assign these numbers again.
+            await asyncio.to_thread(self._sync_base.forget_versions_after, run.last_version)
+            return True
         return list(before[:-1]) != self._sync_base.lost[:-1]  # the last range moves with each new version
 
     async def _apply_guard(self, steps: list[Step], *, whole: bool) -> list[Step]:
@@ -306,7 +318,7 @@ class _SyncPass:
         for (key, found, entry), action, base in steps:
             if action is SyncAction.AGREE and found is not None and entry is not None and not run.may_be_wrong_disk:
                 had = base is not None and base.shared and base.version == entry.version
-                run.mark_synced(key, entry.version, found, shared=run.marks_shared or had)
+                run.mark_synced(found, entry, shared=run.marks_shared or had)
         steps = await prepare_overwrites(run, steps)
         copies = RenamedFolderCopies(run)
         steps = await rename_keys(run, steps, copies)
@@ -333,6 +345,7 @@ class _SyncPass:
         run.reads_local_files = False
         await retrieve_entries(run.client, run.root.key, run.folder, entries, self, run.local_files)
         run.reads_local_files = True
+        run.tried_downloads += [step.pair.key for step in steps if step.pair.found is None and not step.is_folder]
         for entry in entries:
             if is_folder_key(entry.key):
                 run.mark_downloaded(entry, folder_of(run.folder, run.root.key, key_of(entry.key)))
@@ -340,6 +353,7 @@ class _SyncPass:
     async def _store(self, steps: Sequence[Step]) -> None:
         """Upload the files of these steps. They have been compared already, so they are not compared again."""
         run = self._run
+        steps = await asyncio.to_thread(prepare_uploads, run, steps) if steps else steps
         files = [(step.pair.found._replace(key=step.pair.key), step.pair.entry) for step in steps if step.pair.found]
         if run.dry_run:
             for found, _ in files:
@@ -349,20 +363,20 @@ class _SyncPass:
                 sent = [found for found, _ in files if not is_folder_key(found.key)]
                 await asyncio.to_thread(self._sync_base.record_uploads, sent)
             await FolderUploader(run.client, self, run.options.policy).run(
-                as_async(UploadCandidate(*one) for one in files)
+                as_async(UploadCandidate(*one, mode=run.upload_modes.get(one[0].key)) for one in files)
             )
 
     # -- callbacks of uploads and downloads
 
     def stored(self, found: Found, outcome: FileStored) -> None:
-        self._run.mark_synced(found.key, outcome.version, found, size=outcome.size)
+        self._run.mark_uploaded(found, outcome)
         self._run.report("store", found.key, found.path, outcome.size, sent=outcome.sent_bytes)
 
     def stored_folder(self, found: Found, outcome: FileStored) -> None:
-        self._run.mark_synced(found.key, outcome.version, found)
+        self._run.mark_uploaded(found, outcome)
 
     def unchanged(self, found: Found, entry: KeyEntry) -> None:
-        self._run.mark_synced(found.key, entry.version, found)
+        self._run.mark_synced(found, entry)
 
     def retrieved(self, outcome: Retrieved) -> None:
         entry, path = outcome.entry, outcome.path

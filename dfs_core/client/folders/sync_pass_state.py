@@ -14,18 +14,19 @@ import msgspec
 from dfs_core.client.administration import all_readable
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
-from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.folders.attribute_merge import merge_modes, mode_to_record
+from dfs_core.client.folders.base_entries import downloaded_entry, read_entry, uploaded_version
 from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS
-from dfs_core.client.folders.change_detection import UNKNOWN_NS, ContentMatch, compare
 from dfs_core.client.folders.comparison_policy import Direction
+from dfs_core.client.folders.directory_modes import created_directories
+from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.plan import Planner, SyncOptions
 from dfs_core.client.folders.retrieve import LocalFiles
 from dfs_core.client.folders.state_db import StatCache, SyncBase, SyncBaseEntry
-from dfs_core.client.tree import Found, Problem, Root, has_mtime, path_below
-from dfs_core.encoding.control_messages import KeyEntry
+from dfs_core.client.tree import Found, Problem, Root, path_below
+from dfs_core.encoding.control_messages import FileStored, KeyEntry
 from dfs_core.errors import FileThere, FileUnusable, VersionChanged
-
-_TICK_S = 2  # the coarsest resolution of file times
+from dfs_core.model.file_version import stored_mode
 
 
 class SyncOutcome(msgspec.Struct, frozen=True):
@@ -84,12 +85,17 @@ class SyncRun:
         self.obsolete_keys: list[str] = []  # keys that are gone on both sides
         self.removed_locally: list[Found] = []  # local files that were deleted or renamed
         self.renamed: dict[str, Path] = {}  # the old paths of files whose names changed only in case
-        self.local_files = LocalFiles({}, {}, key_of=self.planner.key_on_disk)
-        self._sync_base, self._may_repeat = sync_base, may_repeat
+        self._download_modes: dict[str, int] = {}
+        self.local_files = LocalFiles({}, {}, key_of=self.planner.key_on_disk, modes=self._download_modes)
+        self.upload_modes: dict[str, int] = {}  # by key, the modes to store that differ from those on disk
+        self.last_version = -1  # `NodeStatus.last_version` after the comparison
+        self.sync_base, self._may_repeat = sync_base, may_repeat
+        self._unsent_modes: dict[str, int] = {}  # results of `mode_to_record`
         self._began_ns = time.time_ns()
         self._all_readable: bool | None = None  # None until the cluster's health has been queried
         self._synced: dict[str, SyncBaseEntry] = {}
         self._preserved: dict[str, SyncBaseEntry] = {}
+        self.tried_downloads: list[str] = []  # keys without a local file whose download has succeeded or failed
         self._downloaded: list[tuple[KeyEntry, Path]] = []
 
     def path(self, key: str, *, replaces_link: bool = False) -> Path:
@@ -125,24 +131,51 @@ class SyncRun:
             unusable.__cause__ = error
             self.failed(Problem(str(path), unusable))
 
-    def mark_synced(self, key: str, version: int, found: Found, *, shared: bool | None = None, size: int = -1) -> None:
-        """Record, for the next sync, that the local file `found` has the content of this version of `key`.
+    def mark_synced(self, found: Found, stored: KeyEntry, *, shared: bool | None = None) -> None:
+        """Record, for the next sync, that the local file `found` has the content of the version `stored`.
 
-        The caller must have read the file in this pass, after taking the `stat` result in `found`. Pass the version's
-        `size` if the file may have grown between the `stat` and the read.
+        The caller must have read the file in this pass, after taking the `stat` result in `found`.
         """
-        now = SyncBaseEntry.of(key, version, found.facts)
-        if size >= 0 and size != now.size:  # the entry must have the version's size to count as that version
-            now = now._replace(size=size, ctime_ns=UNKNOWN_NS)
-        self._synced[key] = now.known_at(self._began_ns)._replace(
-            shared=self.marks_shared if shared is None else shared
-        )
+        self.mark_entry(stored.key, read_entry(found, stored, self._began_ns), shared=shared)
+
+    def mark_entry(self, key: str, entry: SyncBaseEntry, *, shared: bool | None = None) -> None:
+        """Record `entry` as the state of `key` for the next sync."""
+        self._synced[key] = entry._replace(shared=self.marks_shared if shared is None else shared)
+
+    def mark_uploaded(self, found: Found, outcome: FileStored) -> None:
+        """Record, for the next sync, that the local file `found` was uploaded."""
+        self.mark_synced(found, uploaded_version(found, outcome, self.upload_modes.get(found.key)))
+
+    def plan_upload_mode(self, pair: Pair, base: SyncBaseEntry | None) -> int:
+        """Choose the mode with which the local file is uploaded, and return the `st_mode` that it should have here."""
+        assert pair.found is not None
+        modes = merge_modes(pair, base, self.options.policy.direction)
+        if self.planner.without_modes or modes.stored != stored_mode(pair.found.facts.st_mode):
+            self.upload_modes[pair.key] = modes.stored
+        return modes.disk
+
+    def plan_download_mode(self, pair: Pair, base: SyncBaseEntry | None) -> None:
+        """Choose the mode that the local file gets with the stored version. Another pass uploads a local change."""
+        assert pair.entry is not None
+        direction = self.options.policy.direction
+        mode = merge_modes(pair, base, direction).disk
+        if not stat.S_ISLNK(mode) and not stat.S_ISLNK(pair.entry.mode):
+            self._download_modes[pair.key] = stored_mode(mode)
+            if unsent := mode_to_record(pair, base, direction):
+                self._unsent_modes[pair.key] = unsent
+                self.needs_repeat = True
+
+    async def has_unreadable_content(self) -> bool:
+        """Return whether the cluster may be unable to read some of its versions."""
+        if self._all_readable is None:
+            self._all_readable = all_readable((await with_reconnect(self.client.health)).report)
+        return not self._all_readable
 
     async def is_readable(self, entry: KeyEntry) -> bool:
         """Return whether the content of a version can still be read. Even a listed version may have lost chunks."""
-        if self._all_readable is None:
-            self._all_readable = all_readable((await with_reconnect(self.client.health)).report)
-        return self._all_readable or (await self.client.stat(entry.key, entry.version)).entry.copies != 0
+        if not await self.has_unreadable_content():
+            return True
+        return (await self.client.stat(entry.key, entry.version)).entry.copies != 0
 
     def preserve(self, rows: dict[str, SyncBaseEntry]) -> None:
         """Keep these entries of the sync base: `save` writes them again, unless this pass has newer ones."""
@@ -161,24 +194,16 @@ class SyncRun:
         """
         for entry, path in self._downloaded:
             with contextlib.suppress(OSError):
-                self._synced[entry.key] = _downloaded_entry(entry, path)._replace(shared=self.marks_shared)
+                row = downloaded_entry(entry, path)
+                unsent = self._unsent_modes.get(entry.key)
+                self.mark_entry(entry.key, row._replace(mode=unsent) if unsent else row)
         planner = self.planner
         if self.may_be_wrong_disk:
-            self._sync_base.write(planner.excluded | self._preserved, [*self.obsolete_keys, *self._synced])
-        else:
-            rows = planner.excluded | self._preserved | self._synced
-            self._sync_base.write(rows, [*planner.obsolete_keys, *self.obsolete_keys])
-
-
-def _downloaded_entry(entry: KeyEntry, path: Path) -> SyncBaseEntry:
-    """Return the state to record for a downloaded file, allowing for edits since the download. Does blocking I/O."""
-    file_stat = path.lstat()
-    if stat.S_ISLNK(file_stat.st_mode) and not stat.S_ISLNK(entry.mode):
-        file_stat = path.stat()  # the symlink points to the stored content
-    now = SyncBaseEntry.of(entry.key, entry.version, file_stat)
-    if is_folder_key(entry.key):
-        return now
-    local_file = Found(str(path), entry.key, file_stat)
-    if compare(local_file, entry, now) is ContentMatch.NO:
-        return now._replace(size=entry.size, mtime_ns=entry.mtime_ns, ctime_ns=UNKNOWN_NS)
-    return now.known_at(time.time_ns(), _TICK_S) if has_mtime(local_file, entry) else now._replace(ctime_ns=UNKNOWN_NS)
+            self.sync_base.write(planner.excluded | self._preserved, [*self.obsolete_keys, *self._synced])
+            return
+        rows = created_directories(self.sync_base, self.root.key, ((one.key, path) for one, path in self._downloaded))
+        rows |= dict.fromkeys(
+            (key for key in self.tried_downloads if key not in self._synced), SyncBaseEntry.of_refused()
+        )
+        rows |= planner.directory_modes.adopted | planner.excluded | self._preserved | self._synced
+        self.sync_base.write(rows, [*planner.obsolete_keys, *self.obsolete_keys])

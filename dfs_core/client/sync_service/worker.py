@@ -235,6 +235,7 @@ class FolderWorker:
             confirmation=self._confirmation
             if request is not None and request.act != "run"
             else DeleteConfirmation(),  # "run" confirms nothing
+            brings_back=request is not None and request.act == "keep",
         )
 
     async def _run(self, sync: Synchroniser, keys: Collection[str], named: Collection[str] | None) -> None:

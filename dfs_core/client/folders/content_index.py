@@ -1,0 +1,99 @@
+"""Find the local files and stored versions that have the same content under different keys, in linear time."""
+
+from __future__ import annotations
+
+import stat
+from collections import defaultdict, deque
+from collections.abc import Iterator, Sequence
+
+from dfs_core.client.folders.content_comparison import hash_files, recorded_hash, with_hashes
+from dfs_core.client.folders.plan import Step
+from dfs_core.client.folders.sync_pass_state import SyncRun
+
+_COARSE_NS = 2 * 10**9  # the coarsest mtime resolution of any file system (FAT)
+
+Hashed = list[tuple[Step, str]]
+
+
+async def hash_lookalikes(run: SyncRun, local: Sequence[Step], stored: Sequence[Step]) -> tuple[Hashed, Hashed]:
+    """Return with their hashes the local files and the stored versions that have a lookalike on the other side.
+
+    Lookalikes have the same size, and about the same mtime now or at the last sync. Empty files and files without a
+    readable hash are left out. The steps of `stored` are returned with the hash in their versions too.
+    """
+    if not local or not stored:
+        return [], []
+    local, stored = _lookalikes(local, stored), _lookalikes(stored, local)
+    entries = await with_hashes(run.client, f"{run.root.key}/", [one.pair.entry for one in stored if one.pair.entry])
+    unknown = [one.pair.found for one in local if one.pair.found and not recorded_hash(one.pair, one.base)]
+    read = await hash_files(unknown, lambda problem: None)  # the transfer of the file reports the error
+    return (
+        [
+            (step, content)
+            for step in local
+            if step.pair.found and (content := read.get(step.pair.found.path) or recorded_hash(step.pair, step.base))
+        ],
+        [
+            (step._replace(pair=step.pair._replace(entry=entry)), entry.hash)
+            for step, entry in zip(stored, entries, strict=True)
+            if entry.hash
+        ],
+    )
+
+
+def _lookalikes(steps: Sequence[Step], others: Sequence[Step]) -> list[Step]:
+    near = {(size, tick + step) for other in others for size, tick in _signatures(other) for step in (-1, 0, 1)}
+    return [step for step in steps if step.size and not near.isdisjoint(_signatures(step))]
+
+
+def _signatures(step: Step) -> Iterator[tuple[int, int]]:
+    (_, found, entry), size = step.pair, step.size
+    if found is not None:
+        yield size, found.facts.st_mtime_ns // _COARSE_NS
+    if entry is not None:
+        yield size, entry.mtime_ns // _COARSE_NS
+    if step.base is not None:
+        yield size, step.base.mtime_ns // _COARSE_NS
+        yield size, step.base.last_stored_mtime_ns // _COARSE_NS
+
+
+class ContentIndex:
+    """The files of one side by content. Of several equal files, a renamed one probably has the same name or mtime."""
+
+    def __init__(self) -> None:
+        self._steps: defaultdict[tuple[object, ...], deque[Step]] = defaultdict(deque)
+        self._taken: set[str] = set()
+
+    def add(self, step: Step, content: str, mode: int = 0) -> None:
+        """Add a file with the hash `content`. A nonzero `mode` restricts it to files with these permissions."""
+        for traits in _traits(step, content):
+            self._steps[*traits, 0 if stat.S_ISLNK(mode) else mode & 0o777].append(step)
+
+    def take(self, step: Step, content: str, mode: int = 0) -> tuple[Step | None, bool]:
+        """Return the best match for a file of the other side, and whether this is the first time that it is returned.
+
+        A file is returned again only if no other has the content. Returns None if there is no match.
+        """
+        fallback = None
+        for traits in _traits(step, content):
+            for permissions in {0, mode & 0o777}:
+                waiting = self._steps.get((*traits, permissions))
+                while waiting and len(waiting) > 1 and waiting[0].pair.key in self._taken:
+                    waiting.popleft()
+                if waiting and waiting[0].pair.key not in self._taken:
+                    self._taken.add(waiting[0].pair.key)
+                    return waiting[0], True
+                fallback = fallback or (waiting[0] if waiting else None)
+        return fallback, False
+
+
+def _traits(step: Step, content: str) -> list[tuple[object, ...]]:
+    """Return the values by which a file is looked up, the most specific first."""
+    key, found, entry = step.pair
+    if found is not None:
+        mode, mtime_ns = found.facts.st_mode, found.facts.st_mtime_ns
+    else:
+        assert entry is not None
+        mode, mtime_ns = entry.mode, entry.mtime_ns
+    same, name = (content, stat.S_ISLNK(mode)), key.rpartition("/")[2]
+    return [(*same, name, mtime_ns), (*same, name), (*same, mtime_ns), same]

@@ -1,0 +1,178 @@
+"""Leave a sync base after `store -r`, `retrieve -r` or a transfer in the dashboard.
+
+A later sync of the same directory and key prefix then knows which side has changed a file since. The entries are not
+marked as shared, so they never cause a removal, and they replace only entries of earlier versions, so a sync of the
+directory may run at the same time. Of the sync bases that no sync has used, only the most recent ones are kept.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import shutil
+import time
+from collections.abc import AsyncIterator, Iterable
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from dfs_core.client import confined_disk as disk
+from dfs_core.client.client import Client
+from dfs_core.client.connection import with_reconnect
+from dfs_core.client.filename_key_mapping import file_name, is_folder_key, key_part
+from dfs_core.client.folders.base_entries import downloaded_entry, read_entry, uploaded_version
+from dfs_core.client.folders.directory_modes import created_directories
+from dfs_core.client.folders.state_db import UNUSED_MARK, SyncBase, SyncBaseEntry
+from dfs_core.client.tree import Found, Problem
+from dfs_core.encoding.control_messages import FileStored, KeyEntry
+from dfs_core.errors import FileThere
+from dfs_core.model.ids import to_nfc
+
+if TYPE_CHECKING:
+    from dfs_core.client.download import Retrieved
+
+UNUSED_BASES_MAX = 64
+SPARE_ENTRIES_MAX = 10_000  # an unused base is searched for deleted files once it has this many more than a transfer
+_BATCH_FILES = 2000
+
+
+@contextlib.asynccontextmanager
+async def recording_base(
+    client: Client, watcher: Any, directories: Iterable[Path | str], prefix: str = ""
+) -> AsyncIterator[Any]:
+    """Yield a stand-in for `watcher`, a `StoreWatcher` or `RetrieveWatcher`, that records the files in `directories`.
+
+    `prefix` is the key prefix of a download.
+    """
+    paths = list(map(os.fspath, directories))[:UNUSED_BASES_MAX]
+    recorder = _Recorder((await with_reconnect(client.status)).cluster, watcher, paths, prefix)
+    try:
+        yield recorder
+    finally:
+        await recorder.finish()
+
+
+class _Batch:
+    """The files of one directory and key prefix that are not saved yet."""
+
+    def __init__(self) -> None:
+        self.read: list[tuple[Found, KeyEntry]] = []
+        self.downloaded: list[tuple[KeyEntry, Path]] = []
+        self.refused: list[str] = []
+
+
+class _Recorder:
+    """Passes the reports of a transfer on to its watcher, and saves them in batches, in a thread."""
+
+    def __init__(self, cluster: str, watcher: Any, directories: list[str], prefix: str) -> None:
+        self._cluster, self._watcher, self._prefix = cluster, watcher, prefix
+        self._directories = [(path, os.path.join(path, "")) for path in directories]
+        self._began_ns = time.time_ns()
+        self._batches: dict[tuple[str, str], _Batch] = {}
+        self._counts: dict[tuple[str, str], int] = {}
+        self._saving: asyncio.Task[None] | None = None
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._watcher, name)
+
+    def stored(self, found: Found, outcome: FileStored) -> None:
+        self._add_read(found, uploaded_version(found, outcome))
+        self._watcher.stored(found, outcome)
+
+    def stored_folder(self, found: Found, outcome: FileStored) -> None:
+        self._add_read(found, uploaded_version(found, outcome))
+        getattr(self._watcher, "stored_folder", lambda *_: None)(found, outcome)
+
+    def unchanged(self, found: Found, entry: KeyEntry) -> None:
+        self._add_read(found, entry)
+        self._watcher.unchanged(found, entry)
+
+    def retrieved(self, outcome: Retrieved) -> None:
+        # A skipped file may have any content, and a first sync compares it anyway.
+        if not outcome.skipped and (batch := self._batch_of(str(outcome.path), outcome.entry.key)) is not None:
+            batch.downloaded.append((outcome.entry, outcome.path))
+        self._watcher.retrieved(outcome)
+
+    def failed(self, problem: Problem) -> None:
+        if self._prefix and problem.name.startswith(f"{self._prefix}/") and not isinstance(problem.error, FileThere):
+            self._count(self._directories[0][0], self._prefix).refused.append(problem.name)
+        self._watcher.failed(problem)
+
+    def _add_read(self, found: Found, entry: KeyEntry) -> None:
+        path = os.path.join(found.path, entry.key.rpartition("/")[2]) if is_folder_key(entry.key) else found.path
+        if (batch := self._batch_of(path, entry.key)) is not None:
+            batch.read.append((found, entry))
+
+    def _batch_of(self, path: str, key: str) -> _Batch | None:
+        """Return the batch for a file, or None if it is in none of the directories or its key has another name."""
+        name, part = path.rpartition("/")[2], key.rpartition("/")[2]
+        if name != part and to_nfc(key_part(name)) != to_nfc(part):
+            return None
+        for directory, start in self._directories:
+            below = path if directory == "." and not os.path.isabs(path) and not path.startswith(start) else None
+            if below is not None or path.startswith(start):
+                depth = (below or path[len(start) :]).count("/") + 1
+                return self._count(directory, key.rsplit("/", depth)[0]) if key.count("/") >= depth else None
+        return None
+
+    def _count(self, directory: str, prefix: str) -> _Batch:
+        """Count one more file of this directory and key prefix, and return the batch to add it to."""
+        name = directory, prefix
+        count = self._counts[name] = self._counts.get(name, 0) + 1
+        if count % _BATCH_FILES == 0 and (self._saving is None or self._saving.done()):
+            batches, self._batches = self._batches, {}
+            self._saving = asyncio.create_task(asyncio.to_thread(self._save, batches))
+        if name not in self._batches:
+            self._batches[name] = _Batch()
+        return self._batches[name]
+
+    async def finish(self) -> None:
+        """Save the remaining files, and delete the sync bases and entries that are no longer useful."""
+        if self._saving is not None:
+            await self._saving
+        await asyncio.to_thread(
+            self._save, {name: self._batches.get(name, _Batch()) for name in self._counts}, last=True
+        )
+
+    def _save(self, batches: dict[tuple[str, str], _Batch], *, last: bool = False) -> None:
+        place = None
+        for (directory, prefix), batch in batches.items():
+            sync_base = SyncBase(self._cluster, Path(directory), prefix, for_transfer=True)
+            with contextlib.closing(sync_base), disk.confined_to(directory):
+                rows = created_directories(sync_base, prefix, ((one.key, path) for one, path in batch.downloaded))
+                rows |= dict.fromkeys(batch.refused, SyncBaseEntry.of_refused())
+                rows |= {entry.key: read_entry(found, entry, self._began_ns) for found, entry in batch.read}
+                with disk.batch():
+                    for entry, path in batch.downloaded:
+                        with contextlib.suppress(OSError):
+                            rows[entry.key] = downloaded_entry(entry, path)
+                sync_base.add(rows)
+                if (
+                    last
+                    and sync_base.is_unused
+                    and sync_base.entry_count() > self._counts[directory, prefix] + SPARE_ENTRIES_MAX
+                ):
+                    _forget_deleted(sync_base, directory, prefix)
+            place = sync_base.path
+        if last and place is not None:
+            _delete_old_bases(place.parent.parent)
+
+
+def _forget_deleted(sync_base: SyncBase, directory: str, prefix: str) -> None:
+    """Delete the entries of the files that are no longer in `directory`."""
+
+    def exists(key: str) -> bool:
+        parts = key.removeprefix(f"{prefix}/").split("/")
+        return disk.lexists(os.path.join(directory, *map(file_name, parts[:-1] if is_folder_key(key) else parts)))
+
+    rows = sync_base.below(prefix).finish()
+    sync_base.write({}, [key for key, row in rows.items() if not row.was_refused and not exists(key)])
+
+
+def _delete_old_bases(state_dir: Path) -> None:
+    """Delete all but the most recently written of the sync bases that no sync has used."""
+    with contextlib.suppress(OSError):  # another transfer is doing the same
+        marks = sorted(state_dir.glob(f"*/{UNUSED_MARK}"), key=lambda mark: mark.stat().st_mtime_ns)
+        for mark in marks[:-UNUSED_BASES_MAX]:
+            mark.unlink()  # fails if a sync has begun to use the base
+            shutil.rmtree(mark.parent)
