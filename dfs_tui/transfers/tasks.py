@@ -247,7 +247,7 @@ class OwnTransfers:
 
         names = node_names(self.bridge.view)
         tracker = UploadTracker(
-            plan.files, plan.folders, self._progress_callback(name), turn, names, compare=plan.compare
+            plan.files, plan.folders, self._progress_callback(name), turn, names, compare=plan.compare, directories=plan.directories
         )
         if made is not None:
             tracker.made = made

@@ -56,6 +56,7 @@ class Scan(msgspec.Struct, frozen=True):
     files: tuple[ScannedFile, ...]
     skipped: tuple[SkippedPath, ...] = ()
     folders: tuple[ScannedFile, ...] = ()
+    directories: tuple[str, ...] = ()  # the absolute paths of the scanned paths that are directories
 
     @property
     def size_bytes(self) -> int:
@@ -100,6 +101,7 @@ class Plan(msgspec.Struct, frozen=True):
     problem: str = ""
     folders: tuple[PlannedFile, ...] = ()
     compare: bool = True
+    directories: tuple[str, ...] = ()  # the paths of the dropped directories
 
     def only(self, files: Sequence[PlannedFile]) -> Plan:
         """Return a copy of this plan that is restricted to `files`."""
@@ -147,6 +149,7 @@ def plan(
         problem=problem or _clash(files),
         folders=tuple(PlannedFile(found.path, key_of(found, scan, typed), 0) for found in scan.folders),
         compare=conflict is Conflict.SAME,
+        directories=scan.directories,
     )
 
 

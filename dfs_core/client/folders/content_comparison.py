@@ -163,7 +163,7 @@ class ContentComparer:
         ]
         hashes |= await hash_files(to_read, self._failed)
         left_out = {found.key for found in to_read if found.path not in hashes}
-        for (key, found, entry), base in unread:
+        for (key, found, entry), _ in unread:
             if found is not None and entry is not None and not entry.hash and entry.size == found.facts.st_size:
                 left_out.add(key)
                 await self._report_missing_hash(found, entry)

@@ -49,8 +49,8 @@ class DirectoryModes:
         A directory is left out, and added to `adopted`, if only its permissions differ and no user has changed them.
         """
         result: list[Compared] = []
-        for pair, base in files:
-            key, found, entry = pair
+        for pair, recorded in files:
+            (key, found, entry), base = pair, recorded
             if found is not None and is_folder_key(key) and (base is None or (entry is None and base.version <= 0)):
                 folder, mode = key.rpartition("/")[0], found.facts.st_mode
                 was_synced = base is not None or await asyncio.to_thread(self._sync_base.has_files_below, folder)

@@ -225,7 +225,8 @@ async def retrieve_folder(
         if leave_base and prefix and at is None:
             from dfs_core.client.folders.transfer_base import recording_base  # other calls need no SQLite
 
-            watcher = await stack.enter_async_context(recording_base(client, watcher, [folder], prefix))
+            recording = recording_base(client, watcher, [folder], prefix, skips_unread=if_exists is IfExists.SKIP)
+            watcher = await stack.enter_async_context(recording)
         downloader = _TreeDownloader(client, prefix, folder, watcher, if_exists, keep_same=keep_same, modes=modes)
         with track_reads() as reads:
             await downloader.download(_entries(functools.partial(page, below), first), use_batches=use_batches)

@@ -315,7 +315,7 @@ class _SyncPass:
     async def _carry_out(self, steps: list[Step]) -> None:
         run = self._run
         self._on_plan(steps)
-        for (key, found, entry), action, base in steps:
+        for (_, found, entry), action, base in steps:
             if action is SyncAction.AGREE and found is not None and entry is not None and not run.may_be_wrong_disk:
                 had = base is not None and base.shared and base.version == entry.version
                 run.mark_synced(found, entry, shared=run.marks_shared or had)

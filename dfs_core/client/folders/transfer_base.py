@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
-from dfs_core.client.filename_key_mapping import file_name, is_folder_key, key_part
+from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, is_folder_key, key_part
 from dfs_core.client.folders.base_entries import downloaded_entry, read_entry, uploaded_version
 from dfs_core.client.folders.directory_modes import created_directories
 from dfs_core.client.folders.state_db import UNUSED_MARK, SyncBase, SyncBaseEntry
@@ -38,14 +38,14 @@ _BATCH_FILES = 2000
 
 @contextlib.asynccontextmanager
 async def recording_base(
-    client: Client, watcher: Any, directories: Iterable[Path | str], prefix: str = ""
+    client: Client, watcher: Any, directories: Iterable[Path | str], prefix: str = "", *, skips_unread: bool = False
 ) -> AsyncIterator[Any]:
     """Yield a stand-in for `watcher`, a `StoreWatcher` or `RetrieveWatcher`, that records the files in `directories`.
 
-    `prefix` is the key prefix of a download.
+    `prefix` is the key prefix of a download, and `skips_unread` says that it skips existing files without reading them.
     """
     paths = list(map(os.fspath, directories))[:UNUSED_BASES_MAX]
-    recorder = _Recorder((await with_reconnect(client.status)).cluster, watcher, paths, prefix)
+    recorder = _Recorder((await with_reconnect(client.status)).cluster, watcher, paths, prefix, skips_unread=skips_unread)
     try:
         yield recorder
     finally:
@@ -64,10 +64,10 @@ class _Batch:
 class _Recorder:
     """Passes the reports of a transfer on to its watcher, and saves them in batches, in a thread."""
 
-    def __init__(self, cluster: str, watcher: Any, directories: list[str], prefix: str) -> None:
+    def __init__(self, cluster: str, watcher: Any, directories: list[str], prefix: str, *, skips_unread: bool) -> None:
         self._cluster, self._watcher, self._prefix = cluster, watcher, prefix
-        self._directories = [(path, os.path.join(path, "")) for path in directories]
-        self._began_ns = time.time_ns()
+        self._directories = [(path, f"{path.rstrip('/')}/") for path in directories]
+        self._skips_unread, self._began_ns = skips_unread, time.time_ns()
         self._batches: dict[tuple[str, str], _Batch] = {}
         self._counts: dict[tuple[str, str], int] = {}
         self._saving: asyncio.Task[None] | None = None
@@ -88,8 +88,8 @@ class _Recorder:
         self._watcher.unchanged(found, entry)
 
     def retrieved(self, outcome: Retrieved) -> None:
-        # A skipped file may have any content, and a first sync compares it anyway.
-        if not outcome.skipped and (batch := self._batch_of(str(outcome.path), outcome.entry.key)) is not None:
+        is_stored_content = not (outcome.skipped and self._skips_unread)
+        if is_stored_content and (batch := self._batch_of(str(outcome.path), outcome.entry.key)) is not None:
             batch.downloaded.append((outcome.entry, outcome.path))
         self._watcher.retrieved(outcome)
 
@@ -99,7 +99,7 @@ class _Recorder:
         self._watcher.failed(problem)
 
     def _add_read(self, found: Found, entry: KeyEntry) -> None:
-        path = os.path.join(found.path, entry.key.rpartition("/")[2]) if is_folder_key(entry.key) else found.path
+        path = f"{found.path.rstrip('/')}/{FOLDER_PART}" if is_folder_key(entry.key) else found.path
         if (batch := self._batch_of(path, entry.key)) is not None:
             batch.read.append((found, entry))
 
@@ -109,9 +109,8 @@ class _Recorder:
         if name != part and to_nfc(key_part(name)) != to_nfc(part):
             return None
         for directory, start in self._directories:
-            below = path if directory == "." and not os.path.isabs(path) and not path.startswith(start) else None
-            if below is not None or path.startswith(start):
-                depth = (below or path[len(start) :]).count("/") + 1
+            if path.startswith(start) or (self._prefix and directory == "."):  # a `Path` drops the leading "./"
+                depth = path.removeprefix(start).count("/") + 1
                 return self._count(directory, key.rsplit("/", depth)[0]) if key.count("/") >= depth else None
         return None
 
@@ -163,7 +162,7 @@ def _forget_deleted(sync_base: SyncBase, directory: str, prefix: str) -> None:
 
     def exists(key: str) -> bool:
         parts = key.removeprefix(f"{prefix}/").split("/")
-        return disk.lexists(os.path.join(directory, *map(file_name, parts[:-1] if is_folder_key(key) else parts)))
+        return disk.lexists(Path(directory, *map(file_name, parts[:-1] if is_folder_key(key) else parts)))
 
     rows = sync_base.below(prefix).finish()
     sync_base.write({}, [key for key, row in rows.items() if not row.was_refused and not exists(key)])
