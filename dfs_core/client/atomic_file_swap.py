@@ -12,26 +12,25 @@ from collections.abc import Callable
 from functools import cache
 from pathlib import Path
 
-_AT_FDCWD, _RENAME_EXCHANGE = -100, 2  # renameat2(2)
-_RENAME_SWAP = 2  # renamex_np(2) of macOS
+from dfs_core.client import confined_disk as disk
+
+_AT_FDCWD = -2 if sys.platform == "darwin" else -100
+_SWAP = 2  # RENAME_EXCHANGE of renameat2(2), and RENAME_SWAP of macOS's renameatx_np(2)
 
 
 @cache
-def _load_swap_function() -> Callable[[bytes, bytes], int] | None:
+def _load_swap_function() -> Callable[[int, bytes, int, bytes, int], int] | None:
     import ctypes  # imported late: it is only needed to replace a file conditionally
 
-    library = ctypes.CDLL(None)
-    if sys.platform == "darwin" and hasattr(library, "renamex_np"):
-        return lambda one, other: library.renamex_np(one, other, _RENAME_SWAP)
-    if hasattr(library, "renameat2"):
-        return lambda one, other: library.renameat2(_AT_FDCWD, one, _AT_FDCWD, other, _RENAME_EXCHANGE)
-    return None
+    return getattr(ctypes.CDLL(None), "renameatx_np" if sys.platform == "darwin" else "renameat2", None)
 
 
 def exchange(one: Path, other: Path) -> bool:
     """Swap the names of two files atomically. Returns False if nothing was done, usually for lack of OS support."""
     call = _load_swap_function()
-    return call is not None and call(os.fsencode(one), os.fsencode(other)) == 0
+    with disk.located(one) as (first_in, first), disk.located(other, shares=False) as (second_in, second):
+        first_in, second_in = (_AT_FDCWD if directory is None else directory for directory in (first_in, second_in))
+        return call is not None and call(first_in, os.fsencode(first), second_in, os.fsencode(second), _SWAP) == 0
 
 
 def seems_unchanged(path: Path, before: os.stat_result) -> bool:
@@ -39,5 +38,5 @@ def seems_unchanged(path: Path, before: os.stat_result) -> bool:
 
     The ctime and inode are not compared: a rename changes the ctime, and on some file systems the inode.
     """
-    now = path.lstat()
+    now = disk.lstat(path)
     return (now.st_size, now.st_mtime_ns) == (before.st_size, before.st_mtime_ns)

@@ -36,6 +36,7 @@ from typing import TYPE_CHECKING, NamedTuple, Self, TypeVar
 import msgspec
 
 from dfs_core.client import batch, download, upload
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.administration import AdministrationCalls
 from dfs_core.client.connection import (
     Connecting,
@@ -729,7 +730,9 @@ class Client(HistoryCalls, AdministrationCalls):
                 afterwards=afterwards,
             )
 
-        return await self._read(retrieve, numbered=True)
+        # A task that a watcher of a folder transfer has started inherits the confinement to that folder.
+        with disk.confined_to() if follow else contextlib.nullcontext():
+            return await self._read(retrieve, numbered=True)
 
     async def retrieve_into(
         self,

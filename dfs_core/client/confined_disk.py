@@ -2,7 +2,7 @@
 
 Inside `with confined_to(root):`, each function opens `root` and then each directory on the way to its path, relative to
 the previous one and with O_NOFOLLOW. A symlink on the way therefore acts like a file: the call raises
-NotADirectoryError. The last component is not followed either, unless the caller passes `follow=True`. Only `root`
+NotADirectoryError. The last component is not followed either; `symlink_following` does that on request. Only `root`
 itself may be a symlink, since the user named it. A path that is not below `root` raises PermissionError.
 
 The root is a context variable, so tasks and `asyncio.to_thread` inherit it. Without a root, the user has named the path
@@ -23,15 +23,16 @@ import io
 import os
 import stat as stat_module
 import threading
-from collections.abc import Iterator
-from contextvars import ContextVar
+from collections.abc import Iterable, Iterator
+from contextvars import ContextVar, copy_context
 from functools import lru_cache
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 if TYPE_CHECKING:
     from _typeshed import StrPath
 
+Item = TypeVar("Item")
 # O_PATH and O_SEARCH need no read permission, like the resolution of a path by the system.
 _SEARCH = getattr(os, "O_PATH", getattr(os, "O_SEARCH", os.O_RDONLY)) | os.O_DIRECTORY | os.O_CLOEXEC
 READ = os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY  # without O_NONBLOCK, opening a fifo would wait for a writer
@@ -44,45 +45,84 @@ class _Root(NamedTuple):
     real: Path
 
 
-_root: ContextVar[_Root | None] = ContextVar("confined_root", default=None)
+class _Scope:
+    """The roots of one `confined_to` block."""
+
+    def __init__(self, paths: Iterable[StrPath]) -> None:
+        roots = [_Root(Path(path).absolute(), Path(os.path.realpath(path))) for path in paths]
+        self._roots = {spelling.parts: root for root in roots for spelling in root}
+        self.find = lru_cache(maxsize=64)(self._find)
+
+    def _find(self, path: str) -> tuple[_Root, tuple[str, ...]] | None:
+        """Return the innermost root at or above `path` and the names that lead from it to `path`, or None."""
+        parts = Path(path).absolute().parts
+        for depth in range(len(parts), 0, -1):
+            if (root := self._roots.get(parts[:depth])) is not None:
+                return None if os.pardir in parts[depth:] else (root, parts[depth:])
+        return None
+
+    def require(self, path: str) -> tuple[_Root, tuple[str, ...]]:
+        if (found := self.find(path)) is None:
+            raise PermissionError(errno.EACCES, "is outside of the directory that dfs is working on", path)
+        return found
+
+
+_scope: ContextVar[_Scope | None] = ContextVar("confined_disk_scope", default=None)
 
 
 @contextlib.contextmanager
-def confined_to(root: StrPath | None) -> Iterator[None]:
-    """Confine this module's functions to the directory `root`, which need not exist yet. None lifts the confinement."""
-    token = _root.set(None if root is None else _Root(Path(root).absolute(), Path(os.path.realpath(root))))
+def confined_to(*roots: StrPath) -> Iterator[None]:
+    """Confine this module's functions to these directories, which need not exist yet. No root means no confinement."""
+    token = _scope.set(_Scope(roots) if roots else None)
     try:
         yield
     finally:
-        _root.reset(token)
+        _scope.reset(token)
 
 
-def real_root() -> Path | None:
-    """Return the path without symlinks of the current root, or None if there is no root."""
-    root = _root.get()
-    return None if root is None else root.real
+def confined_items(items: Iterator[Item], root: StrPath) -> Iterator[Item]:
+    """Run the generator `items` confined to `root`, unless `root` lies within the current confinement."""
+    scope = _scope.get()
+    if scope is None or scope.find(os.fspath(root)) is None:
+        scope = _Scope([root])
+    context = copy_context()  # a `with` block around a `yield` would confine the caller too
+    context.run(_scope.set, scope)
+    with contextlib.suppress(StopIteration):
+        while True:
+            yield context.run(next, items)
 
 
-@lru_cache(maxsize=256)
-def _names_below(root: _Root, path: str) -> tuple[str, ...] | None:
-    """Return the components that lead from `root` to `path`, or None if `path` is not at or below `root`."""
-    parts = Path(path).absolute().parts
-    for spelling in root:
-        depth = len(spelling.parts)
-        if parts[:depth] == spelling.parts and os.pardir not in parts[depth:]:
-            return parts[depth:]
-    return None
+def is_confined() -> bool:
+    return _scope.get() is not None
+
+
+def split(path: StrPath) -> tuple[Path, tuple[str, ...]]:
+    """Return the root of `path` without symlinks, and the names that lead from there to `path`.
+
+    Without confinement, the parent directory of `path` takes the place of the root.
+    """
+    scope = _scope.get()
+    if scope is None:
+        return Path(os.path.realpath(Path(path).parent)), (Path(path).name,)
+    root, names = scope.require(os.fspath(path))
+    return root.real, names
+
+
+def _open_inner(name: str, flags: int, directory: int | None, *, follow: bool = False) -> int:
+    """Open a subdirectory. Raises NotADirectoryError for a symlink, on every system."""
+    try:
+        return os.open(name, flags if follow else flags | os.O_NOFOLLOW, dir_fd=directory)
+    except OSError as error:
+        if not follow and error.errno in (errno.ELOOP, errno.EMLINK):
+            raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), name) from None
+        raise
 
 
 def _open_directory(root: _Root, names: tuple[str, ...]) -> int:
     descriptor = os.open(root.path, _SEARCH)
     for name in names:
         try:
-            inner = os.open(name, _SEARCH | os.O_NOFOLLOW, dir_fd=descriptor)
-        except OSError as error:
-            if error.errno in (errno.ELOOP, errno.EMLINK):  # the errors of macOS and BSD for a symlink
-                raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), name) from None
-            raise
+            inner = _open_inner(name, _SEARCH, descriptor)
         finally:
             os.close(descriptor)
         descriptor = inner
@@ -91,7 +131,7 @@ def _open_directory(root: _Root, names: tuple[str, ...]) -> int:
 
 class _Batch(threading.local):
     is_active = False
-    directory: tuple[_Root, str] | None = None  # the directory that `descriptor` belongs to
+    directory: tuple[_Scope, str] | None = None  # the directory that `descriptor` belongs to
     descriptor = -1
 
     def release(self) -> None:
@@ -127,27 +167,25 @@ class located:  # noqa: N801 - named like a function; a generator would be three
         self._path, self._shares, self._owned = os.fspath(path), shares, -1
 
     def __enter__(self) -> tuple[int | None, str]:
-        root = _root.get()
-        if root is None:
+        scope = _scope.get()
+        if scope is None:
             return None, self._path
         directory, slash, name = self._path.rpartition("/")
         directory += slash
         is_name = name not in ("", os.curdir, os.pardir)
-        if is_name and _batch.directory == (root, directory):
+        if is_name and _batch.directory == (scope, directory):
             return _batch.descriptor, name
-        names = _names_below(root, directory) if is_name else None
-        if names is None:
-            names = _names_below(root, self._path)
-            if names is None:
-                raise PermissionError(errno.EACCES, f"is outside of {root.path}", self._path)
+        parent = scope.find(directory) if is_name else None
+        if parent is None:
+            root, names = scope.require(self._path)
             if not names:
                 return None, f"{root.path}/"  # the slash makes the system follow a root that is a symlink
             self._owned = _open_directory(root, names[:-1])
             return self._owned, names[-1]
-        descriptor = _open_directory(root, names)
+        descriptor = _open_directory(*parent)
         if self._shares and _batch.is_active:
             _batch.release()
-            _batch.directory, _batch.descriptor = (root, directory), descriptor
+            _batch.directory, _batch.descriptor = (scope, directory), descriptor
         else:
             self._owned = descriptor
         return descriptor, name
@@ -198,14 +236,17 @@ def open(path: StrPath, flags: int = READ, mode: int = 0o600, *, follow: bool = 
         return os.open(name, flags | os.O_CLOEXEC | (0 if follow else os.O_NOFOLLOW), mode, dir_fd=directory)
 
 
-def reader(path: StrPath, *, follow: bool = False) -> io.FileIO:
+def reader(path: StrPath) -> io.FileIO:
     """Open `path` as an unbuffered binary file for reading."""
-    return io.FileIO(path, opener=lambda _path, _flags: open(path, follow=follow))
+    return io.FileIO(path, opener=lambda _path, _flags: open(path))
 
 
 def entries(path: StrPath) -> Iterator[tuple[str, bool]]:
     """Yield the name of each entry of a directory, and whether it is a directory (and not a symlink to one)."""
-    descriptor = open(path, os.O_RDONLY | os.O_DIRECTORY, follow=_root.get() is None)
+    scope = _scope.get()
+    is_named = scope is None or not scope.require(os.fspath(path))[1]  # by the user, so it may be a symlink
+    with located(path) as (directory, name):
+        descriptor = _open_inner(name, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC, directory, follow=is_named)
     try:
         with os.scandir(descriptor) as scan:
             for entry in scan:
@@ -237,10 +278,9 @@ def mkdir(path: StrPath, mode: int = 0o777) -> None:
         os.mkdir(name, mode, dir_fd=directory)
 
 
-def make_root_parents() -> None:
-    """Create the missing directories above the current root."""
-    if (root := _root.get()) is not None:
-        root.path.parent.mkdir(parents=True, exist_ok=True)
+def make_parents(root: StrPath) -> None:
+    """Create the missing directories above `root`, which the user has named."""
+    Path(root).parent.mkdir(parents=True, exist_ok=True)
 
 
 def rmdir(path: StrPath) -> None:
@@ -277,7 +317,8 @@ def chmod(path: StrPath, mode: int) -> None:
         os.close(descriptor)
 
 
-def utime(path: StrPath, mtime_ns: int) -> None:
-    """Set the mtime and atime of `path` itself."""
+def utime(path: StrPath, mtime_ns: int, atime_ns: int | None = None) -> None:
+    """Set the mtime of `path` itself, and its access time, which defaults to the mtime."""
+    times = (mtime_ns if atime_ns is None else atime_ns, mtime_ns)
     with located(path) as (directory, name):
-        os.utime(name, ns=(mtime_ns, mtime_ns), dir_fd=directory, follow_symlinks=False)
+        os.utime(name, ns=times, dir_fd=directory, follow_symlinks=False)

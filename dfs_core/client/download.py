@@ -3,9 +3,9 @@
 The node verifies the hash of every chunk. The client also verifies the BLAKE3 hash of the whole file against the hash
 recorded at upload. A byte range has no hash, so only its length is checked.
 
-A stored symlink is recreated only if it stays inside the target directory, even when it leads through other symlinks.
-Otherwise a program could later write through it to some other location. `dfs-core cat` shows the target of a symlink
-that was refused.
+Unless the user allows others, a stored symlink is recreated only if it stays inside the target directory, even when it
+leads through other symlinks. Otherwise a program could later write through it to some other location.
+`dfs-core cat` shows the target of a symlink that was refused.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import contextlib
 import os
 import stat
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from itertools import cycle
+from itertools import cycle, dropwhile
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, NamedTuple, Self
@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, NamedTuple, Self
 import msgspec
 from blake3 import blake3
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.local_writer import (
     Afterwards,
@@ -31,11 +32,11 @@ from dfs_core.client.local_writer import (
     Target,
     has_content,
     has_metadata,
-    numbered,
     random_partial_name,
     resolve_target,
     where_supported,
 )
+from dfs_core.client.symlink_following import SYMLINK_DEPTH_MAX, mark_from_cluster
 from dfs_core.encoding.control_messages import FileFollows, FileMoved, KeyEntry, RetrieveFile
 from dfs_core.errors import (
     Cancelled,
@@ -57,7 +58,6 @@ if TYPE_CHECKING:
 
 
 SYMLINK_TARGET_BYTES_MAX = 4095  # the longest symlink target, which is the maximum length of a path
-_SYMLINK_DEPTH_MAX = 40  # symlinks followed in one path; the kernel has the same limit
 
 
 class CreatedSymlink(NamedTuple):
@@ -79,21 +79,31 @@ def escapes_root(root: str, path: str, text: str, planned: Mapping[str, str]) ->
     parts = _parts(text)
     while parts:
         part = parts.pop()
-        if part == "/" or (part == ".." and (at == root or not os.path.isdir(at))):
+        if part == "/" or (part == ".." and (at == root or not disk.is_dir(at))):
             return True
         if part == "..":
             at = os.path.dirname(at)
             continue
         at_part = os.path.join(at, part)
-        link = planned.get(at_part) or _read_symlink(at_part)
+        link = planned[at_part] if at_part in planned else _read_symlink(at_part)
         if not link:
             at = at_part
             continue
         followed += 1
-        if followed > _SYMLINK_DEPTH_MAX:
+        if followed > SYMLINK_DEPTH_MAX:
             return ".." in parts  # a loop leads nowhere, but some programs resolve ".." lexically first
         parts += _parts(link)
     return False
+
+
+def may_lead_outside(root: str, path: str, text: str, planned: Mapping[str, str]) -> bool:
+    """Return whether a symlink points outside `root` (see `escapes_root`), or other symlinks could make it do so later.
+
+    That is possible if its target has `..` after a name, since that name can become a symlink.
+    """
+    return ".." in dropwhile(lambda part: part == "..", reversed(_parts(text))) or escapes_root(
+        root, path, text, planned
+    )
 
 
 def _parts(text: str) -> list[str]:
@@ -104,38 +114,40 @@ def _parts(text: str) -> list[str]:
 
 def _read_symlink(path: str) -> str:
     with contextlib.suppress(OSError):
-        return os.readlink(path)
+        return disk.readlink(path)
     return ""
 
 
 def make_symlink(
-    place: Place, text: str, *, mtime_ns: int, planned: Mapping[str, str] | None = None, root: str = ""
+    place: Place, text: str, *, mtime_ns: int, planned: Mapping[str, str] | None = None, outside_links: bool = False
 ) -> CreatedSymlink:
-    """Create a symlink with the target `text`, which must stay inside `root` (by default the symlink's directory).
+    """Create a symlink with the target `text`.
 
-    Raises FileUnusable if it would point outside `root` or the file system does not support symlinks, and FileThere if
-    the name is taken.
+    Unless `outside_links` is set, it must stay inside the root of `confined_disk`, or without a root inside its own
+    directory. Raises FileUnusable if it does not or the file system does not support symlinks, and FileThere if the
+    name is taken.
     """
-    folder = os.path.realpath(place.path.parent)
-    root = root or folder
-    path = Path(folder, place.path.name)
-    if text and _read_symlink(str(path)) == text:
+    root, names = disk.split(place.path)
+    if text and _read_symlink(str(place.path)) == text:
         return CreatedSymlink(place.path, existed=True)
-    if not text or "\0" in text or escapes_root(root, str(path), text, planned or {}):
-        raise _escape_error(place.path, text, root)
+    if not text or "\0" in text:
+        raise FileUnusable(str(place.path), f"is stored as a symlink, but {text!r} is not a path; it was not created")
+    if not outside_links and may_lead_outside(str(root), str(root.joinpath(*names)), text, planned or {}):
+        raise _escape_error(place.path, text, str(root))
     try:
-        made = _create_symlink(Place(path, place.if_exists), text)
-        with where_supported():
-            os.utime(made.path, ns=(mtime_ns, mtime_ns), follow_symlinks=False)
+        return _create_symlink(place, text, mtime_ns)
     except OSError as error:
         raise FileUnusable(
             str(place.path), f"cannot create a symlink to {text!r}: {error.strerror or error}"
         ) from error
-    return made._replace(path=place.path.with_name(made.path.name))
 
 
 def _escape_error(path: Path, text: str, root: str) -> FileUnusable:
-    return FileUnusable(str(path), f"is a symlink to {text!r}, which leads out of {root}; it was not created")
+    return FileUnusable(
+        str(path),
+        f"is a symlink to {text!r}, which leads out of {root} or could do so later; it was not created. To create such"
+        " symlinks, use 'dfs-core retrieve -r --outside-links'",
+    )
 
 
 class PlannedSymlink(NamedTuple):
@@ -144,24 +156,29 @@ class PlannedSymlink(NamedTuple):
     path: Path
     text: str
     mtime_ns: int
+    replaces: os.stat_result | None = None  # see `Place`
 
 
 def make_symlinks(
-    folder: Path, links: Sequence[PlannedSymlink], if_exists: IfExists
+    folder: Path, links: Sequence[PlannedSymlink], if_exists: IfExists, *, outside_links: bool = False
 ) -> list[CreatedSymlink | FileUnusable]:
-    """Create symlinks under `folder`, refusing any that would point outside it. Return the result or error of each."""
+    """Create symlinks under `folder` as `make_symlink` does. Return the result or error of each."""
     root = os.path.realpath(folder)
     places = [Path(root, link.path.relative_to(folder)) for link in links]
     planned = {str(place): link.text for place, link in zip(places, links, strict=True)}
     results: list[CreatedSymlink | FileUnusable] = []
-    for link in links:
-        try:
-            place = Place(link.path, if_exists)
-            results.append(make_symlink(place, link.text, mtime_ns=link.mtime_ns, planned=planned, root=root))
-        except FileUnusable as error:
-            results.append(error)
-    while _delete_escaping(root, places, links, results):  # deleting one symlink may change where another one points
-        pass
+    with disk.confined_to(folder):
+        for path, text, mtime_ns, replaces in links:
+            try:
+                place = Place(path, if_exists, replaces)
+                results.append(
+                    make_symlink(place, text, mtime_ns=mtime_ns, planned=planned, outside_links=outside_links)
+                )
+            except FileUnusable as error:
+                results.append(error)
+        # Deleting one symlink may change where another one points.
+        while not outside_links and _delete_escaping(root, places, links, results):
+            pass
     return results
 
 
@@ -177,31 +194,28 @@ def _delete_escaping(
         if isinstance(made, CreatedSymlink) and not made.existed:
             path = place.with_name(made.path.name)
             if escapes_root(root, str(path), link.text, {}):
-                path.unlink(missing_ok=True)
+                with contextlib.suppress(FileNotFoundError):
+                    disk.unlink(path)
                 results[index] = _escape_error(link.path, link.text, root)
     return results != before
 
 
-def _create_symlink(place: Place, text: str) -> CreatedSymlink:
-    if place.if_exists is IfExists.REPLACE:
-        replaced = os.path.lexists(place.path)
-        new = place.path.with_name(random_partial_name(place.path.name))
-        new.symlink_to(text)
-        try:
-            new.replace(place.path)
-        except OSError:
-            new.unlink()
-            raise
-        return CreatedSymlink(place.path, replaced=replaced)
-    for name in numbered(place.path):
-        with contextlib.suppress(FileExistsError):
-            name.symlink_to(text)
-            return CreatedSymlink(name)
+def _create_symlink(place: Place, text: str, mtime_ns: int) -> CreatedSymlink:
+    """Create a symlink under a temporary name and rename it, so that it never has its name without its mark."""
+    new = place.path.with_name(random_partial_name(place.path.name))
+    try:
+        final_name = FinalName.choose(place.path, place)
+        disk.symlink(text, new)
+        with where_supported():
+            mark_from_cluster(new, mtime_ns)
+        return CreatedSymlink(final_name.put(new), replaced=final_name.replaced)
+    except FileThere:
         if place.if_exists is IfExists.SKIP:
-            return CreatedSymlink(name, existed=True)
-        if place.if_exists is IfExists.FAIL:
-            break
-    raise FileThere(str(place.path), "it differs from the stored symlink")
+            return CreatedSymlink(place.path, existed=True)
+        raise FileThere(str(place.path), "it differs from the stored symlink") from None
+    finally:
+        if disk.is_link(new):
+            disk.unlink(new)
 
 
 _HASH_PREFIX = "b3:"
@@ -500,7 +514,7 @@ def _may_create_symlink(path: Path) -> bool:
     Devices are written into instead, and directories are never replaced.
     """
     try:
-        mode = path.lstat().st_mode
+        mode = disk.lstat(path).st_mode
     except OSError:
         return True
     return stat.S_ISREG(mode) or stat.S_ISLNK(mode)

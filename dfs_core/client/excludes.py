@@ -12,8 +12,10 @@ import os
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.client.gitignore_pattern import Pattern
+from dfs_core.client.symlink_following import open_followed
 from dfs_core.errors import FileUnusable, InvalidInput
 
 IGNORE_NAME = ".dfsignore"
@@ -124,7 +126,7 @@ def _parsed(lines: Iterable[str]) -> Sequence[Pattern]:
 def _lines(path: str) -> list[str]:
     """Return the lines of a pattern file. UTF-8 and UTF-16, byte order marks and CRLF line ends are accepted."""
     try:
-        with open(path, "rb") as file:
+        with os.fdopen(open_followed(path, within_root=True), "rb") as file:
             data = file.read(_IGNORE_BYTES_MAX + 1)
     except OSError as error:
         raise FileUnusable(path, error.strerror or str(error)) from error
@@ -137,7 +139,7 @@ def _lines(path: str) -> list[str]:
 
 def _has_cache_signature(path: str) -> bool:
     try:
-        with open(path, "rb") as file:
+        with disk.reader(path) as file:
             return file.read(len(_CACHE_SIGNATURE)) == _CACHE_SIGNATURE
     except OSError:
         return False

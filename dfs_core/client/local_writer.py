@@ -12,6 +12,7 @@ directory) are skipped.
 from __future__ import annotations
 
 import contextlib
+import contextvars
 import errno
 import fcntl
 import itertools
@@ -26,9 +27,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from blake3 import blake3
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.atomic_file_swap import exchange, seems_unchanged
 from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.filename_key_mapping import to_nfc
+from dfs_core.client.symlink_following import open_followed, stat_followed, target_of
 from dfs_core.client.tree import Found, has_mtime
 from dfs_core.disk.fsync import fsync_file, fsync_files, fsync_path, split_path, start_writeback
 from dfs_core.encoding.control_messages import KeyEntry
@@ -109,7 +112,7 @@ class PartialFile:
         """Create a temporary file with a random name, which no other download will resume."""
         with _translate_os_errors(target):
             path = target.with_name(random_partial_name(target.name))
-            descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+            descriptor = disk.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
             _lock(descriptor)
             return cls(target, path, descriptor)
 
@@ -190,7 +193,7 @@ class PartialFile:
                 fsync_file(self._descriptor)
             if self._aborted:  # cancelled during the fsync: the caller would never learn that the file exists
                 raise Cancelled(f"{self.target}: the download was cancelled; nothing was written")
-            self.target = put(self.path) if put is not None else self.path.replace(self.target)
+            self.target = put(self.path) if put is not None else _rename_over(self.path, self.target)
             self._close()
             (afterwards or Afterwards()).named(self.target)
 
@@ -200,7 +203,7 @@ class PartialFile:
         with self._lock:
             if self._descriptor >= 0:
                 with contextlib.suppress(OSError):
-                    self.path.unlink()
+                    disk.unlink(self.path)
                 self._close()
 
     def close(self) -> None:
@@ -238,9 +241,15 @@ def permissions(mode: int) -> int:
 def set_metadata(file: int | Path, *, mode: int, mtime_ns: int) -> None:
     """Set the file's permissions and mtime, as far as the file system supports them."""
     with where_supported():
-        os.chmod(file, permissions(mode))
+        if isinstance(file, int):
+            os.chmod(file, permissions(mode))
+        else:
+            disk.chmod(file, permissions(mode))
     with where_supported():
-        os.utime(file, ns=(mtime_ns, mtime_ns))
+        if isinstance(file, int):
+            os.utime(file, ns=(mtime_ns, mtime_ns))
+        else:
+            disk.utime(file, mtime_ns)
 
 
 def _lock(descriptor: int) -> bool:
@@ -260,7 +269,7 @@ def _open_locked(path: Path) -> tuple[int, bool] | None:
     It is left unlocked if the file system does not support locks. Returns None if another process holds the lock.
     """
     while True:
-        descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
+        descriptor = disk.open(path, os.O_RDWR | os.O_CREAT, 0o600)
         try:
             locked = _lock(descriptor)
         except BlockingIOError:
@@ -268,10 +277,10 @@ def _open_locked(path: Path) -> tuple[int, bool] | None:
             return None
         file_stat = os.fstat(descriptor)
         with contextlib.suppress(FileNotFoundError):
-            if os.path.samestat(file_stat, path.lstat()):
+            if os.path.samestat(file_stat, disk.lstat(path)):
                 if file_stat.st_nlink <= 1:  # some file systems always report 0
                     return descriptor, locked
-                path.unlink()  # a crash between link and unlink left this as a hard link to the finished file
+                disk.unlink(path)  # a crash between link and unlink left this as a hard link to the finished file
         os.close(descriptor)  # the file was renamed or deleted before we got the lock; try again
 
 
@@ -327,21 +336,21 @@ class Afterwards:
 def _partial_files(folder: str) -> dict[str, list[str]]:
     """Return the names of the temporary files in a directory, grouped by the hash of their target's name."""
     found: dict[str, list[str]] = {}
-    with contextlib.suppress(OSError), os.scandir(folder) as entries:
-        for entry in entries:
-            if entry.name.startswith(".") and entry.name.endswith(_SUFFIX):
-                found.setdefault(entry.name[1:].partition("-")[0], []).append(entry.name)
+    with contextlib.suppress(OSError):
+        for name, _ in disk.entries(folder):
+            if name.startswith(".") and name.endswith(_SUFFIX):
+                found.setdefault(name[1:].partition("-")[0], []).append(name)
     return found
 
 
 def _remove_unused(path: Path) -> None:
-    if path.is_symlink():  # left behind by an interrupted replacement of a symlink
-        path.unlink()
+    if disk.is_link(path):  # left behind by an interrupted replacement of a symlink
+        disk.unlink(path)
         return
-    descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC | os.O_NOFOLLOW)
+    descriptor = disk.open(path, os.O_RDWR)
     try:
         _lock(descriptor)
-        path.unlink()
+        disk.unlink(path)
     finally:
         os.close(descriptor)
 
@@ -363,7 +372,13 @@ def _leave_hole(descriptor: int, end: int) -> bool:
 
 def _fsync_directory(folder: str) -> None:
     with where_supported():
-        fsync_path(folder)
+        fsync_path(folder, _opener())
+
+
+def _opener() -> Callable[[Path | str], int]:
+    """Return a function that opens a path for an fsync. It keeps the current confinement in any thread."""
+    context, follow = contextvars.copy_context(), not disk.is_confined()
+    return lambda path: context.copy().run(disk.open, path, follow=follow)
 
 
 def _umask() -> int:
@@ -380,7 +395,7 @@ def _translate_os_errors(target: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        missing = isinstance(error, FileNotFoundError) and not target.parent.exists()
+        missing = isinstance(error, FileNotFoundError) and not disk.lexists(target.parent)
         text = "its directory does not exist; create it first" if missing else error.strerror or str(error)
         raise FileUnusable(str(target), text) from error
 
@@ -398,19 +413,36 @@ class Target(NamedTuple):
 def resolve_target(path: Path, *, follow: bool = True) -> Target:
     """Resolve `path` to the file that a download would write. Raises FileUnusable if it is a directory.
 
-    With `follow=False`, a symlink is itself the target, unless it points to a device or fifo.
+    With `follow=False`, a symlink is itself the target, unless it points to a device or fifo. A symlink that came from
+    the cluster is always itself the target, and so is anything that lies in a confined tree (`confined_disk`).
     """
     with _translate_os_errors(path):
-        real = Path(os.path.realpath(path))
-        if not follow and path.is_symlink() and (real.is_file() or real.is_dir() or not real.exists()):
-            return Target(Path(os.path.realpath(path.parent)) / path.name, special=False)
-        try:
-            mode = real.stat().st_mode
-        except FileNotFoundError:
-            return Target(real, special=False)
-        if stat.S_ISDIR(mode):
+        if disk.is_confined():
+            target, kind = path, disk.file_type(path)
+        else:
+            target, kind = _resolve_named(path, follow=follow)
+        if kind == stat.S_IFDIR:
             raise FileUnusable(str(path), "is a directory; give the path of the file to write")
-        return Target(real, special=not stat.S_ISREG(mode))
+        return Target(target, special=kind not in (0, stat.S_IFREG, stat.S_IFLNK) and not disk.is_confined())
+
+
+def _resolve_named(path: Path, *, follow: bool) -> tuple[Path, int]:
+    """Resolve a path that the user has named. Return the result and its file type, which is 0 if it is missing."""
+    itself = disk.split(path)[0] / path.name
+    if disk.is_link(itself):
+        try:
+            target_of(itself)
+        except PermissionError:
+            return itself, stat.S_IFLNK
+        except OSError:  # reported below, or when the file is written
+            pass
+    real = Path(os.path.realpath(path))
+    if not follow and disk.is_link(itself) and disk.file_type(real) in (0, stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK):
+        return itself, stat.S_IFLNK
+    try:
+        return real, stat.S_IFMT(disk.lstat(real, follow=True).st_mode)
+    except FileNotFoundError:
+        return real, 0
 
 
 _NO_HARD_LINKS = frozenset(
@@ -439,7 +471,7 @@ class FinalName:
             return spot
         names = numbered(target) if place.if_exists is IfExists.NUMBER else iter((target,))
         for name in names:
-            if not os.path.lexists(name):
+            if not disk.lexists(name):
                 return cls(name, names, afterwards)
         raise FileThere(str(target))
 
@@ -449,22 +481,27 @@ class FinalName:
         Raises FileThere if the name was taken, or the file to be replaced was modified, during the download.
         """
         if self._alternatives is None:
-            self.replaced = os.path.lexists(self.path)
+            self.replaced = disk.lexists(self.path)
             if not self.replaced or self.replaces is None:
-                return source.replace(self.path)
+                return _rename_over(source, self.path)
             if not is_untouched(self.path, self.replaces):
                 raise FileThere(str(self.path), "it was modified during the download")
             if not exchange(source, self.path):
-                return source.replace(self.path)
+                return _rename_over(source, self.path)
             if not seems_unchanged(source, self.replaces):  # another program saved the file just before the swap
                 exchange(source, self.path)
                 raise FileThere(str(self.path), "it was modified during the download")
-            source.unlink()
+            disk.unlink(source)
             return self.path
         for name in itertools.chain((self.path,), self._alternatives):
             if rename_no_replace(source, name):
                 return name
         raise FileThere(str(self.path))
+
+
+def _rename_over(source: Path, target: Path) -> Path:
+    disk.replace(source, target)
+    return target
 
 
 def is_untouched(path: Path, before: os.stat_result) -> bool:
@@ -473,7 +510,7 @@ def is_untouched(path: Path, before: os.stat_result) -> bool:
     The ctime is compared too, which detects a modification that restored the old mtime.
     """
     with contextlib.suppress(OSError):
-        now = path.lstat()
+        now = disk.lstat(path)
         times = (now.st_mtime_ns, now.st_ctime_ns) == (before.st_mtime_ns, before.st_ctime_ns)
         return os.path.samestat(now, before) and now.st_size == before.st_size and times
     return False
@@ -487,9 +524,9 @@ def numbered(path: Path) -> Iterator[Path]:
 
 
 def has_content(path: Path, entry: KeyEntry) -> bool:
-    """Return whether the file at `path` has this version's content. Follows symlinks, and reads the whole file."""
+    """Return whether the file at `path` has this version's content. Follows the user's symlinks."""
     with contextlib.suppress(OSError):
-        file_stat = path.stat()
+        file_stat = stat_followed(path)
         if not stat.S_ISREG(file_stat.st_mode) or file_stat.st_size != entry.size:
             return False
         with _open_to_read(path, file_stat.st_mode) as file:
@@ -503,19 +540,19 @@ def has_content(path: Path, entry: KeyEntry) -> bool:
 def _open_to_read(path: Path, mode: int) -> FileIO:
     """Open a file for reading, temporarily adding the owner's read permission if the file lacks it."""
     try:
-        return path.open("rb", buffering=0)
+        return FileIO(open_followed(path))
     except PermissionError:
-        path.chmod(stat.S_IMODE(mode) | stat.S_IRUSR)
+        disk.chmod(path, stat.S_IMODE(mode) | stat.S_IRUSR)
         try:
-            return path.open("rb", buffering=0)
+            return disk.reader(path)
         finally:
-            path.chmod(stat.S_IMODE(mode))
+            disk.chmod(path, stat.S_IMODE(mode))
 
 
 def has_metadata(path: Path, entry: KeyEntry) -> bool:
     """Return whether the file has the version's permissions and mtime."""
     with contextlib.suppress(OSError):
-        file_stat = path.stat()
+        file_stat = stat_followed(path)
         same_mode = not entry.mode or stat.S_IMODE(file_stat.st_mode) == permissions(entry.mode)
         return same_mode and has_mtime(Found(str(path), entry.key, file_stat), entry)
     return False
@@ -529,7 +566,7 @@ def rename_no_replace(source: StrPath, target: StrPath) -> bool:
     claims the name by creating an empty file with O_EXCL, and renames over that.
     """
     try:
-        os.link(source, target)
+        disk.link(source, target)
     except FileExistsError:
         # If they are the same file, a network file system retried a call that had succeeded
         if not _same_file(source, target):
@@ -538,13 +575,13 @@ def rename_no_replace(source: StrPath, target: StrPath) -> bool:
         if error.errno not in _NO_HARD_LINKS:
             raise
         return _claim(source, target)
-    os.unlink(source)
+    disk.unlink(source)
     return True
 
 
 def _same_file(one: StrPath, other: StrPath) -> bool:
     with contextlib.suppress(OSError):
-        return os.path.samestat(os.lstat(one), os.lstat(other))
+        return os.path.samestat(disk.lstat(one), disk.lstat(other))
     return False
 
 
@@ -554,17 +591,17 @@ def _claim(source: StrPath, target: StrPath) -> bool:
     Returns False if the name is taken, or if another program wrote to the empty file.
     """
     try:
-        descriptor = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
+        descriptor = disk.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     except FileExistsError:
         return False
     try:
         if not _still_empty(descriptor, target):
             return False
         try:
-            os.replace(source, target)
+            disk.replace(source, target)
         except OSError:
             if _still_empty(descriptor, target):
-                os.unlink(target)
+                disk.unlink(target)
             raise
         return True
     finally:
@@ -573,7 +610,7 @@ def _claim(source: StrPath, target: StrPath) -> bool:
 
 def _still_empty(descriptor: int, target: StrPath) -> bool:
     with contextlib.suppress(FileNotFoundError):
-        current = os.lstat(target)
+        current = disk.lstat(target)
         return os.path.samestat(os.fstat(descriptor), current) and current.st_size == 0
     return False
 
@@ -619,7 +656,7 @@ class SupportedNames:
         """Return `path`, with a substitute name if the file system rejects the name or treats it as another file's."""
         if path in self.unicode_variants:
             return self.unicode_variants[path]
-        if os.path.lexists(path):
+        if disk.lexists(path):
             possible = self.is_exact_name(path)
         else:
             odd = _UNPORTABLE.search(path.name) or len(os.fsencode(path.name)) > _PORTABLE_NAME_BYTES
@@ -629,14 +666,14 @@ class SupportedNames:
     def is_exact_name(self, path: Path) -> bool:
         """Return whether `path` is spelled as on disk. False if only a case-insensitive lookup finds the file."""
         variant = path.with_name(path.name.swapcase())
-        if variant == path or not os.path.lexists(variant):  # case-sensitive
+        if variant == path or not disk.lexists(variant):  # case-sensitive
             return True
         return self._is_listed(path)
 
     def _is_listed(self, path: Path) -> bool:
         folder, names = self._listed
         if folder != path.parent or to_nfc(path.name) not in names:
-            names = frozenset(map(to_nfc, os.listdir(path.parent)))
+            names = frozenset(map(to_nfc, disk.listdir(path.parent)))
             self._listed = path.parent, names
         return to_nfc(path.name) in names
 
@@ -645,17 +682,17 @@ class SupportedNames:
 
         Returns False without trying if the file already exists under its substitute name (`substitute_name`).
         """
-        if os.path.lexists(path.with_name(substitute_name(path.name))):
+        if disk.lexists(path.with_name(substitute_name(path.name))):
             return False
         try:
-            os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600))
+            os.close(disk.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
         except OSError as error:
             return error.errno not in BAD_NAME_ERRNOS  # other errors are reported when the file is written
         try:
             return self._is_listed(path)
         finally:
             with contextlib.suppress(OSError):
-                path.unlink()
+                disk.unlink(path)
 
 
 class SameContent(NamedTuple):
@@ -692,7 +729,7 @@ def reuse_local_file(same: SameContent, target: Path, entry: KeyEntry, afterward
 def _copy(same: SameContent, target: Path, entry: KeyEntry, afterwards: Afterwards) -> None:
     partial = PartialFile.create(target)
     try:
-        with same.path.open("rb", buffering=0) as file:
+        with disk.reader(same.path) as file:
             while block := file.read(CLIENT_BLOCK_BYTES):
                 partial.append(memoryview(block))
         partial.check(same.content)
@@ -721,26 +758,28 @@ def write_batch(files: Sequence[DownloadedFile], afterwards: Afterwards) -> list
     for folder in {folder for folder, _ in places}:
         afterwards.search(folder)
     run = os.urandom(16).hex()
-    written = [
-        _write(file, os.path.join(folder, partial_name(name, run)))
-        for file, (folder, name) in zip(files, places, strict=True)
-    ]
+    with disk.batch():
+        written = [
+            _write(file, os.path.join(folder, partial_name(name, run)))
+            for file, (folder, name) in zip(files, places, strict=True)
+        ]
     try:
-        fsync_files([path for path in written if path is not None])
+        fsync_files([path for path in written if path is not None], _opener())
     except OSError:
         for path in written:
             _remove(path)
         return [False] * len(files)
-    return [
-        path is not None and _rename_new(path, file.path, place, afterwards)
-        for path, file, place in zip(written, files, places, strict=True)
-    ]
+    with disk.batch():
+        return [
+            path is not None and _rename_new(path, file.path, place, afterwards)
+            for path, file, place in zip(written, files, places, strict=True)
+        ]
 
 
 def _write(file: DownloadedFile, path: str) -> str | None:
     """Write `file` to the temporary file `path` and return the path. Returns None if that fails."""
     with contextlib.suppress(OSError):
-        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+        descriptor = disk.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         try:
             end = 0
             for part, zeros in split_zero_blocks(memoryview(file.content), 0):
@@ -769,4 +808,4 @@ def _rename_new(path: str, target: Path, place: tuple[str, str], afterwards: Aft
 def _remove(path: str | None) -> None:
     if path is not None:
         with contextlib.suppress(OSError):
-            os.unlink(path)
+            disk.unlink(path)

@@ -3,9 +3,9 @@
 A file is stored under its name, below `prefix` if one is given. The files of a directory are stored under the
 directory's name plus their relative path. On download, every key maps to a path inside the target directory.
 
-Symlinks to files are followed unless they are to be stored as symlinks. Symlinks to directories inside a tree are not
-followed, since they may form a loop or lead elsewhere. They are reported as problems, as are sockets, fifos and
-dangling symlinks.
+Symlinks to files are followed unless they came from the cluster or are to be stored as symlinks. Symlinks to
+directories inside a tree are not followed, since they may form a loop or lead elsewhere. They are reported as problems,
+as are sockets, fifos and dangling symlinks.
 
 The data of dfs itself is never uploaded: data directories of nodes, local clusters, operators' keys, the client's state
 databases, and temporary files of interrupted downloads. A cluster that stored itself would grow without bound.
@@ -18,11 +18,14 @@ import re
 import stat
 import struct
 from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.excludes import Excluded, Rules
 from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, folder_key, is_folder_key, key_part
+from dfs_core.client.symlink_following import is_from_cluster, stat_followed
 from dfs_core.errors import DfsError, FileUnusable, InvalidInput
 from dfs_core.model.ids import as_list, check_key
 from dfs_core.paths import CLUSTER_NAME
@@ -124,7 +127,7 @@ def is_partial(name: str) -> bool:
 
 def _begins_with(path: str, beginning: bytes) -> bool:
     try:
-        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
+        descriptor = disk.open(path)
     except OSError:
         return False
     try:
@@ -196,12 +199,13 @@ def root_of(
     is invalid.
     """
     path = os.fspath(path)
-    try:
-        mode = os.stat(path).st_mode
-    except OSError as error:
-        if not (keep_links and os.path.islink(path)):
-            raise FileUnusable(path, error.strerror or str(error)) from error
-        mode = stat.S_IFLNK
+    with disk.confined_to():
+        try:
+            mode = disk.lstat(path, follow=True).st_mode
+        except OSError as error:
+            if not (keep_links and disk.is_link(path)):
+                raise FileUnusable(path, error.strerror or str(error)) from error
+            mode = stat.S_IFLNK
     folder = stat.S_ISDIR(mode)
     if folder and not recursive:
         raise FileUnusable(path, "is a directory; store it with -r")
@@ -219,6 +223,12 @@ def _name_of(path: str) -> str:
     if not name:
         raise InvalidInput(f"{path}: has no name to use as a key; give one with --key")
     return key_part(name)
+
+
+def confined_to_roots(roots: Collection[Root]) -> AbstractContextManager[None]:
+    """Confine disk access to the directories among `roots` and the parents of its files, if it has any directory."""
+    paths = {root.path if root.folder else os.path.dirname(root.path) for root in roots}
+    return disk.confined_to(*paths if any(root.folder for root in roots) else ())
 
 
 def check_distinct(roots: Root | Iterable[Root]) -> None:
@@ -268,7 +278,11 @@ def walk(
     """
     if not root.folder:
         yield stat_path(root.path, root.key, how)
-        return
+    else:
+        yield from disk.confined_items(_walk(root, how, rules), root.path)
+
+
+def _walk(root: Root, how: Walked, rules: Rules | None) -> Iterator[Found | Problem]:
     rules = Rules.of(root.path, how.excluded) if rules is None else rules
     begin = _Entry(b"", root.path, root.key, is_folder=True, rules=rules)
     levels = [iter([begin])]  # an explicit stack, since trees can be deeper than the recursion limit
@@ -278,14 +292,14 @@ def walk(
             levels.pop()
         elif not entry.is_folder:
             item = stat_path(entry.path, entry.key, how)
-            if isinstance(item, Found) or os.path.lexists(entry.path):
+            if isinstance(item, Found) or disk.lexists(entry.path):
                 yield item
             else:
                 how.gone(entry.path)
         else:
             inside = _list(entry, how)
             if isinstance(inside, Problem):
-                if entry is begin or os.path.lexists(entry.path):
+                if entry is begin or disk.lexists(entry.path):
                     yield inside
                 else:
                     how.gone(entry.path)
@@ -302,6 +316,10 @@ def folders_in(
 
     Each directory is yielded before its entries are read.
     """
+    return disk.confined_items(_folders_in(root, how, rules), root.path)
+
+
+def _folders_in(root: Root, how: Walked, rules: Rules | None) -> Iterator[str]:
     rules = Rules.of(root.path, how.excluded) if rules is None else rules
     waiting = [_Entry(b"", root.path, root.key, is_folder=True, rules=rules)]
     while waiting:
@@ -313,52 +331,48 @@ def folders_in(
 
 def _list(folder: _Entry, how: Walked) -> list[_Entry] | Problem:
     try:
-        with os.scandir(folder.path) as scan:
-            listed = list(scan)
+        listed = dict(disk.entries(folder.path))
     except OSError as error:
         if folder.rules.leave_out(folder.path, is_folder=True):
             return []
         return Problem(folder.path, FileUnusable(folder.path, error.strerror or str(error)), folder.key)
-    if belongs_to_dfs(folder.path, {entry.name for entry in listed}):
+    if belongs_to_dfs(folder.path, listed):
         if not folder.rules.leave_out(folder.path, is_folder=True):
             how.left_out(folder.path)
         return []
     try:
-        rules = folder.rules.entering(folder.path, {entry.name for entry in listed})
+        rules = folder.rules.entering(folder.path, listed)
     except FileUnusable as error:
         return Problem(folder.path, error, folder.key)
     if rules is None:
         return []
     found: list[_Entry] = []
-    for entry in listed:
-        if is_partial(entry.name):
-            how.left_out(entry.path)
-            continue
-        part, is_folder = key_part(entry.name), _is_folder(entry)
-        if not rules.exclude(entry.path, is_folder=is_folder):
-            found.append(_Entry(part.encode() + b"/" * is_folder, entry.path, f"{folder.key}/{part}", is_folder, rules))
+    above = os.path.join(folder.path, "")
+    for name, is_folder in listed.items():
+        path = above + name
+        if is_partial(name):
+            how.left_out(path)
+        elif rules.exclude(path, is_folder=is_folder):
+            how.passed_over(path)
         else:
-            how.passed_over(entry.path)
+            part = key_part(name)
+            found.append(_Entry(part.encode() + b"/" * is_folder, path, f"{folder.key}/{part}", is_folder, rules))
     if how.folders and not rules.left_out:
         found.append(_Entry(FOLDER_PART.encode(), folder.path, folder_key(folder.key), is_folder=False))
     found.sort()
     return found
 
 
-def _is_folder(entry: os.DirEntry[str]) -> bool:
-    try:
-        return entry.is_dir(follow_symlinks=False)
-    except OSError:
-        return False
-
-
 def stat_path(path: str, key: str, how: Walked = Walked()) -> Found | Problem:  # noqa: B008 - immutable
     """Stat one path and return it as a Found, or as a Problem if it cannot be stored. Does blocking I/O."""
     entry_of_folder = how.folders and is_folder_key(key)
     try:
-        file_stat = os.stat(path, follow_symlinks=not how.keep_links)
+        file_stat = disk.lstat(path)
+        if stat.S_ISLNK(file_stat.st_mode) and not how.keep_links and not is_from_cluster(file_stat):
+            file_stat = stat_followed(path)
     except OSError as error:
-        reason = "a symlink to nothing" if os.path.islink(path) else error.strerror or str(error)
+        is_dangling = disk.is_link(path) and not isinstance(error, PermissionError)
+        reason = "a symlink to nothing" if is_dangling else error.strerror or str(error)
         return Problem(path, FileUnusable(path, reason), key)
     kind = stat.S_IFMT(file_stat.st_mode)
     if kind == stat.S_IFDIR and not entry_of_folder:
@@ -386,7 +400,7 @@ def identity_of(folder: Path | str) -> tuple[int, int] | None:
     Returns None if it does not exist. Does blocking I/O.
     """
     try:
-        file_stat = os.stat(folder)
+        file_stat = disk.lstat(folder, follow=not disk.is_confined())
     except OSError:
         return None
     return file_stat.st_dev, file_stat.st_ino
@@ -394,14 +408,13 @@ def identity_of(folder: Path | str) -> tuple[int, int] | None:
 
 def is_folder(path: Path) -> bool:
     """Return whether `path` is a directory. Unlike `Path.is_dir`, return False if the file system rejects the name."""
-    return os.path.isdir(path)
+    return disk.is_dir(path if disk.is_confined() else f"{path}/")  # the slash follows a symlink that the user named
 
 
 def has_files(folder: Path) -> bool:
     """Return whether a directory has any entries; False if it is missing or unreadable. Does blocking I/O."""
     try:
-        with os.scandir(folder) as inside:
-            return any(inside)
+        return any(disk.entries(folder))
     except OSError:
         return False
 
@@ -414,8 +427,7 @@ def needs_entry(folder: Found) -> bool:
     if stat.S_IMODE(folder.facts.st_mode) != FOLDER_MODE:
         return True
     try:
-        with os.scandir(folder.path) as inside:
-            return next(inside, None) is None
+        return not any(disk.entries(folder.path))
     except OSError:
         return False
 
@@ -432,6 +444,6 @@ def path_below(folder: Path | str, prefix: str, key: str, *, replaces_link: bool
     names = [file_name(part) for part in check_key(below).split("/")]
     for left, name in enumerate(names, start=1 - len(names)):
         path = path / name
-        if (left or not replaces_link) and os.path.islink(path):
+        if (left or not replaces_link) and disk.is_link(path):
             raise InvalidInput(f"{key!r} would be written through the symlink {path}; move the symlink away")
     return path

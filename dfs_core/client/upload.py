@@ -23,7 +23,9 @@ from typing import TYPE_CHECKING, Protocol, TypeVar
 import msgspec
 from blake3 import blake3
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.connection import THE_NODE, is_own_link_error
+from dfs_core.client.symlink_following import open_followed
 from dfs_core.client.tree import Found, mtime_of
 from dfs_core.encoding.control_messages import (
     ComposeFile,
@@ -302,7 +304,8 @@ async def open_file(path: Path) -> FileSource:
 
     Raises FileUnusable if it cannot be read or is not a regular file. A fifo or socket is rejected without blocking.
     """
-    return await asyncio.to_thread(open_file_blocking, path)
+    with disk.confined_to():
+        return await asyncio.to_thread(open_file_blocking, path)
 
 
 async def open_found(found: Found) -> FileSource:
@@ -312,15 +315,15 @@ async def open_found(found: Found) -> FileSource:
 
 def open_found_blocking(found: Found) -> FileSource:
     """Open a file or symlink that `walk` returned, like `open_found`. Does blocking I/O."""
-    return (_open_symlink if stat.S_ISLNK(found.facts.st_mode) else open_file_blocking)(Path(found.path))
+    path = Path(found.path)
+    return _open_symlink(path) if stat.S_ISLNK(found.facts.st_mode) else open_file_blocking(path, found.facts)
 
 
-def open_file_blocking(path: Path) -> FileSource:
-    """Open a regular file for upload, like `open_file`. Does blocking I/O."""
+def open_file_blocking(path: Path, expected: os.stat_result | None = None) -> FileSource:
+    """Open a regular file for upload, like `open_file`; see `open_followed` for `expected`. Does blocking I/O."""
     began_ns = time.time_ns()
     with contextlib.ExitStack() as opened, translate_read_errors(path):
-        # Without O_NONBLOCK, opening a fifo without a writer would block.
-        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK | os.O_NOCTTY)
+        descriptor = open_followed(path, expected=expected)
         opened.callback(os.close, descriptor)
         file_stat = os.fstat(descriptor)
         if stat.S_ISDIR(file_stat.st_mode):
@@ -344,7 +347,7 @@ def open_file_blocking(path: Path) -> FileSource:
 def _open_symlink(path: Path) -> FileSource:
     began_ns = time.time_ns()
     with translate_read_errors(path):
-        return FileSource(path, -1, path.lstat(), os.readlink(os.fsencode(path)), began_ns=began_ns)
+        return FileSource(path, -1, disk.lstat(path), os.fsencode(disk.readlink(path)), began_ns=began_ns)
 
 
 def _read_rest(path: Path, descriptor: int, first: bytes) -> bytes:

@@ -14,7 +14,7 @@ import fcntl
 import os
 import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -49,9 +49,13 @@ def drop_cached(file: int, start: int = 0, length: int = 0) -> None:
             os.posix_fadvise(file, start, length, os.POSIX_FADV_DONTNEED)
 
 
-def fsync_path(path: Path | str) -> None:
+def _open(path: Path | str) -> int:
+    return os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+
+
+def fsync_path(path: Path | str, opener: Callable[[Path | str], int] = _open) -> None:
     """Fsync the file or directory at `path`. To make a file's name durable, also fsync its parent directory."""
-    file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    file = opener(path)
     try:
         fsync_file(file)
     finally:
@@ -64,15 +68,23 @@ def split_path(path: StrPath) -> tuple[str, str]:
     return directory or os.curdir, name
 
 
-def fsync_files(paths: Sequence[str]) -> None:
+def fsync_files(paths: Sequence[str], opener: Callable[[Path | str], int] = _open) -> None:
     """Make these files durable: many with one `syncfs` per file system if possible, otherwise with parallel fsyncs."""
     directories = {os.path.dirname(path) or os.curdir for path in paths} if len(paths) >= _SYNCFS_FILES_MIN else set()
-    devices = {os.stat(directory).st_dev: directory for directory in directories}
-    if not devices or not all(_syncfs(directory) for directory in devices.values()):
+    devices = {_device_of(directory, opener): directory for directory in directories}
+    if not devices or not all(_syncfs(directory, opener) for directory in devices.values()):
         from concurrent.futures import ThreadPoolExecutor  # imported late: most commands never fsync
 
         with ThreadPoolExecutor(_CONCURRENCY) as threads:
-            list(threads.map(fsync_path, paths))
+            list(threads.map(lambda path: fsync_path(path, opener), paths))
+
+
+def _device_of(directory: str, opener: Callable[[Path | str], int]) -> int:
+    descriptor = opener(directory)
+    try:
+        return os.fstat(descriptor).st_dev
+    finally:
+        os.close(descriptor)
 
 
 def start_writeback(file: int, start: int = 0, length: int = 0) -> None:
@@ -83,7 +95,7 @@ def start_writeback(file: int, start: int = 0, length: int = 0) -> None:
     drop_cached(file, start, length)  # on Linux, this writes dirty pages back without evicting them
 
 
-def _syncfs(directory: str) -> bool:
+def _syncfs(directory: str, opener: Callable[[Path | str], int] = _open) -> bool:
     """Flush the file system that contains `directory` with Linux's `syncfs`, and return whether that succeeded.
 
     Returns False also if `syncfs` is unavailable, or if the kernel is too old to report write errors from it.
@@ -95,7 +107,7 @@ def _syncfs(directory: str) -> bool:
     call = getattr(ctypes.CDLL(None), "syncfs", None)
     if call is None:
         return False
-    descriptor = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
+    descriptor = opener(directory)
     try:
         return bool(call(descriptor) == 0)
     finally:

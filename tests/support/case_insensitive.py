@@ -7,6 +7,8 @@ from typing import Any
 
 import pytest
 
+from tests.support.full_paths import with_full_paths
+
 _CALLS = ("access", "chmod", "link", "listdir", "lstat", "mkdir", "open", "remove", "rename", "replace", "rmdir")
 _CALLS += ("scandir", "stat", "unlink", "utime")
 
@@ -37,4 +39,4 @@ def ignore_case(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         return called
 
     for name in _CALLS:
-        monkeypatch.setattr(os, name, ignoring(getattr(os, name)))
+        monkeypatch.setattr(os, name, with_full_paths(ignoring(getattr(os, name))))

@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequen
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.tree import Found
@@ -116,6 +117,7 @@ async def has_stored_content(
     return same
 
 
+@disk.batch()
 def hash_small_files(files: Sequence[Found]) -> list[str]:
     """Return the content hash of each small file. Does blocking I/O.
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS, has_stored_content, run_concurrently
@@ -101,7 +102,7 @@ async def check_folder(
             except PER_FILE_ERRORS as error:
                 watcher.failed(Problem(found.path, error))
 
-    with confirmed_reads():
+    with disk.confined_to(root.path), confirmed_reads():
         await run_concurrently(pairs(), check)
     for problem in scan.problems:
         watcher.failed(problem)

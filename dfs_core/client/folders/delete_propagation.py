@@ -13,6 +13,7 @@ import secrets
 from collections.abc import Sequence
 from pathlib import Path
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.atomic_file_swap import seems_unchanged
 from dfs_core.client.client import Client
 from dfs_core.client.filename_key_mapping import file_name, folder_key, is_folder_key, key_part
@@ -112,7 +113,7 @@ def _remove_folders(run: SyncRun) -> None:
             folder = folder.parent
         while key != run.root.key and _has_no_entry(run, key):
             try:
-                folder.rmdir()
+                disk.rmdir(folder)
             except OSError:  # usually because the directory is not empty
                 break
             folder, key = folder.parent, key.rpartition("/")[0]
@@ -159,8 +160,7 @@ def still_gone(run: SyncRun, entries: Sequence[KeyEntry]) -> tuple[list[KeyEntry
         below = [file_name(part) for part in parts[run.root.key.count("/") + 1 :]]
         path = run.folder.joinpath(*below)
         try:
-            with os.scandir(path) as inside:
-                files[folder] = {key_part(one.name) for one in inside if not one.is_dir(follow_symlinks=False)}
+            files[folder] = {key_part(name) for name, is_directory in disk.entries(path) if not is_directory}
         except NotADirectoryError:
             continue
         except OSError as error:
@@ -197,9 +197,9 @@ def _unlink(path: Path, before: os.stat_result) -> bool:
     if not is_untouched(path, before):
         return False
     taken = path.with_name(random_partial_name(path.name))
-    path.rename(taken)
+    disk.replace(path, taken)
     if seems_unchanged(taken, before):
-        taken.unlink()
+        disk.unlink(taken)
         return True
     while not rename_no_replace(taken, path):  # it was saved just before the rename; if saved again since, keep both
         path = path.with_name(conflict_name(path.name))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 from collections.abc import AsyncIterator, Sequence
 from itertools import groupby
-from pathlib import Path
 
 from dfs_core.client.client import Client
 from dfs_core.client.folders.comparison_policy import STORE
@@ -18,8 +17,7 @@ from dfs_core.client.folders.store import (
     no_turn,
     open_stat_cache,
 )
-from dfs_core.client.tree import Found, Problem
-from dfs_core.errors import FileUnusable
+from dfs_core.client.tree import Found, Problem, Walked, stat_path
 
 SINGLE_LOOKUPS_MAX = 100  # up to this many top-level files are looked up one by one; more share one listing
 
@@ -62,7 +60,4 @@ async def _compare_files(scanner: ChangeScanner, files: Sequence[tuple[str, str]
 
 def _stat_file(named: tuple[str, str]) -> Found | Problem:
     path, key = named
-    try:
-        return Found(path, key, Path(path).stat())
-    except OSError as error:
-        return Problem(path, FileUnusable(path, error.strerror or str(error)), key)
+    return stat_path(path, key, Walked(folders=True))

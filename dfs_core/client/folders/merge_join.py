@@ -11,6 +11,7 @@ from functools import partial
 from itertools import islice
 from typing import Generic, NamedTuple, TypeVar
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.folders.batch_listing_and_hashing import PageRetry
@@ -129,7 +130,8 @@ class FolderScan(Generic[Result]):
 
 
 def _take(items: Iterator[Result], count: int) -> list[Result]:
-    return list(islice(items, count))
+    with disk.batch():
+        return list(islice(items, count))
 
 
 async def unreadable_below(client: Client, prefix: str) -> frozenset[str]:

@@ -22,6 +22,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import file_name, folders_above, is_below, key_part
@@ -179,9 +180,9 @@ def _existing_variant(path: Path, forms: Iterable[str]) -> Path | None:
 
     Returns None if there is none, or if `path` itself exists. Does blocking I/O.
     """
-    if os.path.lexists(path):
+    if disk.lexists(path):
         return None
-    return next((one for one in map(path.with_name, map(file_name, forms)) if os.path.lexists(one)), None)
+    return next((one for one in map(path.with_name, map(file_name, forms)) if disk.lexists(one)), None)
 
 
 async def fetch_listing(client: Client, folder: str) -> FolderListing:
@@ -234,7 +235,8 @@ async def resolve_root(client: Client, root: Root, others: Sequence[Root] = ()) 
 def _has_sibling(folder: str, part: str) -> bool:
     """Return whether `folder` has a sibling whose name corresponds to the key component `part`. Does blocking I/O."""
     path = Path(os.path.normpath(Path(folder).absolute()))
-    return is_other_file(path, path.parent / file_name(part))
+    with disk.confined_to(path.parent):
+        return is_other_file(path, path.parent / file_name(part))
 
 
 async def find_folder(client: Client, key: str) -> tuple[str, bool]:
@@ -264,11 +266,11 @@ async def _first_below(client: Client, key: str) -> str:
 def is_other_file(path: Path, named: Path) -> bool:
     """Return whether `named` exists and is a different file (or directory) than `path`. Does blocking I/O."""
     try:
-        there = named.lstat()
+        there = disk.lstat(named)
     except OSError:
         return False
     try:
-        here = path.lstat()
+        here = disk.lstat(path)
     except OSError:  # the file was just removed
         return True
     if os.path.samestat(there, here) or stat.S_ISDIR(there.st_mode) != stat.S_ISDIR(here.st_mode):

@@ -16,6 +16,7 @@ from itertools import chain
 from pathlib import Path
 from typing import NamedTuple, cast
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.excludes import Excluded, Rules
@@ -482,7 +483,7 @@ def _part_of(key: str, ignored: IgnoredKeys) -> tuple[Root, Rules] | None:
     above, _, part = key.rpartition("/")
     folder, rules = ignored.folder(above)
     path = folder if is_folder_key(key) else os.path.join(folder, file_name(part))
-    is_file = is_folder_key(key) or (os.path.lexists(path) and (os.path.islink(path) or not os.path.isdir(path)))
+    is_file = is_folder_key(key) or (disk.lexists(path) and not disk.is_dir(path))
     if rules is None or (ignored.ignores(key) if is_file else ignored.folder(key)[1] is None):
         return None
     return Root(path, key, folder=True), rules

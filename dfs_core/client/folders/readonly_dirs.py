@@ -8,6 +8,7 @@ import stat
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.tree import is_folder
 
 
@@ -20,7 +21,7 @@ class ReadOnlyDirs:
     @staticmethod
     def find_read_only(folders: Iterable[Path]) -> list[Path]:
         """Return the existing directories among `folders` that the user has no permission to modify."""
-        return [path for path in folders if is_folder(path) and not os.access(path, os.W_OK | os.X_OK)]
+        return [path for path in folders if is_folder(path) and not disk.access(path, os.W_OK | os.X_OK)]
 
     def make_writable(self, folders: Mapping[Path, bool]) -> None:
         """Give the owner full access to each directory in `folders`.
@@ -30,8 +31,8 @@ class ReadOnlyDirs:
         """
         for path, temporary in folders.items():
             with contextlib.suppress(OSError):
-                mode = stat.S_IMODE(path.stat().st_mode)
-                path.chmod(mode | stat.S_IRWXU)
+                mode = stat.S_IMODE(disk.lstat(path).st_mode)
+                disk.chmod(path, mode | stat.S_IRWXU)
                 if temporary:
                     self._modes[path] = mode
 
@@ -39,6 +40,6 @@ class ReadOnlyDirs:
         """Restore the original permissions, except on directories whose permissions have been changed since."""
         for path, mode in self._modes.items():
             with contextlib.suppress(OSError):
-                if stat.S_IMODE(path.stat().st_mode) == mode | stat.S_IRWXU:
-                    path.chmod(mode)
+                if stat.S_IMODE(disk.lstat(path).st_mode) == mode | stat.S_IRWXU:
+                    disk.chmod(path, mode)
         self._modes.clear()

@@ -18,6 +18,7 @@ from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import folders_above, is_below, is_folder_key, key_part
 from dfs_core.client.folders.batch_listing_and_hashing import (
     PER_FILE_ERRORS,
@@ -249,7 +250,7 @@ def change_case(
     pass an empty dict at first. Returns False if the file was not renamed, because the disk distinguishes the two names
     or a directory must keep its name. Raises OSError if a rename fails. Does blocking I/O.
     """
-    if str(old).casefold() != str(new).casefold() or not os.path.lexists(new):
+    if str(old).casefold() != str(new).casefold() or not disk.lexists(new):
         return False
     parts = list(zip(old.relative_to(folder).parts, new.relative_to(folder).parts, strict=True))
     above = [folder.joinpath(*(part for part, _ in parts[:count])) for count in range(1, len(parts))]
@@ -260,13 +261,13 @@ def change_case(
         between = at / substitute_name(after)
         if before != after:
             if at not in listed:
-                listed[at] = {one.name for one in at.iterdir()}
+                listed[at] = set(disk.listdir(at))
             if after not in listed[at]:
-                is_same = os.path.samestat((at / before).lstat(), (at / after).lstat())
-                if not is_same or os.path.lexists(between):  # another file may just have taken the name
+                is_same = os.path.samestat(disk.lstat(at / before), disk.lstat(at / after))
+                if not is_same or disk.lexists(between):  # another file may just have taken the name
                     return False
-                (at / before).rename(between)
-                between.rename(at / after)
+                disk.replace(at / before, between)
+                disk.replace(between, at / after)
                 listed[at] = listed[at] - {before} | {after}
         at /= after
     return True

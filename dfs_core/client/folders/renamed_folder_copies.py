@@ -10,10 +10,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import folders_above, is_below
 from dfs_core.client.folders.folder_transfer import copies_notices, numbers_of_copies
 from dfs_core.client.folders.plan import Step, SyncAction
@@ -67,7 +67,7 @@ class RenamedFolderCopies:
         """Return whether no directory is spelled exactly like `folder`, on any kind of disk. Does blocking I/O."""
         try:
             path = self._run.path(folder)
-            return path.name not in os.listdir(path.parent)  # noqa: PTH208
+            return path.name not in disk.listdir(path.parent)
         except (InvalidInput, OSError):
             return True
 

@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 import msgspec
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
 from dfs_core.client.connection import is_node_unreachable, with_reconnect
 from dfs_core.client.download import (
@@ -64,6 +65,7 @@ from dfs_core.client.local_writer import (
     write_batch,
 )
 from dfs_core.client.read_scope import track_reads
+from dfs_core.client.symlink_following import is_from_cluster
 from dfs_core.client.tree import FOLDER_MODE, Problem, has_files, path_below
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
 from dfs_core.errors import FileThere, FileUnusable, InvalidInput, KeyNotFound, PeerError
@@ -119,7 +121,7 @@ class DirectoryMaker:
             for one in reversed(missing):
                 try:
                     if one == self._root:
-                        one.parent.mkdir(parents=True, exist_ok=True)
+                        disk.make_parents(one)
                         path = one
                     else:
                         path = self._names.of(self._ready[one.parent] / one.name)
@@ -131,23 +133,23 @@ class DirectoryMaker:
 
     def _make(self, path: Path, stored_mode: int | None) -> None:
         permissions = stat.S_IMODE(FOLDER_MODE if stored_mode is None else stored_mode)
-        if path != self._root and path.is_symlink():
+        if path != self._root and disk.is_link(path):
             raise InvalidInput(f"{path} is a symlink, and dfs does not write through symlinks; move it away")
         try:
-            path.mkdir(_temporary_permissions(permissions))
+            disk.mkdir(path, _temporary_permissions(permissions))
         except FileExistsError:
-            if path.is_dir():
+            if disk.is_dir(path):
                 if stored_mode is None or path == self._root or not self._may_change(path, permissions):
                     return
-            elif self._replace and path != self._root and path.is_file():
-                path.unlink()
-                path.mkdir(_temporary_permissions(permissions))
+            elif self._replace and path != self._root and disk.file_type(path) == stat.S_IFREG:
+                disk.unlink(path)
+                disk.mkdir(path, _temporary_permissions(permissions))
             else:
                 raise FileThere(str(path), "the download needs to create a directory with this name") from None
         if stored_mode is None:  # no stored permissions: the user's umask applies
             return
         with where_supported():
-            path.chmod(_temporary_permissions(permissions))
+            disk.chmod(path, _temporary_permissions(permissions))
         if permissions != _temporary_permissions(permissions):
             self._unfinished[path] = permissions
 
@@ -157,7 +159,7 @@ class DirectoryMaker:
         This is allowed if `replace` or `set_modes` is set. It is also allowed if the directory already has these
         permissions, or still has the temporary ones from an interrupted download.
         """
-        return self._set_modes or stat.S_IMODE(path.stat().st_mode) in (
+        return self._set_modes or stat.S_IMODE(disk.lstat(path).st_mode) in (
             permissions,
             _temporary_permissions(permissions),
         )
@@ -166,7 +168,7 @@ class DirectoryMaker:
         """Set the final permissions, beginning with the deepest directories."""
         for path in sorted(self._unfinished, key=lambda one: len(one.parts), reverse=True):
             with contextlib.suppress(OSError):
-                path.chmod(self._unfinished[path])
+                disk.chmod(path, self._unfinished[path])
 
 
 class RetrieveWatcher(Protocol):
@@ -188,6 +190,7 @@ async def retrieve_folder(
     if_exists: IfExists = IfExists.REPLACE,
     keep_same: bool = False,
     at: datetime | None = None,
+    outside_links: bool = False,
 ) -> bool:
     """Download every key below the folder `prefix` ("" for all keys) into the local directory `folder`.
 
@@ -196,12 +199,15 @@ async def retrieve_folder(
 
     With `keep_same`, a file that already has the stored content is not downloaded again, even if `if_exists` says to
     replace it; it only gets the stored mtime and permissions. With `at`, the folder is downloaded as it was at that
-    point in time (see `Client.page_keys`).
+    point in time (see `Client.page_keys`). With `outside_links`, stored symlinks are created even if they lead out of
+    `folder`.
 
     Returns whether the key listing may be stale. Raises KeyNotFound if there is no key below `prefix`.
     """
     folder = Path(folder)
-    hashes = await asyncio.to_thread(has_files, folder)
+    with disk.confined_to():
+        await asyncio.to_thread(_refuse_stored_link, folder)
+        hashes = await asyncio.to_thread(has_files, folder)
     page = functools.partial(client.page_keys, folders=True, hashes=hashes, at=at)
     first = await with_reconnect(lambda: page(f"{prefix}/" if prefix else ""))
     if not first.entries:
@@ -212,17 +218,27 @@ async def retrieve_folder(
     below = f"{prefix}/" if prefix else ""
     modes = {}
     found = functools.partial(client.page_found, FOLDER_PART, folders=True, at=at)
-    async for entry in _entries(found, first):  # folder entries first: a listing has them after most of their files
-        if not entry.key.startswith(below):
-            break
-        if _is_folder(entry):
-            with contextlib.suppress(InvalidInput):  # reported later
-                modes[folder_of(folder, prefix, entry.key)] = entry.mode
-    downloader = _TreeDownloader(client, prefix, folder, watcher, if_exists, keep_same=keep_same, modes=modes)
-    use_batches = release_of(await with_reconnect(client.node_version)) >= BATCHING_RELEASE
-    with track_reads() as reads:
+    with disk.confined_to(folder), track_reads() as reads:
+        async for entry in _entries(found, first):  # folder entries first: a listing has them after most of their files
+            if not entry.key.startswith(below):
+                break
+            if _is_folder(entry):
+                with contextlib.suppress(InvalidInput):  # reported later
+                    modes[folder_of(folder, prefix, entry.key)] = entry.mode
+        downloader = _TreeDownloader(
+            client, prefix, folder, watcher, if_exists, keep_same=keep_same, modes=modes, outside_links=outside_links
+        )
+        use_batches = release_of(await with_reconnect(client.node_version)) >= BATCHING_RELEASE
         await downloader.download(_entries(functools.partial(page, below), first), use_batches=use_batches)
     return first.stale or reads.stale
+
+
+def _refuse_stored_link(folder: Path) -> None:
+    """Raise FileUnusable if `folder`, whose name may come from a key, is a symlink that came from the cluster."""
+    if disk.is_link(folder) and is_from_cluster(disk.lstat(folder)):
+        raise FileUnusable(
+            str(folder), "is a symlink that came from the cluster; move it away or name another directory"
+        )
 
 
 class LocalFiles(NamedTuple):
@@ -241,6 +257,8 @@ async def retrieve_entries(
     entries: Sequence[KeyEntry],
     watcher: RetrieveWatcher,
     local_files: LocalFiles,
+    *,
+    outside_links: bool = False,
 ) -> None:
     """Download the given versions below `prefix` into `folder`, as `retrieve_folder` does.
 
@@ -249,16 +267,25 @@ async def retrieve_entries(
     directories get their stored permissions.
     """
     modes = {}
-    for entry in entries:
-        if _is_folder(entry):
-            with contextlib.suppress(InvalidInput):  # reported later
-                modes[folder_of(folder, prefix, local_files.key_of(entry.key))] = entry.mode
-    downloader = _TreeDownloader(
-        client, prefix, folder, watcher, IfExists.FAIL, keep_same=True, modes=modes, local_files=local_files
-    )
-    await downloader.download(
-        as_async(entries), use_batches=release_of(await with_reconnect(client.node_version)) >= BATCHING_RELEASE
-    )
+    with disk.confined_to(folder):
+        for entry in entries:
+            if _is_folder(entry):
+                with contextlib.suppress(InvalidInput):  # reported later
+                    modes[folder_of(folder, prefix, local_files.key_of(entry.key))] = entry.mode
+        downloader = _TreeDownloader(
+            client,
+            prefix,
+            folder,
+            watcher,
+            IfExists.FAIL,
+            keep_same=True,
+            modes=modes,
+            local_files=local_files,
+            outside_links=outside_links,
+        )
+        await downloader.download(
+            as_async(entries), use_batches=release_of(await with_reconnect(client.node_version)) >= BATCHING_RELEASE
+        )
 
 
 def _is_folder(entry: KeyEntry) -> bool:
@@ -276,6 +303,16 @@ def folder_of(folder: Path, prefix: str, key: str) -> Path:
     """
     key = key.removesuffix(FOLDER_PART).rstrip("/")
     return folder if key == prefix else path_below(folder, prefix, key)
+
+
+async def stored_link_text(client: Client, entry: KeyEntry) -> str:
+    """Return the target path of the stored symlink `entry`."""
+
+    async def read() -> str:
+        async with client.retrieve_stream(entry.key, version=entry.version) as file:
+            return await read_symlink_target(file)
+
+    return await with_reconnect(read)
 
 
 _Pages = Callable[[str], Awaitable[KeyPage]]  # fetches the page that follows a key
@@ -324,11 +361,12 @@ class _TreeDownloader:
         *,
         keep_same: bool,
         modes: dict[Path, int],
+        outside_links: bool,
         local_files: LocalFiles | None = None,
     ) -> None:
         self._client, self._watcher = client, watcher
         self._prefix, self._folder = prefix, folder
-        self._if_exists = if_exists
+        self._if_exists, self._outside_links = if_exists, outside_links
         self._compares = if_exists is IfExists.FAIL or (if_exists is IfExists.REPLACE and keep_same)
         self._names = SupportedNames()
         self._local_files = local_files or LocalFiles({}, {})
@@ -450,7 +488,7 @@ class _TreeDownloader:
         A name that is created after the listing is noticed when the download tries to use it.
         """
         if self._listed[0] != folder:
-            self._listed = folder, frozenset(map(str.casefold, os.listdir(folder)))
+            self._listed = folder, frozenset(map(str.casefold, disk.listdir(folder)))
         return self._listed[1]
 
     async def _download_small_files(self, free: Sequence[tuple[KeyEntry, Path]]) -> set[str]:
@@ -494,14 +532,10 @@ class _TreeDownloader:
         """Return the destination path of a file and what exists there. Create its parent directory."""
         wanted = path_below(self._folder, self._prefix, self._local_files.key_of(entry.key), replaces_link=True)
         path = self._names.of(self._folders.make(wanted.parent) / wanted.name)
-        if entry.key in self._may_rename and os.path.isdir(path) and not os.path.islink(path):
+        if entry.key in self._may_rename and disk.is_dir(path):
             path = path.with_name(substitute_name(path.name))
-        existing = (
-            _ExistingKind.LINK
-            if os.path.islink(path)
-            else _ExistingKind.OTHER
-            if os.path.lexists(path)
-            else _ExistingKind.NOTHING
+        existing = {0: _ExistingKind.NOTHING, stat.S_IFLNK: _ExistingKind.LINK}.get(
+            disk.file_type(path), _ExistingKind.OTHER
         )
         return _Destination(path, existing, renamed=to_nfc(str(path)) != to_nfc(str(wanted)))
 
@@ -558,20 +592,18 @@ class _TreeDownloader:
             await asyncio.to_thread(self._folders.make, path)
 
     async def _read_link(self, entry: KeyEntry) -> None:
-        async def read() -> str:
-            async with self._client.retrieve_stream(entry.key, version=entry.version) as file:
-                return await read_symlink_target(file)
-
         with self._per_file_errors(entry):
             destination = await asyncio.to_thread(self._destination_of, entry)
-            self._planned.append((entry, PlannedSymlink(destination.path, await with_reconnect(read), entry.mtime_ns)))
+            text, replaces = await stored_link_text(self._client, entry), self._local_files.replaced.get(entry.key)
+            self._planned.append((entry, PlannedSymlink(destination.path, text, entry.mtime_ns, replaces)))
 
     async def _make_links(self) -> None:
         replaced = [one for one in self._planned if one[0].key in self._local_files.replaced]
         others = [one for one in self._planned if one[0].key not in self._local_files.replaced]
         for planned, if_exists in ((replaced, IfExists.REPLACE), (others, self._if_exists)):
             links = [link for _, link in planned]
-            found = await asyncio.to_thread(make_symlinks, self._folder, links, if_exists) if links else []
+            make = functools.partial(make_symlinks, self._folder, links, if_exists, outside_links=self._outside_links)
+            found = await asyncio.to_thread(make) if links else []
             for (entry, _), made in zip(planned, found, strict=True):
                 with self._per_file_errors(entry):
                     if isinstance(made, FileUnusable):

@@ -18,6 +18,7 @@ from collections.abc import Collection
 from functools import partial
 from pathlib import Path
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import CONFLICT_MARK, folders_above, key_part
 from dfs_core.client.folders.batch_listing_and_hashing import (
     PER_FILE_ERRORS,
@@ -33,6 +34,7 @@ from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.local_writer import numbered, rename_no_replace, set_metadata, substitute_name, where_supported
+from dfs_core.client.symlink_following import mark_from_cluster, stat_followed
 from dfs_core.client.tree import Found, Problem, Walked, is_folder, stat_path
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable, InvalidInput, KeyNotFound
@@ -91,14 +93,14 @@ async def _touch(run: SyncRun, pair: Pair, found: Found, entry: KeyEntry) -> Non
     path = Path(found.path)
 
     def touch() -> bool:
-        if path.is_symlink() and not stat.S_ISLNK(entry.mode):
+        if disk.is_link(path) and not stat.S_ISLNK(entry.mode):
             return False  # the symlink may point outside the synced folder
         with where_supported():
             if stat.S_ISLNK(entry.mode):
-                os.utime(path, ns=(entry.mtime_ns, entry.mtime_ns), follow_symlinks=False)
+                mark_from_cluster(path, entry.mtime_ns)
             else:
                 set_metadata(path, mode=entry.mode, mtime_ns=entry.mtime_ns)
-        return attributes_match(found._replace(facts=path.lstat()), entry)
+        return attributes_match(found._replace(facts=disk.lstat(path)), entry)
 
     if run.dry_run or await asyncio.to_thread(touch):
         run.report("touch", pair.key, found.path, found.facts.st_size)
@@ -119,7 +121,8 @@ async def _make_conflict_copy(run: SyncRun, pair: Pair, found: Found) -> Step | 
     if run.dry_run:
         return None
     key = f"{pair.key.rpartition('/')[0]}/{key_part(copy.name)}"
-    item = await asyncio.to_thread(stat_path, str(copy), key, Walked(run.options.policy.links is SymlinkPolicy.KEEP))
+    keep_links = run.options.policy.links is SymlinkPolicy.KEEP or stat.S_ISLNK(found.facts.st_mode)
+    item = await asyncio.to_thread(stat_path, str(copy), key, Walked(keep_links))
     return Step(Pair(key, item, None), SyncAction.STORE) if isinstance(item, Found) else None
 
 
@@ -177,7 +180,7 @@ def _files_among(run: SyncRun, keys: Collection[str]) -> list[tuple[Path, str]]:
     for key in sorted(keys):
         with contextlib.suppress(InvalidInput, OSError):
             path = run.path(key, replaces_link=True)
-            if not stat.S_ISDIR(path.lstat().st_mode):
+            if not stat.S_ISDIR(disk.lstat(path).st_mode):
                 found.append((path, key))
     return found
 
@@ -191,9 +194,9 @@ def restat(pair: Pair) -> tuple[Pair, os.stat_result]:
     found = pair.found
     assert found is not None
     path = Path(found.path)
-    file_stat = path.lstat()
+    file_stat = disk.lstat(path)
     followed = stat.S_ISLNK(file_stat.st_mode) and not stat.S_ISLNK(found.facts.st_mode)
-    return pair._replace(found=found._replace(facts=path.stat() if followed else file_stat)), file_stat
+    return pair._replace(found=found._replace(facts=stat_followed(path) if followed else file_stat)), file_stat
 
 
 def unchanged_since_sync(pair: Pair, base: SyncBaseEntry | None) -> bool:

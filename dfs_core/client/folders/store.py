@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import stat
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.excludes import Excluded
@@ -40,7 +40,7 @@ from dfs_core.client.folders.comparison_policy import STORE, FolderPolicy, Vanis
 from dfs_core.client.folders.merge_join import FolderScan, Pair, unreadable_below
 from dfs_core.client.folders.name_mapping import NameMapper, fetch_listing, resolve_root
 from dfs_core.client.read_scope import confirmed_reads
-from dfs_core.client.tree import Found, Problem, Root, Walked, mtime_of, needs_entry, walk
+from dfs_core.client.tree import Found, Problem, Root, Walked, confined_to_roots, is_folder, mtime_of, needs_entry, walk
 from dfs_core.client.upload import FileSource, new_upload_id, open_file_blocking, open_found
 from dfs_core.encoding.control_messages import FileStored, KeyEntry, SmallFile
 from dfs_core.errors import (
@@ -129,7 +129,8 @@ async def store_roots(
             uploader = FolderUploader(
                 client, dedup_watcher, STORE, min_copies=min_copies, stat_cache=stat_cache, on_vanished=vanished.append
             )
-            await uploader.run(scanner.roots(named, how))
+            with confined_to_roots(named):
+                await uploader.run(scanner.roots(named, how))
             # A vanished file may have been renamed to a path that the walk had already passed, so walk its root again.
             named = [
                 root for root in named if any(f"{path}/".startswith(f"{root.path.rstrip('/')}/") for path in vanished)
@@ -498,6 +499,7 @@ class FolderUploader:
         _call_optional(self._watcher, "noted", path, text)
 
 
+@disk.batch()
 def _read_whole(files: Sequence[Found], size_max: int) -> list[FileSource | None]:
     """Read small files completely into memory, up to the size limit of one batch in total. Does blocking I/O.
 
@@ -514,7 +516,7 @@ def _read_whole(files: Sequence[Found], size_max: int) -> list[FileSource | None
 
 def _read_one(found: Found, size_max: int) -> FileSource | None:
     with contextlib.suppress(FileUnusable, FileChanged):
-        source = open_file_blocking(Path(found.path))
+        source = open_file_blocking(Path(found.path), found.facts)
         try:
             if source.size <= size_max:
                 source.read_whole()
@@ -527,11 +529,12 @@ def _read_one(found: Found, size_max: int) -> FileSource | None:
 def _was_deleted(found: Found) -> bool:
     """Return whether the file was deleted, as opposed to missing because its disk was unmounted. Does blocking I/O."""
     path = Path(found.path)
-    return not os.path.lexists(path) and device_of(path.parent) == found.facts.st_dev
+    return not disk.lexists(path) and device_of(path.parent) == found.facts.st_dev
 
 
 def device_of(folder: Path) -> int:
     """Return the device number of a directory, or of its nearest ancestor that still exists. Does blocking I/O."""
-    while not folder.exists():
-        folder = folder.parent
-    return folder.stat().st_dev
+    with disk.confined_to():  # the root may be gone too
+        while not is_folder(folder):
+            folder = folder.parent
+        return disk.lstat(folder, follow=True).st_dev

@@ -11,6 +11,7 @@ from typing import Protocol
 
 import msgspec
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.administration import all_readable
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
@@ -21,6 +22,7 @@ from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.plan import Planner, SyncOptions
 from dfs_core.client.folders.retrieve import LocalFiles
 from dfs_core.client.folders.state_db import StatCache, SyncBase, SyncBaseEntry
+from dfs_core.client.symlink_following import stat_followed
 from dfs_core.client.tree import Found, Problem, Root, has_mtime, path_below
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileThere, FileUnusable, VersionChanged
@@ -159,9 +161,10 @@ class SyncRun:
         instead. The right disk lacks the changes of this pass. When it is mounted again, those entries would make the
         files look deleted or edited by the user. Does blocking I/O.
         """
-        for entry, path in self._downloaded:
-            with contextlib.suppress(OSError):
-                self._synced[entry.key] = _downloaded_entry(entry, path)._replace(shared=self.marks_shared)
+        with disk.batch():
+            for entry, path in self._downloaded:
+                with contextlib.suppress(OSError):
+                    self._synced[entry.key] = _downloaded_entry(entry, path)._replace(shared=self.marks_shared)
         planner = self.planner
         if self.may_be_wrong_disk:
             self._sync_base.write(planner.excluded | self._preserved, [*self.obsolete_keys, *self._synced])
@@ -172,9 +175,9 @@ class SyncRun:
 
 def _downloaded_entry(entry: KeyEntry, path: Path) -> SyncBaseEntry:
     """Return the state to record for a downloaded file, allowing for edits since the download. Does blocking I/O."""
-    file_stat = path.lstat()
+    file_stat = disk.lstat(path)
     if stat.S_ISLNK(file_stat.st_mode) and not stat.S_ISLNK(entry.mode):
-        file_stat = path.stat()  # the symlink points to the stored content
+        file_stat = stat_followed(path)  # the symlink points to the stored content
     now = SyncBaseEntry.of(entry.key, entry.version, file_stat)
     if is_folder_key(entry.key):
         return now

@@ -13,6 +13,7 @@ from itertools import chain
 
 import msgspec
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.excludes import Rules
@@ -91,10 +92,10 @@ class TreeDiff(FolderScan[Result]):
 
 def _items(root: Root, how: Walked, rules: Rules | None) -> Iterator[Found | Problem]:
     """Yield the local files of `root`, or nothing if it is missing. With `rules`, `root` may also be a single file."""
-    is_folder = os.path.isdir(root.path) and (rules is None or not os.path.islink(root.path))
+    is_folder = disk.is_dir(root.path)
     if is_folder and not is_folder_key(root.key):
         yield from walk(root, how, rules)
-    elif rules is not None and os.path.lexists(root.path) and is_folder == is_folder_key(root.key):
+    elif rules is not None and disk.lexists(root.path) and is_folder == is_folder_key(root.key):
         yield stat_path(root.path, root.key, how)
 
 
@@ -153,7 +154,7 @@ class IgnoredKeys:
         if key in self.unreadable:
             return None
         try:
-            names = frozenset(os.listdir(path))
+            names = frozenset(disk.listdir(path))
             return None if belongs_to_dfs(path, names) else rules.entering(path, names)
         except NotADirectoryError:
             return rules.entering(path, ())

@@ -9,6 +9,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Literal
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import original_name
 from dfs_core.client.local_writer import numbered, rename_no_replace
 from dfs_core.errors import FileUnusable
@@ -31,10 +32,10 @@ def resolve_conflict(copy: Path, kept: ConflictChoice) -> Path:
     current = original_of(copy)
     try:
         if kept == "current":
-            current.lstat()  # fail if it was deleted in the meantime
-            copy.unlink()
+            disk.lstat(current)  # fail if it was deleted in the meantime
+            disk.unlink(copy)
         elif kept == "copy":
-            copy.replace(current)
+            disk.replace(copy, current)
         else:
             current = next(free for free in numbered(current) if rename_no_replace(copy, free))
     except OSError as error:
