@@ -29,8 +29,9 @@ def exchange(one: Path, other: Path) -> bool:
     """Swap the names of two files atomically. Returns False if nothing was done, usually for lack of OS support."""
     call = _load_swap_function()
     with disk.located(one) as (first_in, first), disk.located(other, shares=False) as (second_in, second):
-        first_in, second_in = (_AT_FDCWD if directory is None else directory for directory in (first_in, second_in))
-        return call is not None and call(first_in, os.fsencode(first), second_in, os.fsencode(second), _SWAP) == 0
+        source = _AT_FDCWD if first_in is None else first_in, os.fsencode(first)
+        target = _AT_FDCWD if second_in is None else second_in, os.fsencode(second)
+        return call is not None and call(*source, *target, _SWAP) == 0
 
 
 def seems_unchanged(path: Path, before: os.stat_result) -> bool:

@@ -10,6 +10,7 @@ from unittest.mock import MagicMock, patch
 
 import pytest
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client import retrieve_folder, root_of, store_roots, upload
 from dfs_core.client.folders import state_db
 from dfs_core.client.folders.check import check_folder
@@ -132,14 +133,14 @@ async def test_a_folder_that_cannot_be_read_is_not_missing_under_its_name_in_the
     for path in (f"{local(name)}/1", f"{local(name)}/deep/2", "other"):
         write(folder / path, b"x")
     await run(world.client, folder, world.key("k"))
-    scandir = os.scandir
+    entries = disk.entries
 
     def failing(path: str) -> object:
         if Path(path).name == local(name):
             raise OSError(errno.EIO, "Input/output error", path)
-        return scandir(path)
+        return entries(path)
 
-    with patch.object(os, "scandir", failing):
+    with patch.object(disk, "entries", failing):
         watcher = await run(world.client, folder, world.key("k"))
     assert len(watcher.failed.call_args_list) == 1
     assert not watcher.differs.called

@@ -20,6 +20,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from dfs_core.client import Client, FileUnusable, KeyNotFound, NoMajority, local_writer, tree, upload
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import FOLDER_PART
 from dfs_core.client.folders import batch_listing_and_hashing, store, sync
 from dfs_core.client.folders import delete_guard as guarding
@@ -346,9 +347,9 @@ async def test_files_that_were_deleted_while_they_were_excluded_come_back(world,
 
 async def test_read_only_folders_are_updated_and_stay_so(world, folder, monkeypatch):
     """As in Go's module cache. Killed on the way, the next run does not take the open folder for a change."""
-    access = os.access
+    access = disk.access
     allowed = lambda path, mode: access(path, mode) and Path(path).stat().st_mode & 0o200 != 0  # noqa: E731 - also for root
-    monkeypatch.setattr(os, "access", allowed)
+    monkeypatch.setattr(disk, "access", allowed)
     fill(folder, "mod/a", "mod/b", "c")
     (folder / "mod").chmod(0o555)
     other = folder.with_name("other")
@@ -357,14 +358,13 @@ async def test_read_only_folders_are_updated_and_stay_so(world, folder, monkeypa
     await put(world, "mod/a", b"changed", mtime_ns=7)
     await world.client.remove(world.key("k/mod/b"))
     modes: list[int] = []
-    remove = Path.unlink
+    remove = disk.unlink
 
-    def unlink(path: Path, missing_ok: bool = False) -> None:
-        if path.is_relative_to(other):  # and not the node's
-            modes.append(path.parent.stat().st_mode & 0o777)
-        remove(path, missing_ok)
+    def unlink(path: Path) -> None:
+        modes.append(path.parent.stat().st_mode & 0o777)
+        remove(path)
 
-    with patch.object(Path, "unlink", unlink), patch.object(ReadOnlyDirs, "restore"), patch.object(SyncRun, "save"):
+    with patch.object(disk, "unlink", unlink), patch.object(ReadOnlyDirs, "restore"), patch.object(SyncRun, "save"):
         await synchronise(world, other, BOTH, delete=True)
     assert modes[0] == 0o755
     for path in (other, folder, other):
@@ -377,7 +377,7 @@ async def test_read_only_folders_are_updated_and_stay_so(world, folder, monkeypa
 async def test_a_file_that_vanishes_or_moves_meanwhile_is_no_failure(world, folder, monkeypatch):
     fill(folder, "a", "b", "d/e", "z")
     look = tree.stat_path
-    scan = os.scandir
+    scan = disk.entries
 
     def vanishing(path: str, *more: Any) -> Any:
         if path.endswith("/b"):
@@ -391,13 +391,13 @@ async def test_a_file_that_vanishes_or_moves_meanwhile_is_no_failure(world, fold
 
     read = upload.open_file_blocking
 
-    def moving(path: Path) -> Any:
+    def moving(path: Path, _: object) -> Any:
         if path.name == "z" and path.exists():
             path.rename(folder / "0")
         return read(path)
 
     monkeypatch.setattr(tree, "stat_path", vanishing)
-    monkeypatch.setattr(os, "scandir", vanishing_folder)
+    monkeypatch.setattr(disk, "entries", vanishing_folder)
     with patch.object(upload, "open_file_blocking", moving), patch.object(store, "open_file_blocking", moving):
         watcher = await synchronise(world, folder, BOTH, delete=True)
     assert watcher.problems == []
@@ -434,7 +434,7 @@ async def test_a_file_that_grows_while_it_is_stored_is_in_no_conflict_with_itsel
     """As one that is being copied into the folder, or a log."""
     film, read = folder / "film", upload.open_file_blocking
 
-    def growing(path: Path) -> Any:
+    def growing(path: Path, _: object) -> Any:
         with film.open("ab") as file:
             file.write(bytes(size))
         return read(path)
@@ -721,8 +721,8 @@ async def test_a_locked_file_in_the_way_of_a_folder_does_not_stop_the_others(wor
 
         return renaming
 
-    for name in ("link", "replace", "rename", "unlink"):
-        monkeypatch.setattr(os, name, refuses(getattr(os, name)))
+    for name in ("link", "replace", "unlink"):
+        monkeypatch.setattr(disk, name, refuses(getattr(disk, name)))
     write(folder / "c", "c")
     watcher = await synchronise(world, folder, BOTH, delete=True)
     assert {"retrieve b", "store c"} <= set(watcher.acts)
@@ -751,14 +751,14 @@ async def test_folders_that_become_unreadable_keep_their_keys_and_do_not_stop_th
     await synchronise(world, folder)
     for name in ("d/b", "e/c"):
         (folder / name).unlink()
-    scandir = os.scandir
+    entries = disk.entries
 
     def failing(path: Any) -> Any:
         if str(path) == str(folder / "d"):
             raise OSError(errno.EIO, "Input/output error")
-        return scandir(path)
+        return entries(path)
 
-    before_keys_are_removed(monkeypatch, lambda: monkeypatch.setattr(os, "scandir", failing))
+    before_keys_are_removed(monkeypatch, lambda: monkeypatch.setattr(disk, "entries", failing))
     watcher = await synchronise(world, folder, delete=True)
     assert watcher.acts == ["remove e/c"]
     assert ["Input/output" in problem.text for problem in watcher.problems] == [True]

@@ -15,6 +15,7 @@ from blake3 import blake3
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.download_destination import Place
 from dfs_core.client.local_writer import (
     FinalName,
@@ -128,13 +129,13 @@ def test_a_file_system_without_link_counts_causes_no_endless_loop(tmp_path, monk
     def uncounted(descriptor: int) -> os.stat_result:
         return os.stat_result(value if field != stat.ST_NLINK else 0 for field, value in enumerate(facts(descriptor)))
 
-    def unlinked(path: Path, missing_ok: bool = False) -> None:
+    def unlinked(path: Path) -> None:
         raise AssertionError(f"{path} was removed")
 
     with monkeypatch.context() as patched:
         patched.setattr(os, "fstat", uncounted)
         patched.setattr(os.path, "samestat", lambda one, other: True)
-        patched.setattr(Path, "unlink", unlinked)
+        patched.setattr(disk, "unlink", unlinked)
         partial = PartialFile.open(tmp_path / "out", TEA)
     partial.discard()
 
@@ -250,7 +251,7 @@ def test_a_claimed_name_that_another_program_wrote_to_is_kept(tmp_path, monkeypa
     target = tmp_path / "target"
     opened = os.open
 
-    def open_and_be_late(path: Path, flags: int, mode: int) -> int:
+    def open_and_be_late(path: Path, flags: int, mode: int, dir_fd: None) -> int:
         descriptor = opened(path, flags, mode)
         target.write_bytes(b"mine")
         return descriptor
@@ -307,14 +308,14 @@ def test_a_file_unreadable_for_its_owner_is_compared_and_keeps_its_mode(tmp_path
     path = tmp_path / "a"
     path.write_bytes(b"abc")
     path.chmod(0)
-    opened = Path.open
+    opened = disk.open
 
-    def refuse(self, *words, **named):  # as for everybody but root
-        if not self.stat().st_mode & stat.S_IRUSR:
+    def refuse(path, *words, **named):  # as for everybody but root
+        if not path.stat().st_mode & stat.S_IRUSR:
             raise PermissionError(errno.EACCES, "Permission denied")
-        return opened(self, *words, **named)
+        return opened(path, *words, **named)
 
-    monkeypatch.setattr(Path, "open", refuse)
+    monkeypatch.setattr(disk, "open", refuse)
     assert has_content(path, entry_of(b"abc"))
     assert stat.S_IMODE(path.stat().st_mode) == 0
 
@@ -343,7 +344,7 @@ def test_a_name_is_changed_only_if_necessary(tmp_path, monkeypatch, name):
     opened = os.open
     code = errno.ENOSPC
 
-    def refuse(path: Path, flags: int, mode: int = 0o777) -> int:
+    def refuse(path: Path, flags: int, mode: int, dir_fd: None) -> int:
         if Path(path).name == name:
             raise OSError(code, os.strerror(code))
         return opened(path, flags, mode)

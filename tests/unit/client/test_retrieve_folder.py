@@ -14,6 +14,7 @@ import pytest
 from msgspec.structs import replace
 
 from dfs_core.client import FileThere, FileUnusable, IfExists, InvalidInput, KeyNotFound, local_writer, retrieve_folder
+from dfs_core.client import confined_disk as disk
 from dfs_core.client import connection as lost_links
 from dfs_core.client.filename_key_mapping import FOLDER_PART, folder_key
 from dfs_core.client.local_writer import Afterwards, DownloadedFile, partial_name, substitute_name, write_batch
@@ -387,7 +388,7 @@ async def test_names_that_a_file_system_considers_equal_lose_no_file(client, put
 
     (tmp_path / "README").write_bytes(b"one")
     (tmp_path / "Docs").mkdir()
-    monkeypatch.setattr(os.path, "lexists", folding)
+    monkeypatch.setattr(disk, "lexists", folding)
     for _ in range(2):
         watcher = await bring(client, tmp_path, if_exists)
         assert not watcher.problems
@@ -404,8 +405,8 @@ async def test_partial_files_of_interrupted_runs_are_removed(client, put, tmp_pa
         (tmp_path / partial_name(name, content)).write_bytes(b"older")
     (tmp_path / "8").write_bytes(b"8")
     looked: list[str] = []
-    scandir = os.scandir
-    monkeypatch.setattr(os, "scandir", lambda path: (looked.append(str(path)), scandir(path))[1])
+    entries = disk.entries
+    monkeypatch.setattr(disk, "entries", lambda path: (looked.append(str(path)), entries(path))[1])
     await bring(client, tmp_path)
     assert looked == [str(tmp_path)] * 2  # is there anything to compare; which partial files are there
     monkeypatch.undo()
@@ -486,7 +487,7 @@ async def test_an_interrupted_batch_of_small_files_leaves_no_partial_files(clien
 
     (tmp_path / "out").mkdir()
 
-    def power_cut(paths: object) -> None:
+    def power_cut(*_: object) -> None:
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patched, pytest.raises(KeyboardInterrupt):

@@ -19,6 +19,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from dfs_core.client import Found, KeyEntry, Root, is_unchanged, retrieve_folder, store_roots, upload
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.folders import store as many
 from dfs_core.client.folders.batch_listing_and_hashing import BATCHES_IN_FLIGHT, as_async, run_concurrently
 from dfs_core.client.folders.file_list_upload import store_named
@@ -71,7 +72,7 @@ async def test_files_that_have_grown_do_not_make_a_batch_too_large(client, world
     fill(tmp_path / "tree", "a", "b", "c")
     open_now, sizes = many.open_file_blocking, {"a": 6 * MIB, "b": 4 * MIB, "c": 2 * MIB}
 
-    def open_grown(path):
+    def open_grown(path, expected):
         os.truncate(path, sizes[path.name])
         return open_now(path)
 
@@ -86,7 +87,7 @@ async def test_a_file_that_changes_while_its_batch_is_read_is_stored_alone(clien
         write(tmp_path / "tree" / name, b"1" * 3 * MIB)
     open_now = many.open_file_blocking
 
-    def then_it_changes(path):
+    def then_it_changes(path, expected):
         source = open_now(path)  # it has read the first block
         path.write_bytes(b"2" * 3 * MIB)
         return source
@@ -125,16 +126,16 @@ async def test_folders_that_are_renamed_meanwhile_are_stored_whole(client, tmp_p
     tree, watcher = tmp_path / "tree", Watcher()
     fill(tree, "b/1", "b/2", "c/1", "d")
     (tree / "link").symlink_to("nowhere")
-    scan, open_now = os.scandir, upload.open_file_blocking
+    scan, open_now = disk.entries, upload.open_file_blocking
 
     def rename(path: Path | str | int, at: str) -> None:
         if str(path).endswith(at) and (tree / "b").exists():
             (tree / "b").rename(tree / "a")
 
-    monkeypatch.setattr(os, "scandir", lambda path: (walked and rename(path, "tree/b"), scan(path))[1])
+    monkeypatch.setattr(disk, "entries", lambda path: (walked and rename(path, "tree/b"), scan(path))[1])
     for module in (many, upload):
         monkeypatch.setattr(
-            module, "open_file_blocking", lambda path: (walked or rename(path, "b/1"), open_now(path))[1]
+            module, "open_file_blocking", lambda path, _: (walked or rename(path, "b/1"), open_now(path))[1]
         )
     await store_roots(client, [Root(str(tree), "t", True)], watcher)
     assert sorted(watcher.done) == await names(client)
@@ -146,7 +147,7 @@ async def test_a_folder_that_is_moved_away_during_the_upload_is_an_error(client,
     tree, watcher, open_now = tmp_path / "tree", Watcher(), many.open_file_blocking
     fill(tree, "a", "b")
     monkeypatch.setattr(
-        many, "open_file_blocking", lambda path: (tree.exists() and tree.rename(tmp_path / "x"), open_now(path))[1]
+        many, "open_file_blocking", lambda path, _: (tree.exists() and tree.rename(tmp_path / "x"), open_now(path))[1]
     )
     await store_roots(client, [Root(str(tree), "t", True)], watcher)
     assert [problem.name for problem in watcher.problems] == [str(tree)]

@@ -1,11 +1,11 @@
 """Comparing a directory with its keys: how files and keys are paired, which match, and which cannot be compared."""
 
-import os
 import socket
 from pathlib import Path
 from unittest.mock import patch
 
 from dfs_core.client import KeyEntry, root_of
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.excludes import Excluded
 from dfs_core.client.folders import name_mapping
 from dfs_core.client.folders.change_detection import attributes_match
@@ -65,7 +65,7 @@ async def test_what_cannot_be_read_or_belongs_to_dfs_is_reported_and_not_missing
     (folder / "link").symlink_to("nothing")
     for name in ("closed/a", "closed/deep/b", "closer", "socket", "link", "node/secrets"):
         await world.put(f"k/{name}", data=b"")
-    scan, failed = os.scandir, []
+    scan, failed = disk.entries, []
 
     def failing(path: str) -> object:
         if str(path).endswith("closed") and not failed:
@@ -73,7 +73,7 @@ async def test_what_cannot_be_read_or_belongs_to_dfs_is_reported_and_not_missing
             raise PermissionError(13, "Permission denied", path)
         return scan(path)
 
-    monkeypatch.setattr(os, "scandir", failing)
+    monkeypatch.setattr(disk, "entries", failing)
     found, comparison = await compared(world, folder)
     assert found == [">closer"]
     assert {Path(problem.name).name for problem in comparison.problems} == {"closed", "link", "socket"}
