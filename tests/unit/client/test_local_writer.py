@@ -15,7 +15,7 @@ from blake3 import blake3
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dfs_core.client import confined_disk as disk
+from dfs_core.client import confined_disk
 from dfs_core.client.download_destination import Place
 from dfs_core.client.local_writer import (
     FinalName,
@@ -135,7 +135,7 @@ def test_a_file_system_without_link_counts_causes_no_endless_loop(tmp_path, monk
     with monkeypatch.context() as patched:
         patched.setattr(os, "fstat", uncounted)
         patched.setattr(os.path, "samestat", lambda one, other: True)
-        patched.setattr(disk, "unlink", unlinked)
+        patched.setattr(confined_disk, "unlink", unlinked)
         partial = PartialFile.open(tmp_path / "out", TEA)
     partial.discard()
 
@@ -308,14 +308,14 @@ def test_a_file_unreadable_for_its_owner_is_compared_and_keeps_its_mode(tmp_path
     path = tmp_path / "a"
     path.write_bytes(b"abc")
     path.chmod(0)
-    opened = disk.open
+    opened = confined_disk.open
 
     def refuse(path, *words, **named):  # as for everybody but root
         if not path.stat().st_mode & stat.S_IRUSR:
             raise PermissionError(errno.EACCES, "Permission denied")
         return opened(path, *words, **named)
 
-    monkeypatch.setattr(disk, "open", refuse)
+    monkeypatch.setattr(confined_disk, "open", refuse)
     assert has_content(path, entry_of(b"abc"))
     assert stat.S_IMODE(path.stat().st_mode) == 0
 
