@@ -247,7 +247,13 @@ class OwnTransfers:
 
         names = node_names(self.bridge.view)
         tracker = UploadTracker(
-            plan.files, plan.folders, self._progress_callback(name), turn, names, compare=plan.compare, directories=plan.directories
+            plan.files,
+            plan.folders,
+            self._progress_callback(name),
+            turn,
+            names,
+            compare=plan.compare,
+            directories=plan.directories,
         )
         if made is not None:
             tracker.made = made

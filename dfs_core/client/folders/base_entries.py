@@ -6,9 +6,11 @@ import stat
 import time
 from pathlib import Path
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.change_detection import UNKNOWN_NS, ContentMatch, compare
 from dfs_core.client.folders.state_db import SyncBaseEntry
+from dfs_core.client.symlink_following import stat_followed
 from dfs_core.client.tree import Found, has_mtime, mtime_of
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
 from dfs_core.model.file_version import stored_mode
@@ -32,9 +34,9 @@ def read_entry(found: Found, stored: KeyEntry, began_ns: int) -> SyncBaseEntry:
 
 def downloaded_entry(entry: KeyEntry, path: Path) -> SyncBaseEntry:
     """Return the entry for a downloaded file, allowing for edits since the download. Does blocking I/O."""
-    file_stat = path.lstat()
+    file_stat = disk.lstat(path)
     if stat.S_ISLNK(file_stat.st_mode) and not stat.S_ISLNK(entry.mode):
-        file_stat = path.stat()  # the symlink points to the stored content
+        file_stat = stat_followed(path)  # the symlink points to the stored content
     now = SyncBaseEntry.of(entry.key, entry.version, file_stat).with_stored(entry)
     if is_folder_key(entry.key):
         return now

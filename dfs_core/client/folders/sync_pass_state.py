@@ -11,6 +11,7 @@ from typing import Protocol
 
 import msgspec
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.administration import all_readable
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
@@ -192,11 +193,11 @@ class SyncRun:
         instead. The right disk lacks the changes of this pass. When it is mounted again, those entries would make the
         files look deleted or edited by the user. Does blocking I/O.
         """
-        for entry, path in self._downloaded:
-            with contextlib.suppress(OSError):
-                row = downloaded_entry(entry, path)
-                unsent = self._unsent_modes.get(entry.key)
-                self.mark_entry(entry.key, row._replace(mode=unsent) if unsent else row)
+        with disk.batch():
+            for entry, path in self._downloaded:
+                with contextlib.suppress(OSError):
+                    row, unsent = downloaded_entry(entry, path), self._unsent_modes.get(entry.key)
+                    self.mark_entry(entry.key, row._replace(mode=unsent) if unsent else row)
         planner = self.planner
         if self.may_be_wrong_disk:
             self.sync_base.write(planner.excluded | self._preserved, [*self.obsolete_keys, *self._synced])

@@ -45,7 +45,9 @@ async def recording_base(
     `prefix` is the key prefix of a download, and `skips_unread` says that it skips existing files without reading them.
     """
     paths = list(map(os.fspath, directories))[:UNUSED_BASES_MAX]
-    recorder = _Recorder((await with_reconnect(client.status)).cluster, watcher, paths, prefix, skips_unread=skips_unread)
+    recorder = _Recorder(
+        (await with_reconnect(client.status)).cluster, watcher, paths, prefix, skips_unread=skips_unread
+    )
     try:
         yield recorder
     finally:

@@ -7,6 +7,7 @@ import pytest
 from dfs_core.client import KeyEntry
 from dfs_core.client.folders.change_detection import ContentMatch, compare
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
+from dfs_core.client.folders.content_comparison import compare_contents
 from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.plan import SyncAction, decide
 from dfs_core.client.folders.state_db import SyncBaseEntry
@@ -23,17 +24,18 @@ def found(size: int = 5, *, mtime_ns: int = 1_000_000_007, mode: int = 0o100644,
 
 
 def entry(size: int = 5, *, version: int = 7, mtime_ns: int = 1_000_000_007, mode: int = 0o644) -> KeyEntry:
-    return KeyEntry("k/a", version, size, mtime_ns, mode, 0, 0)
+    return KeyEntry("k/a", version, size, mtime_ns, mode, 0, 0, hash=f"hash of {size}")
 
 
-def agreed(size: int = 5, *, version: int = 7, mode: int = 0o100644) -> SyncBaseEntry:
-    return SyncBaseEntry.of("k/a", version, found(size, mode=mode).facts)._replace(shared=True)
+def agreed(size: int = 5, *, version: int = 7, mode: int = 0o100644, stored: int = 0o644) -> SyncBaseEntry:
+    on_disk = SyncBaseEntry.of("k/a", version, found(size, mode=mode).facts)
+    return on_disk.with_stored(entry(size, mode=stored))._replace(shared=True)
 
 
 def decided(there, stored, direction, known=None, *, delete):
-    """A file that must be read turns out to be the same."""
-    same = compare(there, stored, known) if there and stored else ContentMatch.NO
-    return decide(Pair("k/a", there, stored), sync_policy(direction, delete=delete), known, same)
+    """Files of equal size have the same content."""
+    pair, content = Pair("k/a", there, stored), f"hash of {there.facts.st_size}" if there else ""
+    return decide(pair, sync_policy(direction, delete=delete), known, compare_contents(pair, known, content))
 
 
 @pytest.mark.parametrize(
@@ -80,12 +82,16 @@ def test_a_ctime_proves_nothing_if_it_was_fresh_when_the_file_was_read():
         (found(6), None, agreed(), SyncAction.STORE),
         (found(), None, None, SyncAction.STORE),
         (None, entry(), agreed(), SyncAction.REMOVE),
-        (None, entry(version=8), agreed(), SyncAction.RETRIEVE),
+        (None, entry(6, version=8), agreed(), SyncAction.RETRIEVE),
+        (None, entry(version=8, mtime_ns=9), agreed(), SyncAction.REMOVE),
+        (found(mtime_ns=9, mode=0o100600), None, agreed(), SyncAction.DELETE),
+        (found(6), entry(version=8, mtime_ns=9, mode=0o600), agreed(), SyncAction.STORE),
+        (found(mtime_ns=9), entry(6, version=8), agreed(), SyncAction.RETRIEVE),
         (None, entry(), None, SyncAction.RETRIEVE),
         (
             found(mode=0o100777),
             entry(mode=0o600),
-            agreed(mode=0o100777),
+            agreed(mode=0o100777, stored=0o600),
             SyncAction.NONE,
         ),  # a file system without permissions
         (found(), None, agreed().after_rollback(LOST), SyncAction.STORE),
