@@ -44,7 +44,8 @@ def decided(there, stored, direction, known=None, *, delete):
         (found(), entry(), SyncAction.AGREE, SyncAction.AGREE),
         (found(6), entry(), SyncAction.STORE, SyncAction.RETRIEVE),
         (found(mtime_ns=1_000_000_008), entry(), SyncAction.STORE, SyncAction.RETRIEVE),
-        (found(mode=0o100600), entry(), SyncAction.STORE, SyncAction.RETRIEVE),
+        (found(mode=0o100600), entry(), SyncAction.STORE, SyncAction.AGREE),  # never wider without a sync base
+        (found(), entry(mode=0o600), SyncAction.STORE, SyncAction.RETRIEVE),
         (found(), None, SyncAction.STORE, SyncAction.DELETE),
         (None, entry(), SyncAction.REMOVE, SyncAction.RETRIEVE),
     ],
