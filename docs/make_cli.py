@@ -121,7 +121,8 @@ that are missing locally.
 - A key is 1 to 4096 bytes of UTF-8 without NUL. None of its parts may be empty, `.` or `..`. If a file name has a byte
   that is not valid UTF-8, the key has `‛x` and two hex digits instead; `retrieve` restores the original byte.
 - Symlinks to files are followed. Inside a directory, symlinks to directories, broken symlinks, sockets, pipes and
-  devices are reported and not stored. `--links keep` stores all symlinks as symlinks.
+  devices are reported and not stored. `--links keep` stores all symlinks as symlinks. A symlink that
+  dfs itself has retrieved is never followed.
 - `store -r` skips files that are already stored with the same content. `store FILE` always creates a new version, but
   does not send chunks that the cluster already has.
 - `sync FOLDER KEY` maps names like `store -r` and `retrieve -r`, except that the directory's own name is not part of

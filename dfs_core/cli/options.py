@@ -205,7 +205,7 @@ at_option = click.option(
 )
 
 
-def links_option(action: str = "store") -> Callable[[Command], Command]:
+def links_option(action: str = "store", default: str = "follow") -> Callable[[Command], Command]:
     """Return the --links option, which selects whether a command follows symlinks or handles them as symlinks.
 
     `action` is the word that the help text uses for what the command does: "store" or "compare".
@@ -213,9 +213,14 @@ def links_option(action: str = "store") -> Callable[[Command], Command]:
     return click.option(
         "--links",
         type=click.Choice(["follow", "keep"]),
-        default="follow",
-        help=f"For symlinks, {action} the target file (follow, the default) or the symlink itself (keep).",
+        default=default,
+        help=f"For symlinks, {action} the target file (follow) or the symlink itself (keep). Default: {default}.",
     )
+
+
+outside_links_option = click.option(
+    "--outside-links", is_flag=True, help="Also create stored symlinks that may lead out of the directory."
+)
 
 
 def exclude_options(command: Callable[..., Any]) -> Callable[..., Any]:

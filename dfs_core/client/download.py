@@ -15,7 +15,7 @@ import contextlib
 import os
 import stat
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from itertools import cycle, dropwhile
+from itertools import cycle, takewhile
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, NamedTuple, Self
@@ -101,9 +101,14 @@ def may_lead_outside(root: str, path: str, text: str, planned: Mapping[str, str]
 
     That is possible if its target has `..` after a name, since that name can become a symlink.
     """
-    return ".." in dropwhile(lambda part: part == "..", reversed(_parts(text))) or escapes_root(
-        root, path, text, planned
-    )
+    steps = list(reversed(_parts(text)))
+    upward = len(list(takewhile(lambda part: part == "..", steps)))
+    above = Path(path).parent.relative_to(root).parts
+    if ".." in steps[upward:] or upward > len(above):
+        return True
+    # The directories above `path` need not exist yet, so the leading `..` are resolved by name.
+    start = os.path.join(root, *above[: len(above) - upward], os.path.basename(path))
+    return text.startswith("/") or escapes_root(root, start, "/".join(steps[upward:]), planned)
 
 
 def _parts(text: str) -> list[str]:
@@ -118,6 +123,11 @@ def _read_symlink(path: str) -> str:
     return ""
 
 
+def is_symlink_target(text: str) -> bool:
+    """Return whether a symlink can have the target `text`."""
+    return bool(text) and "\0" not in text
+
+
 def make_symlink(
     place: Place, text: str, *, mtime_ns: int, planned: Mapping[str, str] | None = None, outside_links: bool = False
 ) -> CreatedSymlink:
@@ -130,7 +140,7 @@ def make_symlink(
     root, names = disk.split(place.path)
     if text and _read_symlink(str(place.path)) == text:
         return CreatedSymlink(place.path, existed=True)
-    if not text or "\0" in text:
+    if not is_symlink_target(text):
         raise FileUnusable(str(place.path), f"is stored as a symlink, but {text!r} is not a path; it was not created")
     if not outside_links and may_lead_outside(str(root), str(root.joinpath(*names)), text, planned or {}):
         raise _escape_error(place.path, text, str(root))

@@ -240,15 +240,16 @@ def permissions(mode: int) -> int:
 
 def set_metadata(file: int | Path, *, mode: int, mtime_ns: int) -> None:
     """Set the file's permissions and mtime, as far as the file system supports them."""
-    with where_supported():
-        if isinstance(file, int):
-            os.chmod(file, permissions(mode))
-        else:
+    if isinstance(file, int):
+        descriptor = file
+        with where_supported():
+            os.chmod(descriptor, permissions(mode))
+        with where_supported():
+            os.utime(descriptor, ns=(mtime_ns, mtime_ns))
+    else:
+        with where_supported():
             disk.chmod(file, permissions(mode))
-    with where_supported():
-        if isinstance(file, int):
-            os.utime(file, ns=(mtime_ns, mtime_ns))
-        else:
+        with where_supported():
             disk.utime(file, mtime_ns)
 
 

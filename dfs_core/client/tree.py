@@ -440,10 +440,17 @@ def path_below(folder: Path | str, prefix: str, key: str, *, replaces_link: bool
     replaces it.
     """
     below = key.removeprefix(f"{prefix}/") if prefix else key
-    path = Path(folder)
     names = [file_name(part) for part in check_key(below).split("/")]
-    for left, name in enumerate(names, start=1 - len(names)):
-        path = path / name
-        if (left or not replaces_link) and disk.is_link(path):
-            raise InvalidInput(f"{key!r} would be written through the symlink {path}; move the symlink away")
+    path = Path(folder, *names)
+    if disk.is_confined():  # one call then examines all components
+        try:
+            if not stat.S_ISLNK(disk.lstat(path).st_mode) or replaces_link:
+                return path
+        except FileNotFoundError:
+            return path
+        except (OSError, ValueError):
+            pass
+    for depth in range(1, len(names) + (not replaces_link)):
+        if disk.is_link(link := Path(folder, *names[:depth])):
+            raise InvalidInput(f"{key!r} would be written through the symlink {link}; move the symlink away")
     return path

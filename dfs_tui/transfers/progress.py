@@ -74,12 +74,14 @@ class UploadTracker:
         names: Mapping[str, str],
         *,
         compare: bool = True,
+        roots: Sequence[str] = (),
     ) -> None:
         """Prepare the upload of `files`.
 
         `names` maps node ids to names, for error messages. If `compare` is set, a file is skipped if its key already
-        has the same content.
+        has the same content. `roots` are the paths that the user chose.
         """
+        self._roots = roots
         self.turn, self.compare, self._names = turn, compare, names
         self.files = {file.key: file for file in files}
         self.failures: dict[str, str] = {}  # error messages by key
@@ -114,7 +116,7 @@ class UploadTracker:
         """
         from dfs_core.client.folders.file_list_upload import store_named  # imported here for a faster start
 
-        await store_named(client, self.begin(), self, compare=self.compare, turn=self.turn)
+        await store_named(client, self.begin(), self, compare=self.compare, turn=self.turn, roots=self._roots)
 
     def moved(self, count: int) -> None:
         """Record that `count` more bytes were sent or did not need to be sent, and report the progress."""

@@ -247,7 +247,7 @@ class OwnTransfers:
 
         names = node_names(self.bridge.view)
         tracker = UploadTracker(
-            plan.files, plan.folders, self._progress_callback(name), turn, names, compare=plan.compare
+            plan.files, plan.folders, self._progress_callback(name), turn, names, compare=plan.compare, roots=plan.roots
         )
         if made is not None:
             tracker.made = made
@@ -341,7 +341,7 @@ class OwnTransfers:
             if_exists, progress = request.if_exists, lambda moved: report(moved, 0, 0)
             done = await self.bridge.source.call(
                 lambda client: client.retrieve_path(
-                    request.key, path, version=request.version, progress=progress, if_exists=if_exists
+                    request.key, path, version=request.version, progress=progress, if_exists=if_exists, follow=False
                 ),
                 wait_s=None,
             )

@@ -100,6 +100,7 @@ class Plan(msgspec.Struct, frozen=True):
     problem: str = ""
     folders: tuple[PlannedFile, ...] = ()
     compare: bool = True
+    roots: tuple[str, ...] = ()  # those of the `Scan`
 
     def only(self, files: Sequence[PlannedFile]) -> Plan:
         """Return a copy of this plan that is restricted to `files`."""
@@ -147,6 +148,7 @@ def plan(
         problem=problem or _clash(files),
         folders=tuple(PlannedFile(found.path, key_of(found, scan, typed), 0) for found in scan.folders),
         compare=conflict is Conflict.SAME,
+        roots=scan.roots,
     )
 
 

@@ -12,7 +12,16 @@ from pathlib import Path
 import click
 import msgspec
 
-from dfs_core.cli.options import KEY, PATH, SYNCED, exclude_options, json_option, links_option, node_options
+from dfs_core.cli.options import (
+    KEY,
+    PATH,
+    SYNCED,
+    exclude_options,
+    json_option,
+    links_option,
+    node_options,
+    outside_links_option,
+)
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.run import EXIT_CODES, OK, PARTIAL, NodeSelector, run_async, with_client
 from dfs_core.cli.terminal import confirmed, line_width, out, printable, say
@@ -62,7 +71,8 @@ def folder() -> None:
     help="Never delete. A file that you delete locally is downloaded again (with --up, it just stays in KEY).",
 )
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-@links_option()
+@links_option(default="keep")
+@outside_links_option
 @exclude_options
 @json_option
 @node_options
@@ -74,6 +84,7 @@ def add(
     no_delete: bool,
     yes: bool,
     links: str,
+    outside_links: bool,
     excluded: Excluded,
     as_json: bool,
     where: NodeSelector,
@@ -96,6 +107,7 @@ def add(
         includes=excluded.includes,
         exclude_caches=excluded.caches,
         links=links,
+        outside_links=outside_links,
         reach=_node_target(where),
     )
 

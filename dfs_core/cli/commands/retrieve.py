@@ -12,7 +12,16 @@ from typing import TYPE_CHECKING
 import click
 
 from dfs_core.cli.missing_key_hints import empty_at_time_error, refuse_folders, warn_if_expired
-from dfs_core.cli.options import KEY, PLACE, RANGE, ByteRange, WholeNumber, at_option, node_options
+from dfs_core.cli.options import (
+    KEY,
+    PLACE,
+    RANGE,
+    ByteRange,
+    WholeNumber,
+    at_option,
+    node_options,
+    outside_links_option,
+)
 from dfs_core.cli.progress import ProgressBar, Report
 from dfs_core.cli.run import NodeSelector, exit_code_of, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
@@ -52,6 +61,7 @@ IF_EXISTS_HINT = "to handle existing files, use --if-exists replace, number or s
     type=click.Choice([choice.value for choice in IfExists]),
     help="What to do if the file exists. Default: replace if -o names it, else fail.",
 )
+@outside_links_option
 @node_options
 def retrieve(
     name: str,
@@ -61,6 +71,7 @@ def retrieve(
     at: datetime | None,
     part: ByteRange | None,
     if_exists: str | None,
+    outside_links: bool,
     where: NodeSelector,
 ) -> int:
     """Retrieve a stored file or, with -r, a folder. A file can also be named by the BLAKE3 hash of its content.
@@ -76,7 +87,7 @@ def retrieve(
     With -r, everything below KEY/ is written to the directory given by -o, which is created if necessary (default: the
     last part of the key, in the current directory). KEY '' means everything. Repeating the command retrieves the
     missing files. With --if-exists replace, it also replaces files whose content, permissions or modification time
-    differ. Stored symlinks are restored as symlinks, unless they point outside the directory.
+    differ. Stored symlinks are restored as symlinks. Those that may lead out of the directory need --outside-links.
 
     Example: dfs-core retrieve -r Pictures/2024 -o ~/Desktop/holiday
     """
@@ -88,7 +99,9 @@ def retrieve(
             raise click.UsageError("-r cannot be combined with --version, --range or '-o -'")
         if output is None and not name.strip("/"):
             raise click.UsageError("retrieving everything needs a target directory: add -o DIR")
-        return with_client(where, lambda client: _retrieve_folder(client, name, output, if_exists, at))
+        return with_client(where, lambda client: _retrieve_folder(client, name, output, if_exists, at, outside_links))
+    if outside_links:
+        raise click.UsageError("--outside-links needs -r")
     refuse_folders(name)
     if output == STDOUT:
         return with_client(where, lambda client: _to_stdout(client, name, version or 0, at, part))
@@ -200,7 +213,7 @@ async def _to_stdout(client: Client, name: str, version: int, at: datetime | Non
 
 
 async def _retrieve_folder(
-    client: Client, name: str, output: str | None, if_exists: str | None, at: datetime | None
+    client: Client, name: str, output: str | None, if_exists: str | None, at: datetime | None, outside_links: bool
 ) -> int:
     from dfs_core.client import retrieve_folder  # `cat` starts faster without it
     from dfs_core.util.malloc import use_one_heap
@@ -218,7 +231,9 @@ async def _retrieve_folder(
                 with contextlib.suppress(Refused):  # older nodes do not support this request
                     totals = (await client.folder_totals(prefix, at=at)).totals
                     report.bar.set_total(sum(one.bytes for one in totals))
-            await retrieve_folder(client, prefix, target, report, if_exists=policy, keep_same=True, at=at)
+            await retrieve_folder(
+                client, prefix, target, report, if_exists=policy, keep_same=True, at=at, outside_links=outside_links
+            )
     except KeyNotFound:
         try:
             if not prefix:

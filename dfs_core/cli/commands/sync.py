@@ -21,6 +21,7 @@ from dfs_core.cli.options import (
     json_option,
     links_option,
     node_options,
+    outside_links_option,
     queue_option,
 )
 from dfs_core.cli.output import out_json
@@ -55,6 +56,7 @@ _REPEAT_PROBLEM_S = 3600.0  # with --watch, the same problem is reported at most
 @click.option("--max-delete", metavar="N", type=WholeNumber(0), help="Stop if a run would remove more than N files.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @links_option()
+@outside_links_option
 @exclude_options
 @queue_option
 @json_option
@@ -71,6 +73,7 @@ def sync(
     max_delete: int | None,
     yes: bool,
     links: str,
+    outside_links: bool,
     excluded: Excluded,
     queue: bool,
     as_json: bool,
@@ -101,7 +104,9 @@ def sync(
     if watch + dry_run + queue > 1:
         raise click.UsageError("--watch, --dry-run and --queue cannot be combined")
     direction = Direction.DOWN if down else Direction.BOTH if both else Direction.UP
-    policy = sync_policy(direction, delete=delete, checksum=checksum, keep_links=links == "keep")
+    policy = sync_policy(
+        direction, delete=delete, checksum=checksum, keep_links=links == "keep", outside_links=outside_links
+    )
     confirmed = (sys.maxsize if max_delete is None else max_delete) if yes else 0
     options = SyncOptions(policy, excluded, dry_run, confirmed, max_delete, node_arguments=where.arguments())
     report = SyncReport(key.rstrip("/"), options, as_json=as_json, watch=watch)

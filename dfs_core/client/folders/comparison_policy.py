@@ -25,7 +25,7 @@ class SymlinkPolicy(Enum):
     """The ways in which a command can treat a local symlink."""
 
     FOLLOW = auto()  # as the file that it points to
-    AS_STORED = auto()  # as a symlink if the stored version is one, otherwise followed
+    AS_STORED = auto()  # as a symlink if the stored version is or was one, otherwise followed
     KEEP = auto()  # as a symlink
 
 
@@ -41,7 +41,7 @@ class FolderPolicy(NamedTuple):
 
     With `removes`, a file that is gone on one side is removed on the other. `shared_only` limits this to files that
     both sides had at the last sync. With `conditional_writes`, an upload succeeds only if the current version is still
-    the one that was compared.
+    the one that was compared. With `outside_links`, stored symlinks are created even if they lead out of the directory.
     """
 
     direction: Direction = Direction.UP
@@ -51,6 +51,7 @@ class FolderPolicy(NamedTuple):
     links: SymlinkPolicy = SymlinkPolicy.FOLLOW
     conditional_writes: bool = False
     vanished: VanishedPolicy = VanishedPolicy.IGNORE
+    outside_links: bool = False
 
 
 STORE = FolderPolicy()
@@ -69,9 +70,14 @@ SYNC = {
 
 
 def sync_policy(
-    direction: Direction, *, delete: bool = False, checksum: bool = False, keep_links: bool = False
+    direction: Direction,
+    *,
+    delete: bool = False,
+    checksum: bool = False,
+    keep_links: bool = False,
+    outside_links: bool = False,
 ) -> FolderPolicy:
     """Return the policy for `dfs-core sync` with these command line options."""
-    policy = SYNC[direction]._replace(removes=delete)
+    policy = SYNC[direction]._replace(removes=delete, outside_links=outside_links)
     policy = policy._replace(reads=ReadPolicy.ALL) if checksum else policy
     return policy._replace(links=SymlinkPolicy.KEEP) if keep_links else policy

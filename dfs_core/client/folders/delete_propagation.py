@@ -84,7 +84,7 @@ async def delete_files(run: SyncRun, steps: list[Step]) -> list[Step]:
                     return
                 text = "was not deleted: its content is not in the cluster. Store it, or delete it yourself"
                 raise FileUnusable(found.path, text)
-            if run.dry_run or await asyncio.to_thread(_unlink, Path(found.path), file_stat):
+            if run.dry_run or await asyncio.to_thread(unlink_unchanged, Path(found.path), file_stat):
                 run.obsolete_keys.append(step.pair.key)
                 run.report("delete", step.pair.key, found.path, found.facts.st_size)
             else:
@@ -189,7 +189,7 @@ async def _remove_compared(run: SyncRun, entries: Sequence[KeyEntry]) -> list[Ke
     return removed
 
 
-def _unlink(path: Path, before: os.stat_result) -> bool:
+def unlink_unchanged(path: Path, before: os.stat_result) -> bool:
     """Delete a file unless it has changed since the `stat` result `before`. Return whether it was deleted.
 
     Does blocking I/O.

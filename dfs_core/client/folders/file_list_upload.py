@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from collections.abc import AsyncIterator, Sequence
 from itertools import groupby
+from pathlib import Path
 
 from dfs_core.client.client import Client
 from dfs_core.client.folders.comparison_policy import STORE
@@ -17,7 +19,7 @@ from dfs_core.client.folders.store import (
     no_turn,
     open_stat_cache,
 )
-from dfs_core.client.tree import Found, Problem, Walked, stat_path
+from dfs_core.client.tree import Found, Problem, Root, Walked, confined_to_roots, is_folder, stat_path
 
 SINGLE_LOOKUPS_MAX = 100  # up to this many top-level files are looked up one by one; more share one listing
 
@@ -29,15 +31,19 @@ async def store_named(
     *,
     compare: bool = True,
     turn: Turn = no_turn,
+    roots: Sequence[str] = (),
 ) -> None:
     """Upload files and directory entries, given as (path, key) pairs, in the same way as `store_roots`.
 
-    If `compare` is false, unchanged files get a new version too.
+    If `compare` is false, unchanged files get a new version too. `roots` are the files and directories in which
+    `files` were found; a directory that has become a symlink since then is not followed.
     """
+    found_in = await asyncio.to_thread(lambda: [Root(path, "", is_folder(Path(path))) for path in roots])
     async with open_stat_cache(client, is_needed=len(files) > 1) as stat_cache:
         scanner = ChangeScanner(client, watcher, stat_cache)
         candidates = _compare_files(scanner, files) if compare else scanner.without_comparing(map(_stat_file, files))
-        await FolderUploader(client, watcher, STORE, turn=turn, stat_cache=stat_cache).run(candidates)
+        with confined_to_roots(found_in):
+            await FolderUploader(client, watcher, STORE, turn=turn, stat_cache=stat_cache).run(candidates)
 
 
 async def _compare_files(scanner: ChangeScanner, files: Sequence[tuple[str, str]]) -> AsyncIterator[UploadCandidate]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import stat
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from enum import StrEnum
 from functools import partial
@@ -371,7 +372,16 @@ class Planner:
                 return
             root, rules = inside
         links = self._policy.links
-        scan = TreeDiff(self._client, root, classify, self._how, links, rules=rules, page_retry=self._page_retry)
+        scan = TreeDiff(
+            self._client,
+            root,
+            classify,
+            self._how,
+            links,
+            rules=rules,
+            page_retry=self._page_retry,
+            was_link=self._was_link,
+        )
         async for batch in scan:
             yield batch
         ignored.unreadable.update(problem.key for problem in scan.problems)
@@ -382,6 +392,11 @@ class Planner:
             left_out=self.comparison.left_out + scan.left_out,
             excluded=self.comparison.excluded + scan.excluded,
         )
+
+    def _was_link(self, key: str) -> bool:
+        """Return whether `key` was a symlink at the last sync. Does blocking I/O."""
+        row = self._sync_base.below(key).finish().get(key)
+        return row is not None and stat.S_ISLNK(row.mode)
 
     async def _compare_contents(self, steps: Sequence[Step]) -> dict[str, ContentMatch]:
         """Hash the local files of these steps and return, by key, whether each matches its stored version.

@@ -191,7 +191,7 @@ async def find_on_disk(run: SyncRun, steps: list[Step]) -> list[Step]:
             ):  # one blocks the other's path
                 continue
             with contextlib.suppress(*PER_FILE_ERRORS, OSError):
-                file_stat = await asyncio.to_thread(os.lstat, found.path)
+                file_stat = await asyncio.to_thread(disk.lstat, found.path)
                 content = await local_hash(found)
                 if content != await stored_hash(run.client, entry):
                     continue

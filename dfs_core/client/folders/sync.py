@@ -37,6 +37,7 @@ from dfs_core.client.folders.state_db import StatCache, SyncBase
 from dfs_core.client.folders.store import FolderUploader, UploadCandidate
 from dfs_core.client.folders.sync_pass_state import SyncRun, SyncWatcher
 from dfs_core.client.folders.tree_diff import is_at_or_below
+from dfs_core.client.folders.withheld_links import WithheldLinks
 from dfs_core.client.local_writer import SupportedNames
 from dfs_core.client.read_confirmation import unconfirmed_error
 from dfs_core.client.read_scope import confirmed_reads, track_reads
@@ -60,7 +61,7 @@ class Synchroniser:
         """
         self.client, self.options, self.watcher = client, options, watcher
         key = check_key(key.rstrip("/"))
-        if options.policy.direction is Direction.UP or folder.exists():
+        if options.policy.direction is Direction.UP or disk.lexists(folder):
             self.root = root_of(folder, key=key, recursive=True)
             if not self.root.folder:
                 raise FileUnusable(str(folder), "is not a directory; use 'dfs-core store' for a single file")
@@ -200,6 +201,7 @@ class _SyncPass:
     def __init__(self, run: SyncRun, sync_base: SyncBase, on_plan: Callable[[Sequence[Step]], None]) -> None:
         self._run, self._sync_base, self._on_plan = run, sync_base, on_plan
         self._readonly_dirs = ReadOnlyDirs()
+        self._withheld = WithheldLinks(run)
         self._mounts: set[Path] = set()
         self.took_s = 0.0  # duration of the comparison
         self.confirmation_error: Unconfirmed | None = None  # set if removals were held back for the user's confirmation
@@ -220,6 +222,7 @@ class _SyncPass:
         if run.planner.comparison.stale:
             # The listing may lack keys or show replaced versions, so it must not change a file that exists.
             steps = [step for step in steps if step.action is SyncAction.RETRIEVE and step.pair.found is None]
+        steps = await self._withheld.without_absent(steps)
         steps = await self._apply_guard(steps, whole=run.planner.compared_keys == [run.root.key])
         try:
             await asyncio.to_thread(self._make_writable, steps)
@@ -308,6 +311,7 @@ class _SyncPass:
                 had = base is not None and base.shared and base.version == entry.version
                 run.mark_synced(key, entry.version, found, shared=run.marks_shared or had)
         steps = await prepare_overwrites(run, steps)
+        steps = await self._withheld.without_replacements(steps)
         copies = RenamedFolderCopies(run)
         steps = await rename_keys(run, steps, copies)
         steps = await find_on_disk(run, steps)
@@ -331,7 +335,15 @@ class _SyncPass:
         if not entries:
             return
         run.reads_local_files = False
-        await retrieve_entries(run.client, run.root.key, run.folder, entries, self, run.local_files)
+        await retrieve_entries(
+            run.client,
+            run.root.key,
+            run.folder,
+            entries,
+            self,
+            run.local_files,
+            outside_links=run.options.policy.outside_links,
+        )
         run.reads_local_files = True
         for entry in entries:
             if is_folder_key(entry.key):

@@ -27,6 +27,8 @@ from dfs_core.client.tree import Found, Problem, Root, Walked, belongs_to_dfs, s
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
 from dfs_core.errors import FileUnusable
 
+_EMACS_LOCK = ".#"  # begins the name of a symlink that is meant to point to nothing
+
 
 class TreeDiff(FolderScan[Result]):
     """A `FolderScan` of a whole directory tree that also yields the keys that have no local file."""
@@ -42,11 +44,13 @@ class TreeDiff(FolderScan[Result]):
         hashes: bool = False,
         page_retry: PageRetry | None = None,
         rules: Rules | None = None,
+        was_link: Callable[[str], bool] = lambda key: False,
     ) -> None:
         """Prepare the comparison of `root`. With `how.folders`, directories and their folder entries are included.
 
         Pass `rules`, the exclude rules of the parent directory, if `root` is only part of a larger tree. `root` may
-        then be a file or missing, and its own key is compared too.
+        then be a file or missing, and its own key is compared too. `was_link` returns whether a key was a symlink
+        at the last sync; a symlink there is not followed.
         """
         self.left_out: list[str] = []  # paths that were skipped because they hold dfs's own data
         self.excluded = 0  # the number of local files and directories that patterns exclude
@@ -54,6 +58,7 @@ class TreeDiff(FolderScan[Result]):
             keep_links=links is SymlinkPolicy.KEEP, left_out=self.left_out.append, passed_over=self._count_excluded
         )
         self._root, self._links, self._is_part = root, links, rules is not None
+        self._was_link = was_link
         self._ignored = IgnoredKeys(root, how, rules)
         files = _items(root, how._replace(keep_links=links is not SymlinkPolicy.FOLLOW), rules)
         super().__init__(client, f"{root.key}/", files, classify, hashes=hashes, page_retry=page_retry)
@@ -78,8 +83,10 @@ class TreeDiff(FolderScan[Result]):
         pair = super()._pair(key, entry)
         if self._links is SymlinkPolicy.AS_STORED and pair is not None and pair.found is not None:
             is_stored = entry is not None and stat.S_ISLNK(entry.mode)
-            if stat.S_ISLNK(pair.found.facts.st_mode) and not is_stored:
+            if stat.S_ISLNK(pair.found.facts.st_mode) and not is_stored and not self._was_link(key):
                 item = stat_path(pair.found.path, key, self._how)
+                if isinstance(item, Problem) and key.rpartition("/")[2].startswith(_EMACS_LOCK):
+                    return pair
                 if isinstance(item, Problem):
                     self._fail(item)
                     return None

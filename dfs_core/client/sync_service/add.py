@@ -141,5 +141,6 @@ def new_synced_folder(path: Path, key: str, **options: object) -> SyncedFolder:
     if not (key or default_key(Path(absolute))):
         raise InvalidInput(f"{absolute} has no name that could serve as the key: give the KEY argument as well")
     return msgspec.convert(
-        {"id": "", "path": absolute, "key": key or default_key(Path(absolute)), **options}, SyncedFolder
+        {"id": "", "path": absolute, "key": key or default_key(Path(absolute)), "links": "keep", **options},
+        SyncedFolder,
     )

@@ -67,12 +67,13 @@ class SyncedFolder(msgspec.Struct, frozen=True):
     excludes: tuple[str, ...] = ()
     includes: tuple[str, ...] = ()
     exclude_caches: bool = False
-    links: str = "follow"
+    links: str = "follow"  # for entries that lack the field; `new_synced_folder` defaults to "keep"
     cluster: str = ""
     reach: NodeTarget = NodeTarget()
     added_ms: int = 0
     paused: bool = False
     wish: FolderRequest = FolderRequest()
+    outside_links: bool = False
 
 
 def default_config_dir() -> Path:

@@ -19,6 +19,7 @@ from typing import Any, NoReturn
 
 import msgspec
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
 from dfs_core.client.excludes import Excluded
 from dfs_core.client.filename_key_mapping import is_below, is_folder_key, key_part, original_name
@@ -227,7 +228,9 @@ class FolderWorker:
         if request is not None and request.act == "keep":  # each side gets the files that only the other one has
             delete, confirmed = False, 0 if request.about else sys.maxsize
             direction = direction if direction is Direction.DOWN else Direction.BOTH
-        policy = sync_policy(direction, delete=delete, keep_links=folder.links == "keep")._replace(shared_only=True)
+        policy = sync_policy(
+            direction, delete=delete, keep_links=folder.links == "keep", outside_links=folder.outside_links
+        )._replace(shared_only=True)
         return SyncOptions(
             policy,
             Excluded(folder.excludes, folder.exclude_caches, folder.includes),
@@ -266,7 +269,7 @@ class FolderWorker:
         self._set(
             state="waits" if questions else "working" if self._changes and self._changes.has_changes else "same",
             run_ms=now_ms(),
-            conflicts=await asyncio.to_thread(_existing_conflict_copies, conflicts),
+            conflicts=await asyncio.to_thread(_existing_conflict_copies, self._folder.path, conflicts),
             questions=tuple(questions.values()),
             problem="",
             problems=tuple(self._failed.values())[:LISTED_MAX],
@@ -387,12 +390,13 @@ def _question(error: Unconfirmed) -> Question:
     return Question(error.path, error.fact, error.wish, error.count, error.about)
 
 
-def _existing_conflict_copies(paths: Collection[str]) -> tuple[str, ...]:
+def _existing_conflict_copies(folder: str, paths: Collection[str]) -> tuple[str, ...]:
     """Return those of `paths` that are conflict copies and still exist, sorted. Does blocking I/O.
 
     Copies on an unmounted disk are dropped; a later comparison finds them again.
     """
-    return tuple(path for path in sorted(paths) if original_name(Path(path).name) and os.path.lexists(path))
+    with disk.confined_to(folder):
+        return tuple(path for path in sorted(paths) if original_name(Path(path).name) and disk.lexists(path))
 
 
 def _is_among(key: str, keys: Collection[str]) -> bool:
