@@ -51,12 +51,13 @@ class _Scope:
     def __init__(self, paths: Iterable[StrPath]) -> None:
         roots = [_Root(Path(path).absolute(), Path(os.path.realpath(path))) for path in paths]
         self._roots = {spelling.parts: root for root in roots for spelling in root}
+        self._depths = sorted({len(parts) for parts in self._roots}, reverse=True)
         self.find = lru_cache(maxsize=64)(self._find)
 
     def _find(self, path: str) -> tuple[_Root, tuple[str, ...]] | None:
         """Return the innermost root at or above `path` and the names that lead from it to `path`, or None."""
         parts = Path(path).absolute().parts
-        for depth in range(len(parts), 0, -1):
+        for depth in self._depths:
             if (root := self._roots.get(parts[:depth])) is not None:
                 return None if os.pardir in parts[depth:] else (root, parts[depth:])
         return None
@@ -118,8 +119,8 @@ def _open_inner(name: str, flags: int, directory: int | None, *, follow: bool = 
         raise
 
 
-def _open_directory(root: _Root, names: tuple[str, ...]) -> int:
-    descriptor = os.open(root.path, _SEARCH)
+def _descend(descriptor: int, names: tuple[str, ...]) -> int:
+    """Return a descriptor of the directory that `names` lead to from the directory `descriptor`, which is closed."""
     for name in names:
         try:
             inner = _open_inner(name, _SEARCH, descriptor)
@@ -129,10 +130,28 @@ def _open_directory(root: _Root, names: tuple[str, ...]) -> int:
     return descriptor
 
 
+def _open_directory(root: _Root, names: tuple[str, ...]) -> int:
+    return _descend(os.open(root.path, _SEARCH), names)
+
+
 class _Batch(threading.local):
+    """The directory that a thread keeps open during a `batch`."""
+
     is_active = False
-    directory: tuple[_Scope, str] | None = None  # the directory that `descriptor` belongs to
-    descriptor = -1
+    directory: tuple[_Scope, str] | None = None  # as the caller spelled it; None if no directory is open
+    place: tuple[_Root, tuple[str, ...]]
+    descriptor: int
+
+    def enter(self, directory: tuple[_Scope, str], root: _Root, names: tuple[str, ...]) -> int:
+        """Open another directory instead, starting from the open one if that lies above it."""
+        if self.directory is not None and self.place == (root, names[: len(self.place[1])]):
+            self.directory = None
+            self.descriptor = _descend(self.descriptor, names[len(self.place[1]) :])
+        else:
+            self.release()
+            self.descriptor = _open_directory(root, names)
+        self.directory, self.place = directory, (root, names)
+        return self.descriptor
 
     def release(self) -> None:
         if self.directory is not None:
@@ -154,7 +173,8 @@ def batch() -> Iterator[None]:
         yield
     finally:
         _batch.is_active = was_active
-        _batch.release()
+        if not was_active:
+            _batch.release()
 
 
 class located:  # noqa: N801 - named like a function; a generator would be three times slower
@@ -182,13 +202,10 @@ class located:  # noqa: N801 - named like a function; a generator would be three
                 return None, f"{root.path}/"  # the slash makes the system follow a root that is a symlink
             self._owned = _open_directory(root, names[:-1])
             return self._owned, names[-1]
-        descriptor = _open_directory(*parent)
         if self._shares and _batch.is_active:
-            _batch.release()
-            _batch.directory, _batch.descriptor = (scope, directory), descriptor
-        else:
-            self._owned = descriptor
-        return descriptor, name
+            return _batch.enter((scope, directory), *parent), name
+        self._owned = _open_directory(*parent)
+        return self._owned, name
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         if self._owned >= 0:

@@ -110,7 +110,7 @@ class DirectoryMaker:
         Raises FileThere if a file is in the way, InvalidInput if a symlink is in the way, and FileUnusable if the
         directory cannot be created.
         """
-        with self._lock:
+        with self._lock, disk.batch():
             missing: list[Path] = []
             above = folder
             while above not in self._ready:  # not recursive, since directories may be nested deeply
@@ -457,6 +457,7 @@ class _TreeDownloader:
             if entry.key not in downloaded:
                 await self._download_file(entry)
 
+    @disk.batch()
     def _free_destinations(self, batch: Sequence[KeyEntry]) -> list[tuple[KeyEntry, Path]]:
         """Return the files of `batch` whose local name is valid and not taken, each with its path.
 
