@@ -48,7 +48,6 @@ def _scan(paths: Sequence[str], excluded: Excluded) -> Scan:
     files: list[ScannedFile] = []
     folders: list[ScannedFile] = []
     skipped: list[SkippedPath] = []
-    directories: list[str] = []
     for path in paths:
         root = Path(path).absolute()
         name = key_part(root.name) or "files"
@@ -57,9 +56,7 @@ def _scan(paths: Sequence[str], excluded: Excluded) -> Scan:
             left_out=lambda path: skipped.append(SkippedPath(path, "belongs to dfs itself")),
             excluded=excluded,
         )
-        if is_directory := root.is_dir():
-            directories.append(str(root))
-        for found in walk(Root(str(root), name, is_directory), how):
+        for found in walk(Root(str(root), name, root.is_dir()), how):
             if isinstance(found, Problem):
                 skipped.append(SkippedPath(found.name, _reason(found.name, str(found.error))))
                 continue
@@ -70,7 +67,7 @@ def _scan(paths: Sequence[str], excluded: Excluded) -> Scan:
             files.append(ScannedFile(found.path, found.key, found.facts.st_size))
             if len(files) > FILES_MAX:
                 raise SourceError(f"an upload is limited to {FILES_MAX} files: store the subdirectories one at a time")
-    return Scan(tuple(paths), tuple(files), tuple(skipped), tuple(folders), tuple(directories))
+    return Scan(tuple(paths), tuple(files), tuple(skipped), tuple(folders))
 
 
 def _reason(path: str, text: str) -> str:

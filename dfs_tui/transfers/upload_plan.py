@@ -56,7 +56,6 @@ class Scan(msgspec.Struct, frozen=True):
     files: tuple[ScannedFile, ...]
     skipped: tuple[SkippedPath, ...] = ()
     folders: tuple[ScannedFile, ...] = ()
-    directories: tuple[str, ...] = ()  # the absolute paths of the scanned paths that are directories
 
     @property
     def size_bytes(self) -> int:
@@ -101,7 +100,7 @@ class Plan(msgspec.Struct, frozen=True):
     problem: str = ""
     folders: tuple[PlannedFile, ...] = ()
     compare: bool = True
-    directories: tuple[str, ...] = ()  # the paths of the dropped directories
+    roots: tuple[str, ...] = ()  # those of the `Scan`
 
     def only(self, files: Sequence[PlannedFile]) -> Plan:
         """Return a copy of this plan that is restricted to `files`."""
@@ -149,7 +148,7 @@ def plan(
         problem=problem or _clash(files),
         folders=tuple(PlannedFile(found.path, key_of(found, scan, typed), 0) for found in scan.folders),
         compare=conflict is Conflict.SAME,
-        directories=scan.directories,
+        roots=scan.roots,
     )
 
 

@@ -161,7 +161,7 @@ async def test_a_transfer_leaves_a_base_that_removes_nothing(world, folder, othe
     fill(other if transfer == "retrieve" else folder, *names)
     if transfer == "drop":
         files = [(str(folder / name), world.key(f"k/{name}")) for name in names]
-        await store_named(world.client, files, Watcher(), directories=[str(folder)])
+        await store_named(world.client, files, Watcher(), roots=[str(folder)])
     else:
         await store_all(world.client, other if transfer == "retrieve" else folder, world.key("k"))
     if transfer == "retrieve":
