@@ -212,7 +212,11 @@ def pause(names: tuple[str, ...]) -> int:
 
 @folder.command()
 @click.argument("names", metavar="[FOLDER]...", nargs=-1, type=SYNCED)
-@click.option("--delete", is_flag=True, help="The missing files were deleted on purpose: delete them everywhere.")
+@click.option(
+    "--delete",
+    is_flag=True,
+    help="The files were deleted or put back to older versions on purpose: do the same everywhere.",
+)
 @click.option("--bring-back", is_flag=True, help="The files are missing by mistake: copy them from the other side.")
 def resume(names: tuple[str, ...], delete: bool, bring_back: bool) -> int:
     """Resume syncing of FOLDER, or of all folders. All files are compared immediately.

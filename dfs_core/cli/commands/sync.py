@@ -86,9 +86,9 @@ def sync(
     are the same. Renamed files are also renamed on the other side, not sent again.
 
     Nothing is removed without --delete. Removed keys can be restored ('dfs-core restore -r'). A local file is only
-    deleted or replaced if its content is in the history of its key. Otherwise it is kept, and renamed to
-    NAME.conflict-… if another version takes its name. If a file was changed on both sides, one version is renamed in
-    the same way.
+    deleted or replaced if it is unchanged since the last run, or its content is in the history of its key. Otherwise it
+    is kept, and renamed to NAME.conflict-… if another version takes its name. If a file was changed on both sides, one
+    version is renamed in the same way. If many files have gone back to older versions, sync asks before it stores them.
 
     If a run would remove nearly everything, it makes all other changes first and asks before it removes anything. If a
     disk that was mounted during the last run is missing, it asks before it changes anything. Without a terminal, it

@@ -275,7 +275,7 @@ class SyncBaseEntry(KnownFile):
     def with_stored(self, entry: KeyEntry) -> SyncBaseEntry:
         """Return a copy of this entry with the hash and attributes of the stored version `entry`."""
         is_known = entry.hash or stat.S_ISDIR(self.mode)
-        return self._make((*self[:6], entry.hash, entry.mtime_ns, entry.mode, True)) if is_known else self
+        return SyncBaseEntry(*self[:6], entry.hash, entry.mtime_ns, entry.mode) if is_known else self
 
     @property
     def is_complete(self) -> bool:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import shutil
 import time
 from collections.abc import AsyncIterator, Iterable
@@ -44,7 +43,7 @@ async def recording_base(
 
     `prefix` is the key prefix of a download, and `skips_unread` says that it skips existing files without reading them.
     """
-    paths = list(map(os.fspath, directories))[:UNUSED_BASES_MAX]
+    paths = [str(one) for one in directories][:UNUSED_BASES_MAX]
     recorder = _Recorder(
         (await with_reconnect(client.status)).cluster, watcher, paths, prefix, skips_unread=skips_unread
     )
