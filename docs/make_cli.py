@@ -304,6 +304,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
             "deleted chunks under this vault's deletion hold: `hold_s` (length of the hold in seconds; -1 if this node"
             " deletes immediately), `chunks`, `bytes`"
         ),
+        "last_version": "the highest version number that the cluster has assigned; -1 if unknown",
         "unfinished_moves": (
             "the newest 32 folder moves that have not ended: `source`, `target`, `started_by` (a node's or operator's"
             " name), `started_ms` and `running` (false if the move was interrupted)"

@@ -190,6 +190,7 @@ class SyncClient:
         afterwards: Afterwards | None = None,
         at: datetime | None = None,
         replaces: os.stat_result | None = None,
+        mode: int = 0,
     ) -> Retrieved: ...
     def retrieve_into(
         self,
