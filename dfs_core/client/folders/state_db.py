@@ -466,6 +466,12 @@ class SyncBase:
         agreed = ((key.encode(), *row[:5]) for key, row in entries.items())
         self._state_file.write((_ADD_AGREED, agreed), (_ADD_STORED, _stored_rows(entries)))
 
+    def versions(self, keys: Collection[str]) -> dict[str, int]:
+        """Return the recorded version numbers of `keys`, and of the keys that sort between them."""
+        query = "SELECT key, abs(version) FROM agreed WHERE key BETWEEN ? AND ?"
+        rows = self._state_file.read(query, min(keys).encode(), max(keys).encode()) if keys else ()
+        return {key.decode(): version for key, version in rows}
+
     def forget_versions_after(self, number: int) -> None:
         """Turn the entries with a version above `number` into entries that prove nothing about the cluster."""
         self._state_file.write(("UPDATE agreed SET version = 0 WHERE abs(version) > ?", [(number,)]))

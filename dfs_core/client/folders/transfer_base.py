@@ -61,6 +61,20 @@ class _Batch:
         self.downloaded: list[tuple[KeyEntry, Path]] = []
         self.refused: list[str] = []
 
+    def entries(self, sync_base: SyncBase, prefix: str, began_ns: int) -> dict[str, SyncBaseEntry]:
+        """Return the entries to add to `sync_base`, for a transfer that began at `began_ns`. Does blocking I/O."""
+        rows = created_directories(sync_base, prefix, ((entry.key, path) for entry, path in self.downloaded))
+        rows |= dict.fromkeys(self.refused, SyncBaseEntry.of_refused())
+        known = sync_base.versions([entry.key for _, entry in self.read])  # a repeated upload finds most files recorded
+        for found, entry in self.read:
+            if known.get(entry.key) != entry.version:
+                rows[entry.key] = read_entry(found, entry, began_ns)
+        with disk.batch():
+            for entry, path in self.downloaded:
+                with contextlib.suppress(OSError):
+                    rows[entry.key] = downloaded_entry(entry, path)
+        return rows
+
 
 class _Recorder:
     """Passes the reports of a transfer on to its watcher, and saves them in batches, in a thread."""
@@ -139,19 +153,9 @@ class _Recorder:
         for (directory, prefix), batch in batches.items():
             sync_base = SyncBase(self._cluster, Path(directory), prefix, for_transfer=True)
             with contextlib.closing(sync_base), disk.confined_to(directory):
-                rows = created_directories(sync_base, prefix, ((one.key, path) for one, path in batch.downloaded))
-                rows |= dict.fromkeys(batch.refused, SyncBaseEntry.of_refused())
-                rows |= {entry.key: read_entry(found, entry, self._began_ns) for found, entry in batch.read}
-                with disk.batch():
-                    for entry, path in batch.downloaded:
-                        with contextlib.suppress(OSError):
-                            rows[entry.key] = downloaded_entry(entry, path)
-                sync_base.add(rows)
-                if (
-                    last
-                    and sync_base.is_unused
-                    and sync_base.entry_count() > self._counts[directory, prefix] + SPARE_ENTRIES_MAX
-                ):
+                sync_base.add(batch.entries(sync_base, prefix, self._began_ns))
+                entries_max = self._counts[directory, prefix] + SPARE_ENTRIES_MAX
+                if last and sync_base.is_unused and sync_base.entry_count() > entries_max:
                     _forget_deleted(sync_base, directory, prefix)
             place = sync_base.path
         if last and place is not None:
