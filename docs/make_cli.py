@@ -578,8 +578,8 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "id": "id of the synced folder",
         "state": (
             "`starting`, `same` (in sync), `working` (comparing or transferring changes), `waits` (for your"
-            " confirmation), `trouble` (an error occurred; it is retried automatically), `paused` or `stopped` (the"
-            " sync service is not running)"
+            " confirmation), `trouble` (the folder or some files failed; they are retried automatically), `paused` or"
+            " `stopped` (the sync service is not running)"
         ),
         "since_ms": "when it entered this state, in milliseconds since 1970",
         "run_ms": "when the last run ended; 0 if there was none",
@@ -599,6 +599,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "notes": "remarks about the whole folder, such as directories that cannot be watched for changes",
         "recent": "the most recent actions: `at_ms`, `act` and `name`",
         "wish_ms": "time of the user's last request (such as a confirmation) that the sync service has carried out",
+        "unwatched": "number of directories in which changes are noticed only by a check every 30 s or more",
     },
     LocalNode: {
         "name": "n1, n2, …",

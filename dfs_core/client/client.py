@@ -225,6 +225,22 @@ class Client(HistoryCalls, AdministrationCalls):
         client._others = OtherNodes(others)
         return client
 
+    async def connect_again(self) -> Self:
+        """Return a second client with its own connection, which is chosen as for a reconnect. The caller closes it.
+
+        Large transfers through it do not delay the requests of this client. Within `confirmed_reads`, it is connected
+        to a node that has a leader.
+        """
+        with label_dial_errors():
+            client = type(self)(await self._dial(), self._dial)
+        client._others = OtherNodes(self._others.candidates)
+        try:
+            await client._confirm_unmarked_read()
+        except BaseException:
+            await client.close()
+            raise
+        return client
+
     async def __aenter__(self) -> Self:
         return self
 

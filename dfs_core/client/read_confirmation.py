@@ -43,7 +43,7 @@ class OtherNodes:
 
     def __init__(self, candidates: Callable[[], Dials] = dict) -> None:
         """`candidates` is called in a thread to list the nodes. It may include the client's own node."""
-        self._candidates = candidates
+        self.candidates = candidates
         self._links: dict[str, Link] = {}
 
     async def first_confirmed(self, own: Link, wait_s: float) -> Link | None:
@@ -53,7 +53,7 @@ class OtherNodes:
             async with asyncio.timeout(wait_s):
                 await asyncio.wait(tasks, timeout=_HEAD_START_S)
                 if not tasks[0].done() or tasks[0].result() is None:
-                    dials = await asyncio.to_thread(self._candidates)
+                    dials = await asyncio.to_thread(self.candidates)
                     tasks += [asyncio.create_task(self._try(address, dial)) for address, dial in dials.items()]
                 for task in asyncio.as_completed(tasks):
                     if (link := await task) is not None:

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
+from dfs_core.client.folders import sync_loop
 from dfs_core.client.sync_service import daemon, worker
 from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, edit_folders, load_folders, with_request
 from dfs_core.client.sync_service.daemon import SyncDaemon
@@ -17,8 +18,11 @@ from tests.world import World
 @contextlib.contextmanager
 def soon() -> Iterator[None]:
     """Shorten the sync service's retry delays and the interval at which it writes its state."""
-    pauses = dict.fromkeys(("UNAVAILABLE_RETRY_S", "ERROR_RETRY_S", "FILE_RETRY_S"), (0.05,))
-    with patch.multiple(worker, QUESTION_RECHECK_S=0.1, **pauses), patch.object(daemon, "STATE_WRITE_INTERVAL_S", 0.01):
+    with (
+        patch.multiple(worker, UNAVAILABLE_RETRY_S=(0.05,), ERROR_RETRY_S=(0.05,)),
+        patch.multiple(sync_loop, FILE_RETRY_S=(0.05,), QUESTION_RECHECK_S=0.1),
+        patch.object(daemon, "STATE_WRITE_INTERVAL_S", 0.01),
+    ):
         yield
 
 

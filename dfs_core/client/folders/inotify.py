@@ -32,12 +32,13 @@ class ChangedPaths(NamedTuple):
     """The paths that changed in a watched directory tree.
 
     `lost` means that the kernel dropped events. `ended` means that the watches are no longer valid and the caller must
-    create a new `FolderEvents`.
+    create a new `FolderEvents`. `written` are the files that were written to and are still open.
     """
 
     paths: frozenset[Path] = frozenset()
     lost: bool = False
     ended: bool = False
+    written: frozenset[Path] = frozenset()
 
     def __or__(self, other: ChangedPaths) -> ChangedPaths:
         return ChangedPaths(self.paths | other.paths, self.lost or other.lost, self.ended or other.ended)
@@ -55,7 +56,7 @@ class FolderEvents:
         self._folder, self._walk_dirs = folder, walk_dirs
         self._paths: dict[int, Path] = {}
         self._watch_errors: dict[Path, str] = {}
-        self._written: set[Path] = set()  # files that were written to and not closed yet
+        self._written: set[Path] = set()  # files that were written to since the last `read` and not closed yet
         self._mounts = mounts_of(folder)
         self._inotify: INotify | None = None
         folder_stat = folder.stat()
@@ -100,8 +101,7 @@ class FolderEvents:
     def read(self, *, everywhere: bool) -> ChangedPaths:
         """Return the changes since the last call, and start watching any new directories.
 
-        With `everywhere`, also return the paths that may have changed without an event: unwatched directories and files
-        that are still open for writing.
+        With `everywhere`, also return the paths that may have changed without an event: the unwatched directories.
         """
         changes = self._poll() if everywhere else ChangedPaths()
         for wd, mask, _, name in self._inotify.read(timeout=0) if self._inotify is not None else ():
@@ -109,7 +109,8 @@ class FolderEvents:
                 changes |= ChangedPaths(lost=True)
             elif wd in self._paths:  # otherwise the directory was moved out of the tree
                 changes |= self._handle_event(wd, mask, name)
-        return changes
+        written, self._written = self._written, set()
+        return changes._replace(written=frozenset(written))
 
     def _handle_event(self, wd: int, mask: int, name: str) -> ChangedPaths:
         path = self._paths[wd] / name
@@ -137,7 +138,7 @@ class FolderEvents:
                     self._inotify.rm_watch(wd)
 
     def _poll(self) -> ChangedPaths:
-        """Return the paths that may have changed without an event: unwatched directories and files open for writing.
+        """Return the unwatched directories, which may have changed without an event.
 
         Also try again to watch those directories. The result has `ended` set if inotify is unavailable, the root
         directory was replaced, or the mounts have changed.
@@ -145,12 +146,11 @@ class FolderEvents:
         is_same = identity_of(self._folder) == self._identity  # renaming a parent directory causes no event
         if self._inotify is None or not is_same or mounts_of(self._folder) != self._mounts:
             return ChangedPaths(ended=True)
-        unwatched, written = self.unwatched, self._written
-        self._watch_errors, self._written = {}, set()
+        unwatched, self._watch_errors = self.unwatched, {}
         for folder in unwatched:  # the limit may have been raised since
             if not any(above in unwatched for above in folder.parents):
                 self.watch(folder)
-        return ChangedPaths(frozenset(written) | unwatched.keys())
+        return ChangedPaths(frozenset(unwatched))
 
 
 def _reason(error: OSError) -> str:

@@ -6,13 +6,14 @@ cluster. If a run is interrupted at any point, the next one continues the work. 
 (`safe_replace`).
 
 A file that changes during the run is neither overwritten nor removed. The comparison is repeated instead.
+In a continuous sync, `scheduler` delays files that are still changing, and runs large transfers beside later passes.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from time import monotonic
@@ -34,9 +35,11 @@ from dfs_core.client.folders.renamed_folder_copies import RenamedFolderCopies
 from dfs_core.client.folders.retrieve import folder_of, retrieve_entries
 from dfs_core.client.folders.revert_guard import RevertGuard
 from dfs_core.client.folders.safe_replace import prepare_overwrites, prepare_uploads, resolve_name_clashes
+from dfs_core.client.folders.scheduler import Scheduler
 from dfs_core.client.folders.state_db import StatCache, SyncBase
 from dfs_core.client.folders.store import FolderUploader, UploadCandidate
 from dfs_core.client.folders.sync_pass_state import SyncRun, SyncWatcher
+from dfs_core.client.folders.transfer_queue import Batch, transfer_size
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.folders.withheld_links import WithheldLinks
 from dfs_core.client.local_writer import SupportedNames
@@ -75,6 +78,9 @@ class Synchroniser:
         self.took_s = 0.0  # time that the last run spent comparing, without transfers
         self.on_plan: Callable[[Sequence[Step]], None] = lambda steps: None  # called before the steps are carried out
         self._remapped: frozenset[str] = frozenset()
+        self.on_failure: Callable[[Problem], None] = lambda problem: None  # called for each file that fails
+        self.scheduler: Scheduler | None = None  # without one, each pass carries out all its steps
+        self._open_base: Callable[..., SyncBase] = SyncBase
         self._may_be_wrong_disk = False  # `SyncRun.may_be_wrong_disk` of the last full comparison
 
     async def run(self, only: Collection[str] = (), changed: Collection[str] | None = None) -> ComparisonSummary:
@@ -92,16 +98,31 @@ class Synchroniser:
           other steps have been carried out.
         - FileUnusable if the directory was moved or replaced, so that its missing files are not real deletions.
         """
+        with self._confined():
+            return await self._run(only, changed)
+
+    @contextlib.contextmanager
+    def _confined(self) -> Iterator[None]:
+        """Confine disk access to the folder, and demand confirmed reads unless the sync only downloads."""
         only_downloads = self.options.policy.direction is Direction.DOWN and not self.options.dry_run
         with disk.confined_to(self.root.path), contextlib.nullcontext() if only_downloads else confirmed_reads():
-            return await self._run(only, changed)
+            yield
+
+    async def transfer(self, batch: Batch, client: Client, *, may_repeat: bool) -> bool:
+        """Carry out transfers that the scheduler took from an earlier pass. Return whether a file changed meanwhile."""
+        with self._confined():
+            await asyncio.to_thread(self.check_root)
+            run = batch.run.continuation(client, await asyncio.to_thread(self._open_base), may_repeat=may_repeat)
+            await _SyncPass(run, run.sync_base, self.on_plan, scheduler=self.scheduler).transfer(batch)
+        return run.needs_repeat
 
     async def _run(self, only: Collection[str], changed: Collection[str] | None) -> ComparisonSummary:
         await asyncio.to_thread(self.check_root, accept_new=not only)
         status = await self._find_key()
         only = await asyncio.to_thread(self._keys_to_compare, only)
         path, lost = Path(self.root.path), status.versions_lost
-        sync_base = await asyncio.to_thread(partial(SyncBase, status.cluster, path, self.root.key, lost=lost))
+        self._open_base = partial(SyncBase, status.cluster, path, self.root.key, lost=lost)
+        sync_base = await asyncio.to_thread(self._open_base)
         stat_cache = await asyncio.to_thread(StatCache, status.cluster)
         self.took_s = 0.0
         try:
@@ -116,8 +137,8 @@ class Synchroniser:
                     check_root=self.check_root,
                     may_repeat=left > 0,
                 )
-                run.may_be_wrong_disk = self._may_be_wrong_disk
-                sync_pass = _SyncPass(run, sync_base, self.on_plan)
+                run.may_be_wrong_disk, run.on_failure = self._may_be_wrong_disk, self.on_failure
+                sync_pass = _SyncPass(run, sync_base, self.on_plan, scheduler=self.scheduler)
                 try:
                     self.comparison = compared = await sync_pass.run(only, changed)
                 finally:
@@ -199,9 +220,20 @@ class _SyncPass:
     It also receives the results of its own uploads and downloads, as their watcher.
     """
 
-    def __init__(self, run: SyncRun, sync_base: SyncBase, on_plan: Callable[[Sequence[Step]], None]) -> None:
+    def __init__(
+        self,
+        run: SyncRun,
+        sync_base: SyncBase,
+        on_plan: Callable[[Sequence[Step]], None],
+        *,
+        scheduler: Scheduler | None,
+    ) -> None:
         self._run, self._sync_base, self._on_plan = run, sync_base, on_plan
-        self._readonly_dirs = ReadOnlyDirs()
+        self._scheduler = scheduler
+        self._later: list[Step] = []  # the transfers that the scheduler carries out after this pass
+        self._moved = run.watcher.moved
+        self._stored_versions: dict[str, int] = {}
+        self._readonly_dirs, self._readonly_keys = ReadOnlyDirs(), set[str]()
         self._withheld = WithheldLinks(run)
         self._mounts: set[Path] = set()
         self.took_s = 0.0  # duration of the comparison
@@ -210,8 +242,12 @@ class _SyncPass:
     async def run(self, only: Collection[str], changed: Collection[str] | None) -> ComparisonSummary:
         run = self._run
         started = monotonic()
+        if self._scheduler is not None:
+            self._scheduler.comparison_begins()
         steps = await run.planner.steps(only, changed)
         self.took_s = monotonic() - started
+        if self._scheduler is not None:
+            steps = await self._scheduler.without_transfers_in_flight(run, steps)
         if steps and await self._update_lost_versions(steps):
             run.needs_repeat = True
             return run.planner.comparison
@@ -237,9 +273,24 @@ class _SyncPass:
             if not run.dry_run:
                 await asyncio.to_thread(self._sync_base.write_mounts, self._mounts)
                 await asyncio.to_thread(run.save)
+        if self._scheduler is not None:
+            self._scheduler.start(run, self._later)
         if run.planner.comparison.stale:
             raise unconfirmed_error(await run.client.status())
         return run.planner.comparison
+
+    async def transfer(self, batch: Batch) -> None:
+        """Carry out the steps of `batch` without a comparison, save the results, and close the sync base."""
+
+        def save() -> None:
+            self._run.save()
+            self._sync_base.close()
+
+        self._moved = batch.moved
+        try:
+            await (self._store if batch.steps[0].action is SyncAction.STORE else self._retrieve)(batch.steps)
+        finally:
+            await asyncio.to_thread(save)
 
     async def _update_lost_versions(self, steps: Sequence[Step]) -> bool:
         """Return whether the cluster turns out to have lost versions, which makes the plan invalid.
@@ -307,6 +358,7 @@ class _SyncPass:
             with contextlib.suppress(InvalidInput):
                 folders[run.path(key) if key != run.root.key else run.folder] = key
         if needed := self._readonly_dirs.find_read_only(folders):
+            self._readonly_keys = {folders[path] for path in needed}
             entries = [folder_key(folders[path]) for path in needed]
             rows = {key: self._sync_base.below(key).at(key) for key in entries}
             self._sync_base.write({}, entries)
@@ -318,6 +370,8 @@ class _SyncPass:
     async def _carry_out(self, steps: list[Step]) -> None:
         run = self._run
         self._on_plan(steps)
+        if self._scheduler is not None:
+            steps = self._scheduler.without_changing_files(steps)
         for (_, found, entry), action, base in steps:
             if action is SyncAction.AGREE and found is not None and entry is not None and not run.may_be_wrong_disk:
                 had = base is not None and base.shared and base.version == entry.version
@@ -327,9 +381,12 @@ class _SyncPass:
         copies = RenamedFolderCopies(run)
         steps = await rename_keys(run, steps, copies)
         steps = await find_on_disk(run, steps)
-        run.watcher.begins(sum(step.size for step in steps if step.action in (SyncAction.RETRIEVE, SyncAction.STORE)))
         steps = await delete_files(run, steps)
         steps = await resolve_name_clashes(run, steps)
+        if self._scheduler is not None:
+            steps, self._later = self._scheduler.split(run, steps, self._readonly_keys)
+        transfers = (step for step in steps if step.action in (SyncAction.RETRIEVE, SyncAction.STORE))
+        run.watcher.begins(sum(map(transfer_size, transfers)))
         await self._retrieve([step for step in steps if step.action is SyncAction.RETRIEVE])
         await remove_empty(run)  # directories that renames have left empty
         await self._store([step for step in steps if step.action is SyncAction.STORE])
@@ -374,14 +431,18 @@ class _SyncPass:
             if run.is_two_way:
                 sent = [found for found, _ in files if not is_folder_key(found.key)]
                 await asyncio.to_thread(self._sync_base.record_uploads, sent)
-            await FolderUploader(run.client, self, run.options.policy).run(
-                as_async(UploadCandidate(*one, mode=run.upload_modes.get(one[0].key)) for one in files)
-            )
+            candidates = (UploadCandidate(*one, mode=run.upload_modes.get(one[0].key)) for one in files)
+            with contextlib.ExitStack() as stack:
+                if self._scheduler is not None:
+                    keys = [found.key for found, _ in files if not is_folder_key(found.key)]
+                    self._stored_versions = stack.enter_context(self._scheduler.uploading(run, keys))
+                await FolderUploader(run.client, self, run.options.policy).run(as_async(candidates))
 
     # -- callbacks of uploads and downloads
 
     def stored(self, found: Found, outcome: FileStored) -> None:
         self._run.mark_uploaded(found, outcome)
+        self._stored_versions[found.key] = outcome.version
         self._run.report("store", found.key, found.path, outcome.size, sent=outcome.sent_bytes)
 
     def stored_folder(self, found: Found, outcome: FileStored) -> None:
@@ -406,7 +467,7 @@ class _SyncPass:
             self._run.report("retrieve", entry.key, path, entry.size)
 
     def moved(self, count: int) -> None:
-        self._run.watcher.moved(count)
+        self._moved(count)
 
     def noted(self, path: str, text: str) -> None:
         self._run.watcher.noted(path, text)

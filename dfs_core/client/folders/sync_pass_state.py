@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import copy
 import stat
 import time
 from collections.abc import Callable, Iterator
@@ -80,6 +81,7 @@ class SyncRun:
         self.is_two_way = options.policy.direction is Direction.BOTH
         self.marks_shared = options.policy.shared_only  # whether to record that both sides have a file
         self.planner = Planner(client, root, options, sync_base, stat_cache, self.failed)
+        self.on_failure: Callable[[Problem], None] = lambda problem: None  # gets what the watcher's `failed` gets
         self.needs_repeat = False  # files changed during this pass, so the comparison must be repeated
         self.may_be_wrong_disk = False  # nearly all files are missing, as if this were another disk: see `save`
         self.reads_local_files = True  # True except during downloads: a missing file is then not an error
@@ -98,6 +100,17 @@ class SyncRun:
         self._preserved: dict[str, SyncBaseEntry] = {}
         self.tried_downloads: list[str] = []  # keys without a local file whose download has succeeded or failed
         self._downloaded: list[tuple[KeyEntry, Path]] = []
+
+    def continuation(self, client: Client, sync_base: SyncBase, *, may_repeat: bool) -> SyncRun:
+        """Return the state for transfers that this pass has planned, but that run after it has saved its results.
+
+        It shares the plan, and saves only the results of these transfers.
+        """
+        self.planner.obsolete_keys, self.planner.excluded, self.planner.directory_modes.adopted = [], {}, {}
+        run = copy.copy(self)
+        run.client, run.sync_base, run._may_repeat, run.needs_repeat = client, sync_base, may_repeat, False
+        run.obsolete_keys, run.tried_downloads, run._downloaded, run._synced, run._preserved = [], [], [], {}, {}
+        return run
 
     def path(self, key: str, *, replaces_link: bool = False) -> Path:
         """Return the local path for `key`, whether or not it exists yet (see `path_below`). Does blocking I/O."""
@@ -118,6 +131,7 @@ class SyncRun:
         if is_gone or (self._may_repeat and isinstance(problem.error, VersionChanged | FileThere)):
             self.needs_repeat = True
         else:
+            self.on_failure(problem)
             self.watcher.failed(problem)
 
     @contextlib.contextmanager

@@ -2,34 +2,37 @@
 
 Events from the file system and from the node determine which keys to compare. Events can be lost, while the node
 restarts or when a queue overflows. The whole folder is therefore compared at the start, whenever a loss of events is
-detected, and every COMPARE_ALL_S. Directories that cannot be watched are reported, and polled every POLL_UNWATCHED_S.
+detected, and at long intervals (`sync_loop`). Directories that cannot be watched are reported, and polled every
+POLL_UNWATCHED_S.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import os
 import sys
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
 
 from dfs_core.client.excludes import CACHE_NAME, IGNORE_NAME
 from dfs_core.client.filename_key_mapping import key_part
+from dfs_core.client.folders.changing_files import BUSY_REST
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.client.folders.sync_loop import SyncLoop
 from dfs_core.client.folders.tree_diff import IgnoredKeys
-from dfs_core.client.tree import Root, Walked, folders_in, is_partial
-from dfs_core.encoding.control_messages import EventsDropped, KeyChanged
-from dfs_core.errors import DfsError, FileUnusable
+from dfs_core.client.tree import Root, Walked, folders_in, is_folder, is_partial
+from dfs_core.encoding.control_messages import EventsDropped, KeyChanged, KeyEntry
+from dfs_core.errors import DfsError, FileUnusable, Unconfirmed
 
 if TYPE_CHECKING:
     from dfs_core.client.folders.inotify import FolderEvents
     from dfs_core.encoding.message_base import Message
 
-COMPARE_ALL_S = 3600.0
 POLL_UNWATCHED_S = 30.0
 _EXCLUDE_FILES = (IGNORE_NAME, CACHE_NAME)
 _NAMES_SHOWN = 3
@@ -47,7 +50,7 @@ class PendingChanges:
     def __init__(self) -> None:
         self._keys: set[str] = set()
         self._all = False
-        self._error: DfsError | None = None
+        self._error: Exception | None = None
         self._event = asyncio.Event()
         self.ready = asyncio.Event()  # set once local changes are being watched, or watching has failed
         self.took_s = 0.0  # duration of the last comparison
@@ -56,17 +59,63 @@ class PendingChanges:
             None  # the keys of all events up to the last `next`; None if events were lost
         )
         self._lost = False
-        self.on_change: Callable[[], None] = lambda: None  # called for the first change after each `next`
+        self._due: dict[str, float] = {}  # keys that are compared later, each with the time of the event loop
+        self._wake = asyncio.Event()  # makes `next` look at `_event` and `_due` again
+        self._uploading: dict[str, set[int]] = {}  # by key being uploaded: the versions that the node has announced
+        self._uploaded: dict[str, int] = {}  # the versions of own uploads that the node has not announced yet
+        self.open_keys: set[str] = set()  # files that were recently written to and have not been closed
+        self.unwatched = 0  # the number of directories in which changes may go unnoticed until they are polled
+        self.on_change: Callable[[], None] = lambda: None  # called when `has_changes` becomes true
 
     @property
     def has_changes(self) -> bool:
-        """Whether any changes are waiting to be returned by `next`."""
-        return self._event.is_set()
+        """Whether any changes are waiting to be returned by `next`, now or later."""
+        return self._event.is_set() or bool(self._due)
 
     def _signal(self) -> None:
         if not self._event.is_set():
             self._event.set()
+            self._wake.set()
             self.on_change()
+
+    def add_at(self, key: str, due_s: float) -> None:
+        """Have `key` compared at the time `due_s` of the event loop, unless an event has it compared earlier."""
+        had_changes = self.has_changes
+        self._due[key] = due_s
+        self._wake.set()
+        if not had_changes:
+            self.on_change()
+
+    def due_s(self, key: str) -> float | None:
+        """Return the time that `add_at` has set for `key`, or None."""
+        return self._due.get(key)
+
+    def add_written(self, key: str) -> None:
+        """Record that the file `key` was written to and is still open. It is compared once it may be at rest."""
+        self.open_keys.add(key)
+        if key not in self._due:
+            self.add_at(key, asyncio.get_running_loop().time() + BUSY_REST * DEBOUNCE_S)
+
+    def add_stored(self, entry: KeyEntry) -> None:
+        """Record a change in the cluster, unless it is an upload of this sync."""
+        version = 0 if entry.removed else entry.version
+        if entry.key in self._uploading:
+            self._uploading[entry.key].add(version)
+        elif self._uploaded.pop(entry.key, None) != version:
+            self.add(entry.key)
+
+    def uploads_begin(self, keys: Collection[str]) -> None:
+        """Hold back the cluster's events for `keys`, since an upload's event may arrive before its reply."""
+        self._uploading |= {key: set() for key in keys}
+
+    def uploads_end(self, keys: Collection[str], versions: Mapping[str, int]) -> None:
+        """Record the events that were held back for `keys`, except those of the `versions` that this sync stored."""
+        for key in keys:
+            announced = self._uploading.pop(key, set())
+            if key in versions and versions[key] not in announced:
+                self._uploaded[key] = versions[key]
+            if announced - {versions.get(key)}:
+                self.add(key)
 
     def add(self, key: str) -> None:
         """Record that `key`, or something below it, has changed."""
@@ -74,7 +123,7 @@ class PendingChanges:
         self._all |= len(self._keys) > _KEYS_MAX
         self._signal()
 
-    def add_all(self, error: DfsError | None = None) -> None:
+    def add_all(self, error: Exception | None = None) -> None:
         """Request a comparison of the whole folder, usually because events were lost.
 
         If `error` is given, the method `next` raises it.
@@ -97,48 +146,87 @@ class PendingChanges:
         The set is also empty if `timeout_s` passes without a change. Raises the error that was passed to `add_all`, if
         any.
         """
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
-                await self._event.wait()
+        now = asyncio.get_running_loop().time
+        if await self._wait(now() + timeout_s):
             await asyncio.sleep(self.debounce_s)
+            for key in [key for key, due_s in self._due.items() if due_s <= now()]:
+                self.add(key)
         if self._error is not None:
             raise self._error
         keys = set() if self._all else self._keys
         self.changed_keys = None if self._lost else self._keys
+        if self._lost:
+            self._uploaded.clear()
+        self._due = {key: due_s for key, due_s in self._due.items() if key not in self._keys}
         self._keys, self._all, self._lost = set(), False, False
         self._event.clear()
         return keys
 
+    async def _wait(self, end_s: float) -> bool:
+        """Wait until a key must be compared, and return False if none must by the time `end_s`."""
+        while not self._event.is_set():
+            due_s = min(self._due.values(), default=math.inf)
+            self._wake.clear()
+            try:
+                async with asyncio.timeout_at(min(due_s, end_s)):
+                    await self._wake.wait()
+            except TimeoutError:
+                return due_s <= end_s
+        return True
+
+
+class _WatchCommand:
+    """The `LoopOwner` of `sync --watch`."""
+
+    def __init__(self, sync: Synchroniser, on_run_done: Callable[[], None]) -> None:
+        self._sync, self._on_run_done = sync, on_run_done
+        self.began = self._has_question = False
+        self.failures = 0  # errors since the last run that left nothing to transfer
+
+    def run_begins(self, *, whole: bool) -> bool:
+        return bool(self._sync.options.confirmed)
+
+    async def run_ended(self, question: Unconfirmed | None, *, whole: bool) -> bool:
+        sync, scheduler = self._sync, self._sync.scheduler
+        assert scheduler is not None
+        if question is not None and not self.began:
+            await scheduler.drain()
+            raise question
+        sync.options = sync.options._replace(confirmed=0)  # `--yes` must not cover a disk unmounted later
+        if question is not None and not self._has_question:
+            sync.watcher.noted(sync.root.path, str(question))
+        self.began, self._has_question = True, question is not None or (self._has_question and not whole)
+        if not scheduler.has_transfers:
+            self.failures = 0
+        if not self._has_question:
+            self._on_run_done()
+        return self._has_question
+
+    def transfers_changed(self) -> None:
+        """Do nothing, since the watcher prints each file."""
+
 
 async def sync_continuously(sync: Synchroniser, on_run_done: Callable[[], None]) -> NoReturn:
-    """Sync after every change until cancelled. `on_run_done` is called after each run.
+    """Sync after every change until cancelled. `on_run_done` is called after each run that leaves no question open.
 
     An error in the first run is raised. A later error, for example from a restarting node or an unmounted disk, is
     reported to the watcher once. The sync of the whole folder is then retried until it succeeds.
     """
-    failures, began = 0, False
-    loop = asyncio.get_running_loop()
+    owner = _WatchCommand(sync, on_run_done)
     while True:
         try:
+            may_create = not owner.began or sync.options.policy.direction is Direction.DOWN
+            if may_create and not await asyncio.to_thread(is_folder, Path(sync.root.path)):
+                await sync.run()  # creates the directory, which cannot be watched before
             async with watch_changes(sync) as changes:
-                keys: set[str] = set()
-                deadline = 0.0
-                while True:
-                    await sync.run(keys, changes.changed_keys)
-                    changes.comparison_done(sync.took_s, whole=not keys)
-                    sync.options = sync.options._replace(confirmed=0)  # `--yes` must not cover a disk unmounted later
-                    on_run_done()
-                    if not keys:
-                        deadline = loop.time() + COMPARE_ALL_S
-                    failures, began = 0, True
-                    keys = await changes.next(max(0.0, deadline - loop.time()))
+                await SyncLoop(sync, changes, owner).run()
         except DfsError as error:
-            if not began:
+            if not owner.began:
                 raise
-            if not failures:
+            if not owner.failures:
                 sync.watcher.noted(sync.root.path, f"{error}; retrying the sync until it works")
-            await asyncio.sleep(RETRY_S[min(failures, len(RETRY_S) - 1)])
-            failures += 1
+            await asyncio.sleep(RETRY_S[min(owner.failures, len(RETRY_S) - 1)])
+            owner.failures += 1
 
 
 @contextlib.asynccontextmanager
@@ -147,20 +235,16 @@ async def watch_changes(
 ) -> AsyncIterator[PendingChanges]:
     """Watch for local and remote changes during the block, and yield the `PendingChanges` that collects them.
 
-    A one-way sync watches only its source side. `cluster_events` opens the node's event stream; the default is
+    A sync that only uploads does not watch the cluster. `cluster_events` opens the node's event stream; the default is
     `Client.watch`.
     """
     changes = PendingChanges()
     cluster_events = cluster_events or partial(sync.client.watch, _STATUS_S, _STATUS_S)
-    direction = sync.options.policy.direction
-    tasks = []
-    if direction is not Direction.DOWN:
-        tasks.append(asyncio.create_task(_watch_folder(sync, changes)))
-    if direction is not Direction.UP:
+    tasks = [asyncio.create_task(_watch_folder(sync, changes))]
+    if sync.options.policy.direction is not Direction.UP:
         tasks.append(asyncio.create_task(_watch_cluster(sync, changes, cluster_events)))
     try:
-        if direction is not Direction.DOWN:
-            await changes.ready.wait()
+        await changes.ready.wait()
         yield changes
     finally:
         for task in tasks:
@@ -184,6 +268,10 @@ class _WatchedTree:
         if path.name in _EXCLUDE_FILES:
             path = path.parent
         return "/".join((self.root.key, *map(key_part, path.relative_to(self.folder).parts)))
+
+    def is_synced(self, path: Path) -> bool:
+        """Return whether the file at `path` is neither excluded nor a download of dfs. Does blocking I/O."""
+        return not is_partial(path.name) and not IgnoredKeys(self.root, self._how).ignores(self.key(path))
 
     def directories(self, folder: Path) -> Iterator[Path]:
         """Yield `folder` and all its subdirectories, except for excluded ones. Does blocking I/O."""
@@ -213,6 +301,7 @@ async def _watch_on_linux(tree: _WatchedTree, changes: PendingChanges, noted: Ca
     reported: set[str] = set()
 
     def report_unwatched(events: FolderEvents) -> None:
+        changes.unwatched = len(events.unwatched)
         if reasons := set(events.unwatched.values()) - reported:
             reported.update(reasons)
             noted(str(tree.folder), _unwatched_warning(events.unwatched))
@@ -239,7 +328,7 @@ async def _process_events(
     if events.fileno() >= 0:
         loop.add_reader(events.fileno(), ready.set)
     poll_at = loop.time() + POLL_UNWATCHED_S
-    ended = False
+    ended, is_synced = False, dict[Path, bool]()  # of the files that were written to since the last poll
     try:
         while not ended:
             report_unwatched(events)
@@ -248,8 +337,10 @@ async def _process_events(
                     await ready.wait()
             ready.clear()
             should_poll = loop.time() >= poll_at
-            paths, lost, ended = await asyncio.to_thread(events.read, everywhere=should_poll)
+            paths, lost, ended, written = await asyncio.to_thread(events.read, everywhere=should_poll)
             if should_poll:
+                is_synced.clear()
+                changes.open_keys.clear()
                 poll_at = loop.time() + max(POLL_UNWATCHED_S, _POLL_FACTOR * changes.took_s)
             if lost:
                 changes.add_all()
@@ -257,7 +348,13 @@ async def _process_events(
                 if path.name in _EXCLUDE_FILES:
                     await asyncio.to_thread(events.watch, path.parent)
                 if not is_partial(path.name):
+                    changes.open_keys.discard(tree.key(path))
                     changes.add(tree.key(path))
+            for path in written:
+                if path not in is_synced:
+                    is_synced[path] = await asyncio.to_thread(tree.is_synced, path)
+                if is_synced[path]:
+                    changes.add_written(tree.key(path))
     finally:
         if events.fileno() >= 0:
             loop.remove_reader(events.fileno())
@@ -294,7 +391,7 @@ async def _watch_cluster(
                 if isinstance(event, EventsDropped):
                     changes.add_all()
                 elif isinstance(event, KeyChanged) and event.entry.key.startswith(f"{sync.root.key}/"):
-                    changes.add(event.entry.key)
+                    changes.add_stored(event.entry)
         changes.add_all()
     except DfsError as error:
         changes.add_all(error)

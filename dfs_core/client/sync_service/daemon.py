@@ -116,6 +116,9 @@ class SyncDaemon:
         task = self._tasks.pop(id_)
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
+        if (worker := self._workers[id_]).state.state == "same":  # it may not be when the folder is synced again
+            worker.state = msgspec.structs.replace(worker.state, state="starting")
+            self._mark_changed(id_)
         await self._write()
         del self._workers[id_], self._folders[id_]
 

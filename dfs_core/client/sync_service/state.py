@@ -52,7 +52,8 @@ class FolderState(msgspec.Struct, frozen=True):
     """The status of a synced folder, as last reported by the sync daemon.
 
     `state` is one of: starting, same (in sync), working (comparing or transferring changes), waits (for the user's
-    answer), trouble (an error occurred, and the daemon will retry), paused, stopped (the daemon is not running).
+    answer), trouble (the folder or some files failed, and the daemon will retry), paused, stopped (the daemon is not
+    running).
     """
 
     id: str
@@ -72,6 +73,7 @@ class FolderState(msgspec.Struct, frozen=True):
     notes: tuple[str, ...] = ()  # remarks about the whole folder, such as directories that cannot be watched
     recent: tuple[RecentAction, ...] = ()  # the newest first
     wish_ms: int = 0  # `at_ms` of the last `FolderRequest` that was carried out
+    unwatched: int = 0  # the number of directories in which changes are noticed only by polling
 
 
 def read_state(folder: SyncedFolder, config_dir: Path | None = None) -> FolderState:

@@ -27,11 +27,14 @@ def summary(state: FolderState) -> str:
         return _STATE_TEXTS["starting"]
     if state.state == "working":
         return f"{counted(state.pending_files, 'file')} left, {format_size(state.pending_bytes)}"
+    if state.state == "trouble" and state.problems and not state.problem:
+        return f"{counted(len(state.problems), 'file')} not synced; will retry"
     if state.state != "same":
         return _STATE_TEXTS[state.state]
-    exceptions = [counted(len(state.problems), "file")] * bool(state.problems)
-    exceptions += [counted(len(state.conflicts), "conflict")] * bool(state.conflicts)
-    return f"in sync, except {' and '.join(exceptions)}" if exceptions else "both sides are the same"
+    when = " at the last check" if state.unwatched else ""
+    if state.conflicts:
+        return f"in sync{when}, except {counted(len(state.conflicts), 'conflict')}"
+    return f"in sync{when}" if when else "both sides are the same"
 
 
 def details(folder: SyncedFolder, state: FolderState) -> Iterator[str]:

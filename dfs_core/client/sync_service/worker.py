@@ -8,10 +8,11 @@ all other files while it waits for the answer.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import platform
 import sys
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -22,13 +23,15 @@ import msgspec
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
 from dfs_core.client.excludes import Excluded
-from dfs_core.client.filename_key_mapping import is_below, is_folder_key, key_part, original_name
+from dfs_core.client.filename_key_mapping import is_folder_key, original_name
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
-from dfs_core.client.folders.plan import ComparisonSummary, Step, SyncAction, SyncOptions
+from dfs_core.client.folders.plan import Step, SyncAction, SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.client.folders.sync_loop import SyncLoop
 from dfs_core.client.folders.sync_pass_state import SyncOutcome
-from dfs_core.client.folders.watch import COMPARE_ALL_S, PendingChanges, watch_changes
+from dfs_core.client.folders.transfer_queue import transfer_size
+from dfs_core.client.folders.watch import PendingChanges, watch_changes
 from dfs_core.client.gateway_sync_registration import FolderAnnouncement
 from dfs_core.client.read_confirmation import unconfirmed_error
 from dfs_core.client.sync_service.config import FolderRequest, SyncedFolder, now_ms
@@ -50,15 +53,7 @@ from dfs_core.errors import (
 
 UNAVAILABLE_RETRY_S = (1.0, 2.0, 5.0, 10.0, 30.0)  # retry delays while a node, a majority or a disk is unavailable
 ERROR_RETRY_S = (1.0, 30.0, 60.0, 300.0, 900.0)  # retry delays after any other error
-FILE_RETRY_S = (60.0, 300.0, 900.0, 3600.0)  # retry delays for individual files that failed
-FULL_COMPARISON_FACTOR = 5000  # the interval between full comparisons is at least this many times their duration
-FULL_COMPARISON_S_MAX = (
-    86400.0  # but at most this, since the first comparison may have read every file and taken very long
-)
-QUESTION_RECHECK_FACTOR, QUESTION_RECHECK_S = (
-    20,
-    30.0,
-)  # factor and minimum interval while a question is open and files change
+LEADER_CHECK_S = 30.0  # a node that has lost its majority sends no events, and no sign that it misses any
 # Errors that occur while nodes restart or elect a leader.
 _TRANSIENT_ERRORS = (NodeNotRunning, NoMajority, NotEnoughCopies, OutcomeUnknown, PeerError)
 _RECENT_MAX = 20
@@ -66,7 +61,7 @@ _PENDING_ACTIONS = (SyncAction.STORE, SyncAction.RETRIEVE, SyncAction.REMOVE, Sy
 
 
 class FolderWorker:
-    """Keeps one folder in sync and tracks its status. It is also the `SyncWatcher` of its own sync runs."""
+    """Keeps one folder in sync and tracks its status. It is the `SyncWatcher` and `LoopOwner` of its sync."""
 
     def __init__(
         self,
@@ -81,19 +76,20 @@ class FolderWorker:
         self._folder, self._connections, self._on_state_change, self._log = folder, connections, on_state_change, log
         self._confirmation = DeleteConfirmation(folder.wish.about)
         self._changes: PendingChanges | None = None
+        self._sync: Synchroniser | None = None
+        self._loop: SyncLoop | None = None
+        self._request = FolderRequest()  # the request that the current run carries out
         self._woken = asyncio.Event()
-        self._failures = self._failed_runs = 0
-        self._retry_at = 0.0  # when failed files are retried; 0 if no retry is scheduled
+        self._failures = 0
         self._root = folder.key  # the key prefix as spelled in the cluster
         self._root_paths = {""}  # the paths with which `noted` refers to the whole folder
-        self._bytes_left = 0  # bytes still to be uploaded or downloaded
-        self._pending: dict[str, PendingFile] = {}  # by key
+        self._bytes_left = 0  # bytes that the current run still has to upload or download
+        self._pending: dict[str, PendingFile] = {}  # the files of the current run, and those that failed, by key
         self._unconfirmed: list[Unconfirmed] = []  # confirmations that the current run needs
         self._conflict_copies: set[str] = set()  # paths of conflict copies that this run made, downloaded or renamed
-        self._failed: dict[str, str] = {}  # error texts of files that could not be synced, by key
-        # The number of files that this run transfers, and the resulting change in the number of files.
-        self._transfer_count = self._file_count_change = 0
-        self._full_comparison_s = 0.0  # duration of the last full comparison
+        self._replaced: set[str] = set()  # keys of planned steps whose file counts in `state.files` already
+        self._replaced_count = 0  # their number in the last plan
+        self._file_count_change = self._change_at_plan = 0  # not in `state.files` yet; the value at the last plan
         self._registration: FolderAnnouncement | None = None
 
     def submit_request(self, folder: SyncedFolder) -> None:
@@ -145,15 +141,27 @@ class FolderWorker:
         sync.on_plan = partial(self._on_plan, sync)
         watched_folder = WatchedFolder(self._folder.path, sync.root.key, self._folder.direction, now_ms())
         self._registration = FolderAnnouncement(connection.client, watched_folder)
-        registration_task = asyncio.create_task(self._registration.run())
+        tasks = [asyncio.create_task(self._registration.run())]
         try:
             async with watch_changes(sync, connection.changes) as self._changes:
+                tasks.append(asyncio.create_task(self._check_leader(connection.client, self._changes)))
+                self._sync, self._loop = sync, SyncLoop(sync, self._changes, self)
                 self._changes.on_change = self._on_change
-                await self._sync_changes(sync, self._changes)
+                await self._loop.run()
         finally:
-            self._changes = self._registration = None
-            registration_task.cancel()
-            await asyncio.gather(registration_task, return_exceptions=True)
+            self._changes = self._sync = self._loop = self._registration = None
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _check_leader(self, client: Client, changes: PendingChanges) -> NoReturn:
+        """Start a comparison if the node is gone or has no leader, so that the folder no longer counts as in sync."""
+        while True:
+            await asyncio.sleep(LEADER_CHECK_S)
+            with contextlib.suppress(DfsError):
+                if self.state.state != "same" or (await client.status()).leader:
+                    continue
+            changes.add_all()
 
     async def _recreate_if_requested(self, path: Path) -> bool:
         """Recreate the missing local directory if the user has asked for it, and return whether it was created.
@@ -184,34 +192,6 @@ class FolderWorker:
         if not status.leader and self._folder.direction != "down":
             raise unconfirmed_error(status)
 
-    async def _sync_changes(self, sync: Synchroniser, changes: PendingChanges) -> NoReturn:
-        loop = asyncio.get_running_loop()
-        keys: set[str] = set()
-        due = 0.0
-        while True:
-            request = self._pending_request() if not keys else FolderRequest()
-            sync.options = self._options(request)
-            await self._run(sync, keys, changes.changed_keys)
-            self._failures = 0
-            changes.comparison_done(sync.took_s, whole=not keys)
-            if not keys:
-                self._full_comparison_s = sync.took_s
-                due = loop.time() + min(
-                    max(COMPARE_ALL_S, FULL_COMPARISON_FACTOR * self._full_comparison_s), FULL_COMPARISON_S_MAX
-                )
-                if request.at_ms:
-                    self._set(wish_ms=request.at_ms)
-            elif self.state.questions:  # the user may have brought the files back
-                due = min(due, loop.time() + max(QUESTION_RECHECK_S, QUESTION_RECHECK_FACTOR * self._full_comparison_s))
-            retry_timer = self._schedule_retry(changes)
-            try:
-                keys = await changes.next(max(0.0, due - loop.time()))
-            finally:
-                if retry_timer is not None:
-                    retry_timer.cancel()
-            if loop.time() >= due:  # full comparisons must also happen in a folder that changes constantly
-                keys = set()
-
     def _on_change(self) -> None:
         """Switch the status from "same" (in sync) to "working" as soon as a change is noticed."""
         if self.state.state == "same":
@@ -241,86 +221,89 @@ class FolderWorker:
             brings_back=request is not None and request.act == "keep",
         )
 
-    async def _run(self, sync: Synchroniser, keys: Collection[str], named: Collection[str] | None) -> None:
-        """Sync `keys` (the whole folder if empty) once, and update the folder's state with the results."""
+    # -- callbacks of the sync loop
+
+    def run_begins(self, *, whole: bool) -> bool:
+        assert self._sync is not None
+        self._request = self._pending_request() if whole else FolderRequest()
+        self._sync.options = self._options(self._request)
         self._unconfirmed.clear()
-        self._conflict_copies.clear()
-        self._transfer_count = self._file_count_change = 0
-        self._failed = {key: text for key, text in self._failed.items() if keys and not _is_among(key, keys)}
-        sync.comparison = None
-        try:
-            await sync.run(keys, named)
-        except Unconfirmed as error:
-            self._unconfirmed.append(error)
-        comparison = sync.comparison or ComparisonSummary(0, False, [])  # nothing was compared if a disk is missing
-        questions = {one.path: _question(one) for one in self._unconfirmed}
-        conflicts = self._conflict_copies.union(comparison.conflicts)
-        if sync.comparison is not None and not keys:
-            self._set(compared_ms=now_ms(), files=comparison.same + self._transfer_count, excluded=comparison.excluded)
-        else:
-            conflicts.update(self.state.conflicts)
-            self._set(files=self.state.files + self._file_count_change)
-        if keys:
+        return bool(self._request.at_ms) and self._request.act != "run"
+
+    async def run_ended(self, question: Unconfirmed | None, *, whole: bool) -> bool:
+        assert self._sync is not None and self._loop is not None
+        comparison = self._sync.comparison  # None if a disk is missing
+        questions = {one.path: _question(one) for one in (*self._unconfirmed, *filter(None, [question]))}
+        if not whole:
             questions = {one.path: one for one in self.state.questions} | questions
-        self._pending = {key: one for key, one in self._pending.items() if key in self._failed}
-        self._bytes_left = sum(one.size for one in self._pending.values())
         for one in questions.values():
             if one not in self.state.questions:
                 self._log(f"{one.path}: {one.text}")
+        conflicts = set(comparison.conflicts if comparison is not None else ())
+        if comparison is not None and whole:
+            files = comparison.same + self._replaced_count - self._change_at_plan
+            self._set(compared_ms=now_ms(), files=files, excluded=comparison.excluded)
+        else:
+            conflicts.update(self.state.conflicts)
+        conflicts, self._conflict_copies = conflicts | self._conflict_copies, set()
+        existing = await asyncio.to_thread(_existing_conflict_copies, self._folder.path, conflicts)
+        self._pending = {key: one for key, one in self._pending.items() if key in self._loop.failed}
+        self._bytes_left = sum(one.size for one in self._pending.values())
+        if not self._loop.scheduler.has_transfers:  # otherwise the error of a transfer may come back
+            self._failures = 0
+        wish_ms = self._request.at_ms or self.state.wish_ms
+        self._report(tuple(questions.values()), existing, run_ms=now_ms(), problem="", wish_ms=wish_ms)
+        return bool(questions)
+
+    def transfers_changed(self) -> None:
+        if self._loop is not None and not self._loop.is_running:
+            self._report(self.state.questions, self.state.conflicts)
+        self._on_state_change()
+
+    def _report(self, questions: tuple[Question, ...], conflicts: Collection[str], **changes: Any) -> None:
+        """Update the folder's state while no run is in progress. This is the only way to the status "same"."""
+        assert self._loop is not None and self._changes is not None
+        loop, count, self._file_count_change = self._loop, self._file_count_change, 0
         self._set(
-            state="waits" if questions else "working" if self._changes and self._changes.has_changes else "same",
-            run_ms=now_ms(),
-            conflicts=await asyncio.to_thread(_existing_conflict_copies, self._folder.path, conflicts),
-            questions=tuple(questions.values()),
-            problem="",
-            problems=tuple(self._failed.values())[:LISTED_MAX],
+            state="waits" if questions else "working" if not loop.is_idle else "trouble" if loop.failed else "same",
+            files=self.state.files + count,
+            questions=questions,
+            conflicts=tuple(sorted(self._conflict_copies.union(conflicts))),
+            problems=tuple(map(_problem_text, islice(loop.failed.values(), LISTED_MAX))),
+            unwatched=self._changes.unwatched,
+            **changes,
         )
-
-    def _schedule_retry(self, changes: PendingChanges) -> asyncio.TimerHandle | None:
-        """Schedule a retry of the files that failed, since causes such as a full disk or a lock are often temporary.
-
-        Returns the timer, or None if no file failed.
-        """
-        loop = asyncio.get_running_loop()
-        if not self._failed:
-            self._failed_runs, self._retry_at = 0, 0.0
-            return None
-        self._retry_at = self._retry_at or loop.time() + FILE_RETRY_S[min(self._failed_runs, len(FILE_RETRY_S) - 1)]
-        failed = tuple(self._failed)
-
-        def add() -> None:
-            self._failed_runs += 1
-            self._retry_at = 0.0
-            for key in failed:
-                changes.add(key)
-
-        return loop.call_at(self._retry_at, add)
 
     # -- callbacks of a sync run
 
     def _on_plan(self, sync: Synchroniser, steps: Sequence[Step]) -> None:
         self._root = sync.root.key
-        self._pending = {
-            step.pair.key: PendingFile(step.action, self._name(step.pair.key), step.size)
+        self._pending = self._pending_files(steps)
+        planned = [step for step in steps if step.pair.key in self._pending]
+        replaced = {one.pair.key for one in planned if None not in one.pair or (one.base and one.base.shared)}
+        self._replaced = self._replaced.difference(self._pending) | replaced
+        self._replaced_count, self._change_at_plan = len(replaced), self._file_count_change
+        if self._pending:
+            self._set(state="working", problem="")
+
+    def _pending_files(self, steps: Iterable[Step]) -> dict[str, PendingFile]:
+        return {
+            step.pair.key: PendingFile(step.action, self._name(step.pair.key), transfer_size(step))
             for step in steps
             if step.action in _PENDING_ACTIONS and not step.is_folder
         }
-        files = [step for step in steps if not step.is_folder]
-        self._transfer_count = sum(
-            step.action in (SyncAction.STORE, SyncAction.RETRIEVE, SyncAction.CONFLICT) for step in files
-        )
-        self._file_count_change += sum(
-            step.action in (SyncAction.STORE, SyncAction.RETRIEVE) and None in step.pair for step in files
-        )
-        self._file_count_change -= sum(step.action in (SyncAction.REMOVE, SyncAction.DELETE) for step in files)
-        if self._pending:
-            self._set(state="working", problem="")
 
     def synced(self, done: SyncOutcome, sent: int) -> None:
         if is_folder_key(done.key):
             return
         for key in (done.key, done.other):
             self._pending.pop(key, None)
+        if done.act in ("store", "retrieve"):
+            self._file_count_change += done.key not in self._replaced
+        elif done.act in ("remove", "delete"):
+            self._file_count_change -= 1
+        if done.act != "conflict":  # its download follows
+            self._replaced -= {done.key, done.other}
         self._conflict_copies.update(path for path in (done.path, done.other) if original_name(Path(path).name))
         name = self._name(done.key)
         if done.act == "conflict":
@@ -333,10 +316,6 @@ class FolderWorker:
     def failed(self, problem: Problem) -> None:
         if isinstance(problem.error, Unconfirmed):
             self._unconfirmed.append(problem.error)
-            return
-        key = problem.key or self._key(problem.name)
-        if key not in self._failed:
-            self._failed[key] = str(problem.error) if isinstance(problem.error, FileUnusable) else problem.text
 
     def noted(self, path: str, text: str) -> None:
         if text in self.state.notes:
@@ -368,23 +347,22 @@ class FolderWorker:
 
     def current_state(self) -> FolderState:
         """Return the folder's state, including the files and bytes that are still pending."""
-        return msgspec.structs.replace(
-            self.state,
-            pending_files=len(self._pending),
-            pending_bytes=max(0, self._bytes_left),
-            pending=tuple(islice(self._pending.values(), LISTED_MAX)),
-        )
+        pending, bytes_left = self._pending, max(0, self._bytes_left)
+        if self._loop is not None:
+            later = self._pending_files(self._loop.scheduler.pending())
+            pending = later | pending
+            sizes = (one.size for one in later.values() if one.act != SyncAction.REMOVE)
+            bytes_left += max(0, sum(sizes) - self._loop.scheduler.moved_bytes)
+        listed = tuple(islice(pending.values(), LISTED_MAX))
+        return msgspec.structs.replace(self.state, pending_files=len(pending), pending_bytes=bytes_left, pending=listed)
 
     def _name(self, key: str) -> str:
         """Return the path of `key` relative to the synced folder."""
         return key.removeprefix(f"{self._root}/")
 
-    def _key(self, name: str) -> str:
-        """Return the key of the file `name`, which may be a local path or already a key (see `Problem.name`)."""
-        path = Path(name)
-        if not path.is_relative_to(self._folder.path):
-            return name
-        return "/".join((self._root, *map(key_part, path.relative_to(self._folder.path).parts)))
+
+def _problem_text(problem: Problem) -> str:
+    return str(problem.error) if isinstance(problem.error, FileUnusable) else problem.text
 
 
 def _question(error: Unconfirmed) -> Question:
@@ -398,7 +376,3 @@ def _existing_conflict_copies(folder: str, paths: Collection[str]) -> tuple[str,
     """
     with disk.confined_to(folder):
         return tuple(path for path in sorted(paths) if original_name(Path(path).name) and disk.lexists(path))
-
-
-def _is_among(key: str, keys: Collection[str]) -> bool:
-    return any(key == one or is_below(key, one) for one in keys)

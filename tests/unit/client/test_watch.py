@@ -15,6 +15,7 @@ from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.watch import PendingChanges, sync_continuously
+from dfs_core.client.tree import Root
 from tests.simulation.loop import VirtualLoop
 from tests.world import until
 
@@ -127,6 +128,8 @@ def test_comparisons_that_take_long_leave_the_machine_half_of_its_time(monkeypat
     class SlowFolder:
         options = SyncOptions()
         took_s = 20.0
+        client = transfer = None
+        root = Root("/", "k", folder=True)
 
         async def run(self, only: set[str], changed: set[str] | None) -> None:
             runs.append((only, changed))

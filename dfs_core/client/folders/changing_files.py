@@ -1,0 +1,97 @@
+"""Decide when a local file has stopped changing, so that a continuous sync does not upload a download in progress.
+
+A file is at rest once it has been unchanged for its rest time. That time is short for an ordinary save, and longer for
+a file that is large, is still open for writing, or has changed again and again. A file that never rests is synced
+anyway, at intervals that double, so that the traffic for a growing file stays proportional to its size.
+
+All times are multiples of one unit, the debounce delay. The comments give them for its default of 0.3 s.
+"""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass
+
+from dfs_core.limits import MIB
+
+BUSY_REST = 16  # 5 s: the rest time of a file that is open for writing or keeps changing
+_GROWING_REST_MAX = 200  # 60 s
+_GROWING_BYTES_PER_UNIT = MIB // 4  # a small file never waits long, since uploading it too early costs little
+_BYTES_PER_UNIT = 8 * MIB  # a large file rests longer from the start, up to BUSY_REST
+_FIRST_DEADLINE = 100  # 30 s
+_DEADLINE_MAX = 12_000  # one hour
+_DOUBLINGS_MAX = 16
+
+
+@dataclass(slots=True)
+class _History:
+    """The recent changes of one file. Times are those of the event loop."""
+
+    stamp: tuple[int, int, int]  # inode, size and mtime
+    changed_s: float
+    seen_s: float
+    waits_since_s: float | None = None
+    has_grown: bool = False  # the last change made the same file longer
+    changes: int = 0  # how often it was found changed in quick succession
+    rests: int = 0  # how often it seemed to be at rest since then
+    deadlines: int = 0  # how often it was synced without being at rest
+
+    def rest_max(self) -> float:
+        growing = min(self.stamp[1] / _GROWING_BYTES_PER_UNIT, _GROWING_REST_MAX) if self.has_grown else 0
+        return max(BUSY_REST, growing)
+
+    def rest(self) -> float:
+        busy = min(_doubled(self.changes - 1) + self.stamp[1] // _BYTES_PER_UNIT, BUSY_REST)
+        return min(busy * _doubled(self.rests if self.has_grown else 0), self.rest_max())
+
+
+class ChangingFiles:
+    """Tracks the recently changed files of one synced folder. It uses only the `stat` results that it is given."""
+
+    def __init__(self, unit_s: float) -> None:
+        self._unit_s = unit_s
+        self._files: dict[str, _History] = {}
+
+    def wait_s(self, key: str, facts: os.stat_result, now_s: float, age_s: float, *, is_open: bool = False) -> float:
+        """Return how long the changed file `key` must wait before it is examined again, or 0 if it may be synced now.
+
+        `facts` were taken after `now_s`. `age_s` is the time from the file's mtime to `now_s`, by the wall clock.
+        """
+        history = self._observe(key, (facts.st_ino, facts.st_size, facts.st_mtime_ns), now_s, max(0.0, age_s))
+        rested_s = history.changed_s + max(history.rest(), BUSY_REST * is_open) * self._unit_s
+        if history.waits_since_s is None:
+            history.waits_since_s = now_s
+        deadline = min(_FIRST_DEADLINE * _doubled(history.deadlines), _DEADLINE_MAX)
+        deadline_s = history.waits_since_s + deadline * self._unit_s
+        if now_s < min(rested_s, deadline_s):
+            return min(rested_s, deadline_s) - now_s
+        history.waits_since_s = None
+        if now_s >= rested_s:
+            history.rests += 1
+        else:
+            history.deadlines += 1
+        return 0.0
+
+    def _observe(self, key: str, stamp: tuple[int, int, int], now_s: float, age_s: float) -> _History:
+        history = self._files.get(key)
+        if history is None:
+            history = self._files[key] = _History(stamp, now_s - age_s, now_s)
+        elif stamp != history.stamp:
+            is_same_file = stamp[0] == history.stamp[0]
+            # The mtime may be from another machine's clock. It cannot be right if it precedes the last comparison.
+            changed_s = now_s if is_same_file and now_s - age_s < history.seen_s else now_s - age_s
+            history.has_grown = is_same_file and stamp[1] > history.stamp[1]
+            history.stamp, history.changed_s, history.changes = stamp, changed_s, history.changes + 1
+            if changed_s - history.seen_s > 2 * history.rest_max() * self._unit_s:
+                history.changes = history.rests = history.deadlines = 0
+        history.seen_s = now_s
+        return history
+
+    def forget_quiet(self, now_s: float) -> None:
+        """Forget the files that have not been seen for so long that their next change counts as a first one."""
+        oldest_s = now_s - 3 * _GROWING_REST_MAX * self._unit_s
+        self._files = {key: one for key, one in self._files.items() if one.seen_s > oldest_s}
+
+
+def _doubled(times: int) -> int:
+    return 1 << min(max(times, 0), _DOUBLINGS_MAX)

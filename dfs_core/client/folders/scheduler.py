@@ -1,0 +1,343 @@
+"""Choose when the steps of a continuous sync are carried out: in their pass, beside later passes, or not yet.
+
+The scheduler only delays steps, and never changes a decision. It keeps these invariants:
+
+- A step that is left out is recorded nowhere in the sync base, and its key is compared again later.
+- A pass does nothing with a key whose transfer was in flight at any time during its comparison. The listing, the disk
+  and the sync base may show different moments of that transfer.
+- The latest comparison of a key counts: it replaces the key's queued step, and cancels a transfer that has lost its
+  source.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import stat
+import time
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Sequence
+from functools import partial
+from itertools import chain
+from typing import TYPE_CHECKING, Protocol
+
+from dfs_core.client import confined_disk as disk
+from dfs_core.client.client import Client
+from dfs_core.client.excludes import IGNORE_NAME
+from dfs_core.client.filename_key_mapping import folder_key, folders_above
+from dfs_core.client.folders.changing_files import ChangingFiles
+from dfs_core.client.folders.comparison_policy import Direction
+from dfs_core.client.folders.plan import Step, SyncAction
+from dfs_core.client.folders.sync_pass_state import SyncRun
+from dfs_core.client.folders.transfer_queue import Batch, TransferQueue, transfer_size
+from dfs_core.client.folders.tree_diff import is_at_or_below
+from dfs_core.client.local_writer import Afterwards
+from dfs_core.client.tree import Found, has_mtime
+from dfs_core.errors import InvalidInput
+from dfs_core.limits import KIB, MIB
+
+if TYPE_CHECKING:
+    from dfs_core.client.folders.watch import PendingChanges
+
+PASS_BYTES = 2 * MIB  # a pass itself transfers this much, which takes two seconds at 8 Mbit/s
+_TINY_BYTES = 16 * KIB  # such files do not count, since comparing them again would cost more than their transfer
+_REPEATS_MAX = 2  # how often a transfer is repeated because its file changed, before that is reported as a failure
+_TRANSFERS = (SyncAction.STORE, SyncAction.RETRIEVE)
+_COARSE_NS = 2 * 10**9  # the coarsest resolution of file times
+
+
+class Transfer(Protocol):
+    """Carries out a batch with a client, and returns whether a file changed meanwhile (`Synchroniser.transfer`)."""
+
+    async def __call__(self, batch: Batch, client: Client, *, may_repeat: bool) -> bool: ...
+
+
+class Scheduler:
+    """Delays the steps of one continuously synced folder. A pass calls the public methods in the order given here."""
+
+    def __init__(self, client: Client, changes: PendingChanges, transfer: Transfer, rest_unit_s: float) -> None:
+        self._changes, self._transfer = changes, transfer
+        self._changing = ChangingFiles(rest_unit_s)
+        self._queue = TransferQueue(client, self._transfer_batch, self._batch_ended)
+        self.on_progress: Callable[[], None] = lambda: None  # called when a transfer has moved data or has ended
+        self.may_delay = True  # false while a run carries out an answer of the user, which no later run would know
+        self._began_s, self._began_ns = 0.0, 0  # the start of the current comparison, by the loop's and the wall clock
+        self._waiting: dict[str, Step] = {}  # files that are still changing
+        self._removals: dict[str, Step] = {}  # removals that wait for the upload of a new file
+        self._after_transfer: dict[str, set[str]] = {}  # by key in flight: the keys to compare when it has ended
+        self._new_uploads: list[Step] = []  # the new files that the current pass does not upload itself
+        self._held_once: set[str] = set()  # removals that have waited for a changing file
+        self._repeats = Counter[str]()
+
+    @property
+    def has_transfers(self) -> bool:
+        return bool(self._queue.in_flight)
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no step is waiting, queued or in flight."""
+        return not (self._queue.in_flight or self._waiting or self._removals)
+
+    def pending(self) -> Iterator[Step]:
+        """Yield the steps that are in flight, queued or waiting."""
+        return chain(self._queue.steps(), self._waiting.values(), self._removals.values())
+
+    @property
+    def moved_bytes(self) -> int:
+        """The number of bytes that the transfers in flight have moved so far."""
+        return sum(batch.moved_bytes for batch in self._queue.in_flight)
+
+    async def drain(self) -> None:
+        await self._queue.drain()
+
+    async def close(self) -> None:
+        self.on_progress = lambda: None  # a cancelled transfer must not look like a finished one
+        await self._queue.close()
+
+    # -- the calls of a pass
+
+    def comparison_begins(self) -> None:
+        self._began_s, self._began_ns = asyncio.get_running_loop().time(), time.time_ns()
+        self._queue.started = {key for batch in self._queue.in_flight for key in batch.keys}
+        self._changing.forget_quiet(self._began_s)
+
+    async def without_transfers_in_flight(self, run: SyncRun, steps: list[Step]) -> list[Step]:
+        """Replace the earlier steps of the compared keys, and return those of `steps` that disturb no transfer."""
+        planner, busy = run.planner, set(self._queue.started)
+        is_compared = partial(is_at_or_below, others=set(planner.compared_keys))
+        self._queue.discard(is_compared)
+        self._waiting = {key: step for key, step in self._waiting.items() if not is_compared(key)}
+        self._removals = {key: step for key, step in self._removals.items() if not is_compared(key)}
+        self._new_uploads = []
+        if not busy:
+            return steps
+        planner.obsolete_keys = [key for key in planner.obsolete_keys if key not in busy]
+        planner.recovered_uploads = {key: row for key, row in planner.recovered_uploads.items() if key not in busy}
+        in_flight = [step for batch in self._queue.in_flight for step in batch.steps]
+        compared, renamed = set(filter(is_compared, busy)), _new_names(steps, in_flight)
+        # By key of a step that is left out: the key of the transfer that it waits for.
+        awaited = _overlapping_keys(steps, in_flight, busy) | renamed | {key: key for key in compared}
+        self._new_uploads = [one for one in in_flight if one.pair.entry is None and is_compared(one.pair.key)]
+        await self._cancel(run, compared - _with_source(steps, in_flight) - set(renamed.values()))
+        still = {key for batch in self._queue.in_flight for key in batch.keys}
+        for key, transferred in awaited.items():
+            if transferred in still:
+                self._after_transfer.setdefault(transferred, set()).add(key)
+            else:
+                self._changes.add(key)
+        return [step for step in steps if step.pair.key not in awaited and step.pair.key not in busy]
+
+    def without_changing_files(self, steps: list[Step]) -> list[Step]:
+        """Turn the steps of local files that are still changing into KEEP, and schedule their next comparison."""
+        if not self.may_delay:
+            return steps
+        gone = {_signature(step): step.pair.entry for step in steps if step.pair.found is None}
+        waits = {}
+        for step in filter(_has_local_change, steps):
+            key, found, entry = step.pair
+            assert found is not None
+            old = gone.get(_signature(step)) if gone and entry is None else None
+            if old is not None and has_mtime(found, old):  # it was renamed
+                continue
+            age_s = (self._began_ns - found.facts.st_mtime_ns) / 1e9
+            is_open = found.key in self._changes.open_keys
+            if wait_s := self._changing.wait_s(key, found.facts, self._began_s, age_s, is_open=is_open):
+                waits[key] = wait_s
+        for step in steps if waits else ():
+            if step.pair.key in waits:
+                self._waiting[step.pair.key] = step
+                self._changes.add_at(step.pair.key, self._began_s + waits[step.pair.key])
+        return [step._replace(action=SyncAction.KEEP) if step.pair.key in waits else step for step in steps]
+
+    def split(self, run: SyncRun, steps: list[Step], read_only: Collection[str]) -> tuple[list[Step], list[Step]]:
+        """Return the steps that the pass carries out itself, and the transfers that it passes to `start` at its end.
+
+        `read_only` are the keys of the directories that are writable only during the pass.
+        """
+        if not self.may_delay or run.planner.comparison.stale:  # a stale pass ends with an error, which ends the queue
+            return steps, []
+        read_only = {*read_only, *(step.pair.key.rpartition("/")[0] for step in steps if _locks_folder(step))}
+        large = [step for step in steps if step.action in _TRANSFERS and transfer_size(step) > _TINY_BYTES]
+        later, total = {}, 0
+        for step in sorted(large, key=transfer_size):
+            key = step.pair.key
+            is_local_copy = key in run.local_files.same or key in run.renamed
+            if (
+                is_local_copy
+                or _is_ignore_file(key)
+                or (step.action is SyncAction.RETRIEVE and is_at_or_below(key, read_only))
+            ):
+                continue
+            total += transfer_size(step)
+            if total > PASS_BYTES:
+                later[key] = step
+        self._new_uploads += [step for step in later.values() if step.pair.entry is None]
+        held = self._hold_removals(steps)
+        return [step for step in steps if step.pair.key not in later and step.pair.key not in held], [*later.values()]
+
+    def start(self, run: SyncRun, steps: Sequence[Step]) -> None:
+        """Queue the transfers that `split` has set aside. The pass must have saved its own results."""
+        self._queue.add(run, steps)
+        self._release_removals()
+
+    @contextlib.contextmanager
+    def uploading(self, run: SyncRun, keys: Collection[str]) -> Iterator[dict[str, int]]:
+        """Keep uploads from causing another pass. The block enters each stored version into the yielded dict."""
+        versions: dict[str, int] = {}
+        if run.options.policy.direction is Direction.UP:  # the cluster is not watched
+            yield versions
+            return
+        self._changes.uploads_begin(keys)
+        try:
+            yield versions
+        finally:
+            self._changes.uploads_end(keys, versions)
+
+    # -- removals
+
+    def _hold_removals(self, steps: Sequence[Step]) -> set[str]:
+        """Hold back the removals of files that may live on, renamed and changed, in a file that is uploaded later.
+
+        Otherwise the other machines would have neither version meanwhile. Returns the keys of these removals.
+        """
+        removals = [step for step in steps if step.action is SyncAction.REMOVE]
+        if not removals:
+            return set()
+        changing = [step for step in self._waiting.values() if step.pair.entry is None]
+        is_uploaded, is_changing = _predecessors(self._new_uploads), _predecessors(changing)
+        held = {}
+        for step in removals:
+            # A steady stream of new files must not delay a removal for ever.
+            if is_uploaded(step) or (is_changing(step) and step.pair.key not in self._held_once):
+                held[step.pair.key] = step
+        folders = {folder_key(above) for key in held for above in folders_above(key)}
+        held |= {step.pair.key: step for step in removals if step.pair.key in folders}
+        self._held_once = self._held_once & self._removals.keys() | held.keys()
+        self._removals |= held
+        return set(held)
+
+    def _release_removals(self) -> None:
+        """Schedule the comparison of the held removals, once no new file is queued or in flight."""
+        if self._removals and not any(step.pair.entry is None for step in self._queue.steps()):
+            due_s = min(filter(None, map(self._changes.due_s, self._waiting)), default=0.0)
+            for key in self._removals:
+                self._changes.add_at(key, due_s)
+
+    # -- transfers
+
+    async def _cancel(self, run: SyncRun, keys: Collection[str]) -> None:
+        """Cancel the transfers of `keys`, and delete what their downloads have left on disk."""
+        batches = [batch for batch in self._queue.in_flight if any(key in keys for key in batch.keys)]
+        await self._queue.cancel(batches)
+        for step in chain.from_iterable(batch.steps for batch in batches):
+            self._changes.add(step.pair.key)
+            if step.action is SyncAction.RETRIEVE and step.pair.key in keys:
+                await asyncio.to_thread(_discard_download, run, step.pair.key)
+
+    async def _transfer_batch(self, batch: Batch, client: Client) -> None:
+        batch.on_progress = self.on_progress
+        may_repeat = all(self._repeats[key] < _REPEATS_MAX for key in batch.keys)
+        needs_repeat = await self._transfer(batch, client, may_repeat=may_repeat)
+        for key in batch.keys:
+            repeats = self._repeats.pop(key, 0)
+            if needs_repeat and may_repeat:
+                self._repeats[key] = repeats + 1
+                self._changes.add(key)
+
+    def _batch_ended(self, batch: Batch, error: BaseException | None) -> None:
+        for key in batch.keys:
+            for other in self._after_transfer.pop(key, ()):
+                self._changes.add(other)
+        self._release_removals()
+        if isinstance(error, Exception):
+            self._changes.add_all(error)
+        self.on_progress()
+
+
+def _new_names(steps: Sequence[Step], in_flight: Sequence[Step]) -> dict[str, str]:
+    """Return the new keys of files that were renamed during their upload, each with the key that is being uploaded."""
+    uploads = {_identity(one.pair.found): one.pair.key for one in in_flight if one.action is SyncAction.STORE}
+    new = (step.pair for step in steps if step.action is SyncAction.STORE and step.pair.entry is None)
+    return {key: old for key, found, _ in new if (old := uploads.get(_identity(found), key)) != key}
+
+
+def _overlapping_keys(steps: Sequence[Step], in_flight: Sequence[Step], busy: Collection[str]) -> dict[str, str]:
+    """Return the keys of the steps whose path overlaps that of a transfer, each with the key of that transfer.
+
+    These are the files of a directory that has taken a file's name, and directories that a download may have created.
+    """
+    downloads = set(busy).difference(one.pair.key for one in in_flight if one.action is SyncAction.STORE)
+    created = {folder_key(above): key for key in downloads for above in folders_above(key)}
+    found = {}
+    for (key, _, _), action, _ in steps:
+        if other := next((above for above in folders_above(key) if above in busy), None):
+            found[key] = other
+        elif action is SyncAction.STORE and key in created:
+            found[key] = created[key]
+    return found
+
+
+def _with_source(steps: Sequence[Step], in_flight: Sequence[Step]) -> set[str]:
+    """Return the keys of the transfers in flight whose file still exists on the sending side and is not excluded."""
+    actions = {one.pair.key: one.action for one in in_flight}
+    return {
+        key
+        for (key, found, entry), _, _ in steps
+        if key in actions and (found if actions[key] is SyncAction.STORE else entry) is not None
+    }
+
+
+def _discard_download(run: SyncRun, key: str) -> None:
+    """Delete the temporary file of a cancelled download. The pass then removes its empty directories.
+
+    Does blocking I/O.
+    """
+    with contextlib.suppress(OSError, InvalidInput):
+        path = run.path(key, replaces_link=True)
+        Afterwards().clear(path)
+        run.removed_locally.append(Found(str(path), key, disk.lstat(path.parent)))
+
+
+def _predecessors(new_files: Sequence[Step]) -> Callable[[Step], bool]:
+    """Return a test for whether a removed file has about the size of one of `new_files`, and is not in their way."""
+    magnitudes = {step.size.bit_length() + offset for step in new_files for offset in (-1, 0, 1)}
+    keys = {step.pair.key for step in new_files}
+    folders = {above for key in keys for above in folders_above(key)}
+
+    def is_predecessor(step: Step) -> bool:
+        key = step.pair.key
+        is_alike = not step.is_folder and step.size.bit_length() in magnitudes and not _is_ignore_file(key)
+        return is_alike and key not in folders and not is_at_or_below(key, keys)
+
+    return is_predecessor
+
+
+def _has_local_change(step: Step) -> bool:
+    """Return whether the step would upload or set aside a local file that was changed since the last sync."""
+    key, found, _ = step.pair
+    if found is None or step.is_folder or _is_ignore_file(key):  # other files must not overtake an ignore file
+        return False
+    if step.action is SyncAction.RETRIEVE:  # a sync that only downloads undoes local changes
+        return step.base is not None and step.base.mtime_ns != found.facts.st_mtime_ns
+    return step.action in (SyncAction.STORE, SyncAction.CONFLICT)
+
+
+def _locks_folder(step: Step) -> bool:
+    """Return whether the step makes a local directory read-only."""
+    entry = step.pair.entry
+    return step.action is SyncAction.RETRIEVE and step.is_folder and entry is not None and not entry.mode & stat.S_IWUSR
+
+
+def _is_ignore_file(key: str) -> bool:
+    return key.endswith(f"/{IGNORE_NAME}")
+
+
+def _identity(found: Found | None) -> tuple[int, int]:
+    assert found is not None
+    return found.facts.st_dev, found.facts.st_ino
+
+
+def _signature(step: Step) -> tuple[int, int]:
+    _, found, entry = step.pair
+    mtime_ns = found.facts.st_mtime_ns if found is not None else entry.mtime_ns if entry is not None else 0
+    return step.size, mtime_ns // _COARSE_NS
