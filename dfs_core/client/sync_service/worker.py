@@ -159,7 +159,7 @@ class FolderWorker:
         while True:
             await asyncio.sleep(LEADER_CHECK_S)
             with contextlib.suppress(DfsError):
-                if self.state.state != "same" or (await client.status()).leader:
+                if self.state.state != "same" or not (await client.page_keys(self._root, limit=1)).stale:
                     continue
             changes.add_all()
 
