@@ -225,22 +225,6 @@ class Client(HistoryCalls, AdministrationCalls):
         client._others = OtherNodes(others)
         return client
 
-    async def connect_again(self) -> Self:
-        """Return a second client with its own connection, which is chosen as for a reconnect. The caller closes it.
-
-        Large transfers through it do not delay the requests of this client. Within `confirmed_reads`, it is connected
-        to a node that has a leader.
-        """
-        with label_dial_errors():
-            client = type(self)(await self._dial(), self._dial)
-        client._others = OtherNodes(self._others.candidates)
-        try:
-            await client._confirm_unmarked_read()
-        except BaseException:
-            await client.close()
-            raise
-        return client
-
     async def __aenter__(self) -> Self:
         return self
 
@@ -1041,3 +1025,20 @@ Page = TypeVar("Page", KeyPage, LevelPage)
 
 def _files_only(page: Page) -> Page:
     return msgspec.structs.replace(page, entries=[entry for entry in page.entries if not is_folder_key(entry.key)])
+
+
+async def connect_again(client: Client) -> Client:
+    """Return a second client with its own connection, which is chosen as for a reconnect. The caller closes it.
+
+    Large transfers through it do not delay the requests of `client`. Within `confirmed_reads`, it is connected to a
+    node that has a leader.
+    """
+    with label_dial_errors():
+        second = Client(await client._dial(), client._dial)
+    second._others = OtherNodes(client._others.candidates)
+    try:
+        await second._confirm_unmarked_read()
+    except BaseException:
+        await second.close()
+        raise
+    return second

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import chain
 
-from dfs_core.client.client import Client
+from dfs_core.client.client import Client, connect_again
 from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.limits import MIB
@@ -121,7 +121,7 @@ class TransferQueue:
 
     async def _run(self, batch: Batch) -> None:
         async with self._dialling:
-            self._own_client = self._own_client or await self._client.connect_again()
+            self._own_client = self._own_client or await connect_again(self._client)
         await self._transfer(batch, self._own_client)
 
 
