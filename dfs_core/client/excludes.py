@@ -3,6 +3,9 @@
 Patterns come from the caller and from `.dfsignore` files, each of which applies to its own directory tree. The last
 matching pattern wins. Files in deeper directories come after those in their parents, and the caller's patterns come
 last. Everything inside an excluded directory is excluded, except for what the caller explicitly includes.
+
+`sync` makes two kinds of copies of a `.dfsignore` file, and both apply next to it: conflict copies, and "kept" copies
+of a file that it deletes (`folders.ignore_file_changes`). Kept copies are themselves always excluded.
 """
 
 from __future__ import annotations
@@ -12,15 +15,32 @@ import os
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
-from dfs_core.client.filename_key_mapping import to_nfc
+from dfs_core.client.filename_key_mapping import CONFLICT_MARK, to_nfc
 from dfs_core.client.gitignore_pattern import Pattern
 from dfs_core.errors import FileUnusable, InvalidInput
 
 IGNORE_NAME = ".dfsignore"
+KEPT_PREFIX = f"{IGNORE_NAME}.kept-"
+_COPY_PREFIXES = (IGNORE_NAME + CONFLICT_MARK, KEPT_PREFIX)
 _IGNORE_BYTES_MAX = 1024 * 1024
 CACHE_NAME = "CACHEDIR.TAG"
 _CACHE_SIGNATURE = b"Signature: 8a477f597d28d172789f06886806bc55"  # https://bford.info/cachedir/
 _ENCODINGS = ((codecs.BOM_UTF8, "utf-8-sig"), (codecs.BOM_UTF16_LE, "utf-16"), (codecs.BOM_UTF16_BE, "utf-16"))
+
+
+def is_ignore_file(name: str) -> bool:
+    """Return whether a file with this name holds exclude patterns."""
+    return name == IGNORE_NAME or name.startswith(_COPY_PREFIXES)
+
+
+def is_kept_copy(path: str) -> bool:
+    """Return whether `path` is the local copy of an ignore file that `sync` has deleted."""
+    return KEPT_PREFIX in path and path.rpartition("/")[2].startswith(KEPT_PREFIX)
+
+
+def changes_rules(name: str) -> bool:
+    """Return whether a file with this name can change which other files of its directory tree are excluded."""
+    return name == CACHE_NAME or is_ignore_file(name)
 
 
 class Excluded(NamedTuple):
@@ -55,13 +75,30 @@ class _Patterns(NamedTuple):
         return None
 
 
+class _IgnoreFiles(NamedTuple):
+    """The patterns of all ignore files of one directory, by path. A path is excluded if any of them excludes it."""
+
+    files: dict[str, _Patterns]
+
+    def decide(self, path: str, *, is_folder: bool) -> bool | None:
+        """Return True if one file excludes the path, False if all files include it, and None otherwise."""
+        result: bool | None = False if self.files else None
+        for patterns in self.files.values():
+            decided = patterns.decide(path, is_folder=is_folder)
+            if decided:
+                return True
+            if decided is None:
+                result = None
+        return result
+
+
 class Rules(NamedTuple):
     """The exclude rules in effect in one directory.
 
     `patterns` come from `.dfsignore` files, outermost first. `own` are the caller's patterns, which take precedence.
     """
 
-    patterns: tuple[_Patterns, ...] = ()
+    patterns: tuple[_IgnoreFiles, ...] = ()
     own: tuple[_Patterns, ...] = ()
     caches: bool = False
     included: _Patterns | None = None
@@ -89,10 +126,16 @@ class Rules(NamedTuple):
         if left_out:
             return None if self.included is None else self._replace(left_out=True)
         rules = self._replace(left_out=False) if self.left_out else self
-        if IGNORE_NAME not in names:
+        paths = [os.path.join(folder, name) for name in names if IGNORE_NAME in name and is_ignore_file(name)]
+        if not paths:
             return rules
-        path = os.path.join(folder, IGNORE_NAME)
-        return rules._replace(patterns=(*self.patterns, _Patterns(folder, _parsed(_lines(path)))))
+        files = {path: _Patterns(folder, _parsed(_lines(path))) for path in paths}
+        return rules._replace(patterns=(*self.patterns, _IgnoreFiles(files)))
+
+    def without(self, ignore_file: str) -> Rules:
+        """Return the rules that would be in effect if the ignore file at this path did not exist."""
+        levels = ({path: one for path, one in level.files.items() if path != ignore_file} for level in self.patterns)
+        return self._replace(patterns=tuple(map(_IgnoreFiles, levels)))
 
     def exclude(self, path: str, *, is_folder: bool) -> bool:
         """Return whether a walk can skip this path: an excluded file, or a directory whose whole tree is excluded."""
@@ -103,13 +146,16 @@ class Rules(NamedTuple):
 
         An excluded directory may still contain files that the caller has explicitly included.
         """
+        if is_kept_copy(path):
+            return True
         if self.included is not None:
             wanted = self.included.decide(path, is_folder=is_folder)
             if wanted is not None:
                 return not wanted
         if self.left_out:
             return True
-        for patterns in (*self.own, *reversed(self.patterns)):
+        sources: tuple[_Patterns | _IgnoreFiles, ...] = (*self.own, *reversed(self.patterns))
+        for patterns in sources:
             decided = patterns.decide(path, is_folder=is_folder)
             if decided is not None:
                 return decided

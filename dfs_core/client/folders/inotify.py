@@ -31,23 +31,20 @@ _LIMITS = {
 class ChangedPaths(NamedTuple):
     """The paths that changed in a watched directory tree.
 
-    `lost` means that the kernel dropped events. `ended` means that the watches are no longer valid and the caller must
-    create a new `FolderEvents`.
+    `ended` means that the watches are no longer valid and the caller must create a new `FolderEvents`. `lost` means
+    that the kernel dropped events, which also ends the watches: directories may have been created or moved unnoticed.
     """
 
     paths: frozenset[Path] = frozenset()
     lost: bool = False
     ended: bool = False
 
-    def __or__(self, other: ChangedPaths) -> ChangedPaths:
-        return ChangedPaths(self.paths | other.paths, self.lost or other.lost, self.ended or other.ended)
-
 
 class FolderEvents:
     """Watches a directory and all its subdirectories with inotify. All methods except `fileno` do blocking I/O."""
 
     def __init__(self, folder: Path, walk_dirs: Callable[[Path], Iterator[Path]]) -> None:
-        """Start watching `folder`. Raises OSError if it does not exist.
+        """Start watching `folder`, which must not be a symlink. Raises OSError if it does not exist.
 
         `walk_dirs` yields a given directory and those of its subdirectories that should be watched. It must yield each
         one before listing it.
@@ -92,7 +89,7 @@ class FolderEvents:
         for path in self._walk_dirs(folder):
             try:
                 if self._inotify is not None:
-                    self._paths[self._inotify.add_watch(path, _MASK)] = path
+                    self._paths[self._inotify.add_watch(path, _MASK | flags.DONT_FOLLOW)] = path
             except OSError as error:
                 if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.EACCES):  # the comparison reports EACCES
                     self._watch_errors[path] = _reason(error)
@@ -103,13 +100,16 @@ class FolderEvents:
         With `everywhere`, also return the paths that may have changed without an event: unwatched directories and files
         that are still open for writing.
         """
-        changes = self._poll() if everywhere else ChangedPaths()
+        polled = self._poll() if everywhere else ChangedPaths()
+        paths, ended = set(polled.paths), polled.ended
         for wd, mask, _, name in self._inotify.read(timeout=0) if self._inotify is not None else ():
             if mask & flags.Q_OVERFLOW:
-                changes |= ChangedPaths(lost=True)
-            elif wd in self._paths:  # otherwise the directory was moved out of the tree
-                changes |= self._handle_event(wd, mask, name)
-        return changes
+                return ChangedPaths(lost=True, ended=True)
+            if wd in self._paths:  # otherwise the directory was moved out of the tree
+                changed = self._handle_event(wd, mask, name)
+                paths.update(changed.paths)
+                ended |= changed.ended
+        return ChangedPaths(frozenset(paths), ended=ended)
 
     def _handle_event(self, wd: int, mask: int, name: str) -> ChangedPaths:
         path = self._paths[wd] / name

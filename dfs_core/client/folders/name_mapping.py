@@ -22,6 +22,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import file_name, folders_above, is_below, key_part
@@ -36,13 +37,35 @@ FolderListing = Mapping[str, KeyEntry | None]
 _SUBSTITUTE_NAME = re.compile(r"~[0-9a-f]{8}(?:\.[^/]*)?(?:/|$)")
 
 
+def looks_like_substitute(name: str) -> bool:
+    """Return whether this local name, or a part of this path, has the form of a substitute for a rejected name."""
+    return "~" in name and _SUBSTITUTE_NAME.search(name) is not None
+
+
+def substitutes_for(keys: Iterable[str]) -> dict[str, str]:
+    """Map the substitute name of each component of `keys` to that component."""
+    parts = {part for key in keys for part in key.split("/")}
+    return {key_part(substitute_name(file_name(part))): part for part in parts}
+
+
+def name_on_disk(folder: str, part: str) -> str:
+    """Return the name of the subdirectory of `folder` that stands for the key component `part`. Does blocking I/O.
+
+    Returns the name that `part` implies if there is no such directory.
+    """
+    name = file_name(part)
+    if disk.lexists(Path(folder, name)):
+        return name
+    others = [*map(file_name, normal_forms(part)[1:]), substitute_name(name)]
+    return next((one for one in others if disk.is_dir(Path(folder, one))), name)
+
+
 def _may_differ(name: str) -> bool:
     """Return whether this local name or path may be spelled differently in the cluster.
 
     That is the case if it looks like a substitute for a rejected name, or has more than one Unicode normal form.
     """
-    is_substitute = "~" in name and _SUBSTITUTE_NAME.search(name) is not None
-    return is_substitute or (not name.isascii() and len(normal_forms(name)) > 1)
+    return looks_like_substitute(name) or (not name.isascii() and len(normal_forms(name)) > 1)
 
 
 class NameMapper:
@@ -52,9 +75,18 @@ class NameMapper:
     system rejected. Lookups are fastest in key order, because only the listings along the current path are cached.
     """
 
-    def __init__(self, root: Root, names_in: Callable[[str], Awaitable[FolderListing]]) -> None:
-        """`root.key` must be spelled as in the cluster. `names_in` lists the names directly under a key prefix."""
-        self._root, self._names_in = root, names_in
+    def __init__(
+        self,
+        root: Root,
+        names_in: Callable[[str], Awaitable[FolderListing]],
+        refused_names: Callable[[], Mapping[str, str]] = dict,
+    ) -> None:
+        """`root.key` must be spelled as in the cluster. `names_in` lists the names directly under a key prefix.
+
+        `refused_names` returns the result of `substitutes_for` for keys in any folder, and may block. With it, a file
+        keeps its real name when the user moves or copies it to another directory under its substitute name.
+        """
+        self._root, self._names_in, self._refused_names = root, names_in, refused_names
         self._listings: dict[str, FolderListing] = {}
         self._substitutes: dict[str, dict[str, str]] = {}  # per key prefix: substitute name -> stored name
         self._folder = root.key, [root.key], root.key  # the last argument and result of `_matching_prefixes`
@@ -79,7 +111,14 @@ class NameMapper:
                 for name in await self._matching_names(part, folder):
                     if await self._is_free(f"{folder}/{name}", key):
                         return f"{folder}/{name}", self._listings[folder][name]
-        return f"{new}/{part}" if await self._is_free(f"{new}/{part}", key) else key, None
+        for name in (await self._real_name(part), part):
+            if await self._is_free(f"{new}/{name}", key):
+                return f"{new}/{name}", None
+        return key, None
+
+    async def _real_name(self, part: str) -> str:
+        """Return the name for which `part` is a substitute, or `part` itself if no such name is known."""
+        return (await asyncio.to_thread(self._refused_names)).get(part, part) if looks_like_substitute(part) else part
 
     async def _is_free(self, stored: str, key: str) -> bool:
         """Return whether a local file may be matched with the stored key `stored`. `key` is derived from its path.
@@ -109,7 +148,7 @@ class NameMapper:
                     matches = [f"{one}/{name}" for one in matches for name in await self._matching_names(part, one)]
                 else:
                     matches = [f"{one}/{part}" for one in matches]
-                new = matches[0] if matches else f"{new}/{part}"
+                new = matches[0] if matches else f"{new}/{await self._real_name(part)}"
             self._folder = key, matches, new
             above = {one for name in (*matches, new) for one in (name, *folders_above(name))}
             self._listings = {folder: listing for folder, listing in self._listings.items() if folder in above}

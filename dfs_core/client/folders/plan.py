@@ -11,7 +11,7 @@ import asyncio
 import os
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from enum import StrEnum
-from functools import partial
+from functools import cache, partial
 from itertools import chain
 from pathlib import Path
 from typing import NamedTuple, cast
@@ -41,7 +41,9 @@ from dfs_core.client.folders.batch_listing_and_hashing import (
 from dfs_core.client.folders.change_detection import ContentMatch, compare, has_attributes
 from dfs_core.client.folders.comparison_policy import SYNC, Direction, FolderPolicy, ReadPolicy, SymlinkPolicy
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
+from dfs_core.client.folders.linked_files import SeenLinks
 from dfs_core.client.folders.merge_join import Pair, unreadable_below
+from dfs_core.client.folders.name_mapping import substitutes_for
 from dfs_core.client.folders.state_db import (
     EXCLUDED_NS,
     NEVER_SHARED_NS,
@@ -180,7 +182,6 @@ class ComparisonSummary(NamedTuple):
     same: int  # the number of files that matched on both sides
     stale: bool  # no leader confirmed the key listing
     left_out: list[str]  # paths that were skipped because they hold dfs's own data
-    remapped: frozenset[str] = frozenset()  # key prefixes with a name that differs between disk and cluster
     excluded: int = 0  # the number of local files and directories that patterns exclude
     conflicts: tuple[str, ...] = ()  # paths of conflict copies (`safe_replace.conflict_name`)
 
@@ -215,6 +216,9 @@ class Planner:
         self._changed: frozenset[str] | None = None
         self._page_retry = PageRetry()
         self.compared_keys: list[str] = []  # the keys that were compared, each with everything below it
+        self.seen_links = SeenLinks()
+        self.excluded_ignore_files: list[str] = []  # their paths
+        self._refused_names = cache(lambda: substitutes_for(sync_base.below(root.key).finish()))
 
     async def steps(self, only: Collection[str] = (), changed: Collection[str] | None = None) -> list[Step]:
         """Compare both sides and return a step for each file that needs one.
@@ -300,7 +304,7 @@ class Planner:
             elif not row.was_excluded and ignored.excludes(name):
                 self.excluded[name] = row._replace(shared=False, ctime_ns=EXCLUDED_NS)
         others = chain(gone, self.overlap.stored_folders())
-        pairs, unknown = await merge_remapped(pairs, self._root, ignored.unreadable, others)
+        pairs, unknown = await merge_remapped(pairs, self._root, ignored.unreadable, others, self._refused_names)
         self.obsolete_keys += [
             name for name in gone.keys() - {pair.key for pair in pairs} if not is_at_or_below(name, unknown)
         ]
@@ -338,7 +342,6 @@ class Planner:
 
     def _record_remapped_names(self, steps: Sequence[Step]) -> None:
         """Record the local names that are spelled differently in the cluster, for `key_on_disk`."""
-        folders = set()
         for pair, _, _ in steps:
             if pair.found is not None and pair.found.key != pair.key:
                 if pair.entry is not None:
@@ -347,11 +350,9 @@ class Planner:
                 while stored != on_disk:
                     self._local_keys[stored] = on_disk
                     stored, on_disk = stored.rpartition("/")[0], on_disk.rpartition("/")[0]
-                folders.add(stored)
         for pair, _, _ in steps if self._local_keys else ():
             if pair.found is not None and self.key_on_disk(pair.key) != pair.found.key:  # the disk has both forms
                 self._local_keys[pair.key] = pair.found.key
-        self.comparison = self.comparison._replace(remapped=self.comparison.remapped | folders)
 
     def key_on_disk(self, key: str) -> str:
         """Return the stored key `key` with its parts spelled as the names on disk, where the two differ."""
@@ -373,6 +374,8 @@ class Planner:
         scan = TreeDiff(self._client, root, classify, self._how, links, rules=rules, page_retry=self._page_retry)
         async for batch in scan:
             yield batch
+        self.seen_links.update(scan.seen_links)
+        self.excluded_ignore_files += scan.excluded_ignore_files
         ignored.unreadable.update(problem.key for problem in scan.problems)
         for problem in scan.problems:
             self._failed(problem)

@@ -344,6 +344,11 @@ class SyncBase:
         """
         return SyncBaseCursor(self._state_file.read(f"{_ROWS} {_BELOW}", *_range(key)), self.lost)
 
+    def has(self, key: str, *, or_below: bool = False) -> bool:
+        """Return whether there is an entry for `key`, or with `or_below` for `key` or any key below it."""
+        where, arguments = (_BELOW, _range(key)) if or_below else ("WHERE key = ?", (key.encode(),))
+        return bool(list(self._state_file.read(f"SELECT 1 FROM agreed {where} LIMIT 1", *arguments)))
+
     def record_uploads(self, files: Iterable[Found]) -> None:
         """Record that these files are about to be uploaded. `write` clears each record once the outcome is known.
 

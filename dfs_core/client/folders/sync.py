@@ -21,11 +21,14 @@ from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.download import Retrieved
-from dfs_core.client.filename_key_mapping import file_name, folder_key, folders_above, is_below, is_folder_key
+from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import BATCHING_RELEASE, as_async, release_of
 from dfs_core.client.folders.comparison_policy import Direction
+from dfs_core.client.folders.comparison_scope import ComparisonScope
 from dfs_core.client.folders.delete_guard import DeleteGuard, first_removal_time
 from dfs_core.client.folders.delete_propagation import delete_files, remove_empty, remove_keys
+from dfs_core.client.folders.ignore_file_changes import IgnoreFileChanges
+from dfs_core.client.folders.leftover_files import LeftoverFiles, without_leftover_folders
 from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.folders.plan import ComparisonSummary, Step, SyncAction, SyncOptions
 from dfs_core.client.folders.readonly_dirs import ReadOnlyDirs
@@ -37,14 +40,13 @@ from dfs_core.client.folders.state_db import StatCache, SyncBase
 from dfs_core.client.folders.store import FolderUploader, UploadCandidate
 from dfs_core.client.folders.sync_pass_state import SyncRun, SyncWatcher
 from dfs_core.client.folders.tree_diff import is_at_or_below
-from dfs_core.client.local_writer import SupportedNames
 from dfs_core.client.read_confirmation import unconfirmed_error
 from dfs_core.client.read_scope import confirmed_reads, track_reads
 from dfs_core.client.tree import Found, Problem, Root, identity_of, root_of
 from dfs_core.encoding.control_messages import FileStored, KeyEntry, NodeStatus
 from dfs_core.errors import FileUnusable, InvalidInput, KeyNotFound
 from dfs_core.errors import Unconfirmed as Unconfirmed  # the question that a run may end with
-from dfs_core.model.ids import check_key, normal_forms
+from dfs_core.model.ids import check_key
 
 PASSES_MAX = 3  # passes per run, if files change during the sync
 
@@ -72,7 +74,7 @@ class Synchroniser:
         self.comparison: ComparisonSummary | None = None  # of the last run, even if that ended with Unconfirmed
         self.took_s = 0.0  # time that the last run spent comparing, without transfers
         self.on_plan: Callable[[Sequence[Step]], None] = lambda steps: None  # called before the steps are carried out
-        self._remapped: frozenset[str] = frozenset()
+        self.scope, self._leftovers = ComparisonScope(), LeftoverFiles()
         self._may_be_wrong_disk = False  # `SyncRun.may_be_wrong_disk` of the last full comparison
 
     async def run(self, only: Collection[str] = (), changed: Collection[str] | None = None) -> ComparisonSummary:
@@ -97,11 +99,10 @@ class Synchroniser:
     async def _run(self, only: Collection[str], changed: Collection[str] | None) -> ComparisonSummary:
         await asyncio.to_thread(self.check_root, accept_new=not only)
         status = await self._find_key()
-        only = await asyncio.to_thread(self._keys_to_compare, only)
         path, lost = Path(self.root.path), status.versions_lost
         sync_base = await asyncio.to_thread(partial(SyncBase, status.cluster, path, self.root.key, lost=lost))
         stat_cache = await asyncio.to_thread(StatCache, status.cluster)
-        self.took_s = 0.0
+        self.took_s, reported = 0.0, set[str]()
         try:
             for left in reversed(range(1 if self.options.dry_run else PASSES_MAX)):
                 run = SyncRun(
@@ -114,15 +115,15 @@ class Synchroniser:
                     check_root=self.check_root,
                     may_repeat=left > 0,
                 )
-                run.may_be_wrong_disk = self._may_be_wrong_disk
-                sync_pass = _SyncPass(run, sync_base, self.on_plan)
+                run.may_be_wrong_disk, run.reported = self._may_be_wrong_disk, reported
+                sync_pass = _SyncPass(run, sync_base, self.on_plan, self.scope, self._leftovers)
                 try:
                     self.comparison = compared = await sync_pass.run(only, changed)
                 finally:
                     self.took_s += sync_pass.took_s
                     self._may_be_wrong_disk = run.may_be_wrong_disk
                 changed = ()  # the changed files were read in this pass
-                self._remapped = compared.remapped | (self._remapped if only else frozenset())
+                only = self.scope.keys
                 if not run.needs_repeat:
                     break
             if sync_pass.confirmation_error is not None:
@@ -149,31 +150,6 @@ class Synchroniser:
                 self.root.path, "was moved or replaced during the sync; its files are not treated as deleted"
             )
 
-    def _keys_to_compare(self, keys: Collection[str]) -> set[str]:
-        """Return the keys that must be compared, given that `keys` have changed. Does blocking I/O.
-
-        `keys` may be spelled as on disk or as in the cluster. If the two sides spell a name differently (even if only
-        in case), its whole parent folder is compared instead. Comparing just one spelling would make the file look new
-        or deleted.
-        """
-        root, names = self.root.key, SupportedNames()
-        found = set()
-        own, remapped = set[str](), set(self._remapped)
-        for key in sorted(keys):
-            typed = next((one for one in normal_forms(root) if key == one or is_below(key, one)), root)
-            at, path = root, Path(self.root.path)
-            with contextlib.suppress(OSError):  # the comparison reports unreadable paths
-                for part in key[len(typed) + 1 :].split("/") if key != typed else ():
-                    path /= file_name(part)
-                    if at not in remapped and f"{at}/{part}" not in own and not names.is_exact_name(path):
-                        remapped.add(at)
-                    if at in remapped:
-                        break
-                    at = f"{at}/{part}"
-                    own.add(at)
-            found.add(at)
-        return found
-
     async def _find_key(self) -> NodeStatus:
         """Change `root.key` to its spelling (Unicode normal form) in the cluster, and return the node's status.
 
@@ -197,8 +173,16 @@ class _SyncPass:
     It also receives the results of its own uploads and downloads, as their watcher.
     """
 
-    def __init__(self, run: SyncRun, sync_base: SyncBase, on_plan: Callable[[Sequence[Step]], None]) -> None:
+    def __init__(
+        self,
+        run: SyncRun,
+        sync_base: SyncBase,
+        on_plan: Callable[[Sequence[Step]], None],
+        scope: ComparisonScope,
+        leftovers: LeftoverFiles,
+    ) -> None:
         self._run, self._sync_base, self._on_plan = run, sync_base, on_plan
+        self._scope, self._leftovers = scope, leftovers
         self._readonly_dirs = ReadOnlyDirs()
         self._mounts: set[Path] = set()
         self.took_s = 0.0  # duration of the comparison
@@ -207,8 +191,8 @@ class _SyncPass:
     async def run(self, only: Collection[str], changed: Collection[str] | None) -> ComparisonSummary:
         run = self._run
         started = monotonic()
-        steps = await run.planner.steps(only, changed)
-        self.took_s = monotonic() - started
+        steps = await self._scope.plan(run, self._sync_base, only, changed)
+        self.took_s = monotonic() - started - self._scope.waited_s
         if steps and not run.dry_run and await self._update_lost_versions():
             run.needs_repeat = True
             return run.planner.comparison
@@ -223,7 +207,13 @@ class _SyncPass:
         steps = await self._apply_guard(steps, whole=run.planner.compared_keys == [run.root.key])
         try:
             await asyncio.to_thread(self._make_writable, steps)
+            ignore_files = IgnoreFileChanges(run, self._sync_base)
+            steps = await ignore_files.prepare(steps, self._scope.unsettled)
+            steps = await asyncio.to_thread(without_leftover_folders, run, steps)
+            await asyncio.to_thread(self._leftovers.note_new_folders, run, steps)
             await self._carry_out(steps)
+            await ignore_files.finish()
+            await self._leftovers.tidy(run, ignore_files.kept)
         finally:
             await asyncio.to_thread(self._readonly_dirs.restore)
             if not run.dry_run:

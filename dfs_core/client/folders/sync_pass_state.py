@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import stat
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Protocol
 
@@ -14,7 +16,7 @@ import msgspec
 from dfs_core.client.administration import all_readable
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
-from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.filename_key_mapping import file_name, is_folder_key, key_part
 from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS
 from dfs_core.client.folders.change_detection import UNKNOWN_NS, ContentMatch, compare
 from dfs_core.client.folders.comparison_policy import Direction
@@ -77,9 +79,11 @@ class SyncRun:
         self.folder, self.dry_run = Path(root.path), options.dry_run
         self.is_two_way = options.policy.direction is Direction.BOTH
         self.marks_shared = options.policy.shared_only  # whether to record that both sides have a file
-        self.planner = Planner(client, root, options, sync_base, stat_cache, self.failed)
+        self._new_planner = partial(Planner, client, root, options, sync_base, stat_cache)
+        self.planner = self._new_planner(self.failed)
         self.needs_repeat = False  # files changed during this pass, so the comparison must be repeated
         self.may_be_wrong_disk = False  # nearly all files are missing, as if this were another disk: see `save`
+        self.reported: set[str] = set()  # the errors of this pass and of earlier ones in the same run
         self.reads_local_files = True  # True except during downloads: a missing file is then not an error
         self.obsolete_keys: list[str] = []  # keys that are gone on both sides
         self.removed_locally: list[Found] = []  # local files that were deleted or renamed
@@ -92,9 +96,24 @@ class SyncRun:
         self._preserved: dict[str, SyncBaseEntry] = {}
         self._downloaded: list[tuple[KeyEntry, Path]] = []
 
+    def restart_planner(self, failed: Callable[[Problem], None]) -> Planner:
+        """Discard the results of the comparison, and return a new `planner` that reports its errors to `failed`."""
+        self.planner = self._new_planner(failed)
+        self.local_files = self.local_files._replace(key_of=self.planner.key_on_disk)
+        return self.planner
+
     def path(self, key: str, *, replaces_link: bool = False) -> Path:
         """Return the local path for `key`, whether or not it exists yet (see `path_below`). Does blocking I/O."""
         return path_below(self.folder, self.root.key, self.planner.key_on_disk(key), replaces_link=replaces_link)
+
+    def disk_path(self, key: str) -> str:
+        """Return the local path for `key`, or for the synced folder's own key, without looking at the disk."""
+        parts = self.planner.key_on_disk(key).split("/")[self.root.key.count("/") + 1 :]
+        return os.path.join(self.root.path, *map(file_name, parts))  # noqa: PTH118 - spelled like the paths of a walk
+
+    def disk_key(self, path: str) -> str:
+        """Return the key that the local `path` implies. The cluster may spell it differently."""
+        return "/".join((self.root.key, *map(key_part, Path(path).relative_to(self.folder).parts)))
 
     def report(
         self, action: str, key: str, path: Path | str, size: int, other: Path | str = "", *, sent: int = 0
@@ -110,7 +129,8 @@ class SyncRun:
         is_gone = self.reads_local_files and isinstance(problem.error.__cause__, FileNotFoundError)
         if is_gone or (self._may_repeat and isinstance(problem.error, VersionChanged | FileThere)):
             self.needs_repeat = True
-        else:
+        elif problem.text not in self.reported:
+            self.reported.add(problem.text)
             self.watcher.failed(problem)
 
     @contextlib.contextmanager

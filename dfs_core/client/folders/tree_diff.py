@@ -15,12 +15,13 @@ import msgspec
 
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
-from dfs_core.client.excludes import Rules
+from dfs_core.client.excludes import Rules, is_ignore_file
 from dfs_core.client.filename_key_mapping import file_name, folders_above, is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import PageRetry
 from dfs_core.client.folders.comparison_policy import SymlinkPolicy
+from dfs_core.client.folders.linked_files import SeenLinks
 from dfs_core.client.folders.merge_join import FolderScan, Pair, Result
-from dfs_core.client.folders.name_mapping import FolderListing, NameMapper, listings_from_keys
+from dfs_core.client.folders.name_mapping import FolderListing, NameMapper, listings_from_keys, name_on_disk
 from dfs_core.client.local_writer import BAD_NAME_ERRNOS
 from dfs_core.client.tree import Found, Problem, Root, Walked, belongs_to_dfs, stat_path, walk
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
@@ -49,12 +50,15 @@ class TreeDiff(FolderScan[Result]):
         """
         self.left_out: list[str] = []  # paths that were skipped because they hold dfs's own data
         self.excluded = 0  # the number of local files and directories that patterns exclude
+        self.excluded_ignore_files: list[str] = []  # their paths
+        self.seen_links = SeenLinks()
         self._how = how = how._replace(
             keep_links=links is SymlinkPolicy.KEEP, left_out=self.left_out.append, passed_over=self._count_excluded
         )
         self._root, self._links, self._is_part = root, links, rules is not None
         self._ignored = IgnoredKeys(root, how, rules)
         files = _items(root, how._replace(keep_links=links is not SymlinkPolicy.FOLLOW), rules)
+        files = self.seen_links.record(files)
         super().__init__(client, f"{root.key}/", files, classify, hashes=hashes, page_retry=page_retry)
 
     async def _first_page(self) -> KeyPage:
@@ -68,6 +72,8 @@ class TreeDiff(FolderScan[Result]):
 
     def _count_excluded(self, path: str) -> None:
         self.excluded += 1
+        if is_ignore_file(path.rpartition("/")[2]):
+            self.excluded_ignore_files.append(path)
 
     def _fail(self, problem: Problem) -> None:
         super()._fail(problem)
@@ -143,7 +149,7 @@ class IgnoredKeys:
             self._directories[key] = self._root.path, self._enter(key, self._root.path, self._root_rules)
         path, rules = self._directories[key]
         for one in reversed(missing):  # not recursive: nesting has no limit
-            path = os.path.join(path, file_name(one.rpartition("/")[2]))
+            path = os.path.join(path, name_on_disk(path, one.rpartition("/")[2]))
             if rules is not None:
                 rules = None if rules.exclude(path, is_folder=True) else self._enter(one, path, rules)
             self._directories[one] = path, rules
@@ -164,12 +170,16 @@ class IgnoredKeys:
 
 
 async def merge_remapped(
-    pairs: Sequence[Pair], root: Root, unknown: Iterable[str], others: Iterable[str] = ()
+    pairs: Sequence[Pair],
+    root: Root,
+    unknown: Iterable[str],
+    others: Iterable[str] = (),
+    refused_names: Callable[[], Mapping[str, str]] = dict,
 ) -> tuple[list[Pair], set[str]]:
     """Join each local file with the stored key that differs from its name only in spelling (see `NameMapper`).
 
     `unknown` are the keys of local paths that could not be read. `others` are further keys and key prefixes that the
-    cluster has or had.
+    cluster has or had. `refused_names` is passed to `NameMapper`.
 
     Returns the pairs sorted by key, and the cluster's spellings of the `unknown` keys. Stored keys at or below an
     unreadable path are left out of the pairs, because they must not count as missing on disk.
@@ -179,7 +189,7 @@ async def merge_remapped(
     async def names_in(folder: str) -> FolderListing:
         return listings.get(folder, {})
 
-    name_mapper = NameMapper(root, names_in)
+    name_mapper = NameMapper(root, names_in, refused_names)
     ambiguous = [*filter(name_mapper.may_differ, unknown)]
     if not ambiguous and not any(pair.entry is None and name_mapper.may_differ(pair.key) for pair in pairs):
         return list(pairs), set()

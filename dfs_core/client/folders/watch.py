@@ -16,7 +16,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
 
-from dfs_core.client.excludes import CACHE_NAME, IGNORE_NAME
+from dfs_core.client import confined_disk as disk
+from dfs_core.client.excludes import changes_rules
 from dfs_core.client.filename_key_mapping import key_part
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.sync import Synchroniser
@@ -31,7 +32,6 @@ if TYPE_CHECKING:
 
 COMPARE_ALL_S = 3600.0
 POLL_UNWATCHED_S = 30.0
-_EXCLUDE_FILES = (IGNORE_NAME, CACHE_NAME)
 _NAMES_SHOWN = 3
 _POLL_FACTOR = 10  # the polling interval is at least this many times the duration of the last comparison
 _KEYS_MAX = 500  # with more changes, comparing everything is faster
@@ -47,7 +47,7 @@ class PendingChanges:
     def __init__(self) -> None:
         self._keys: set[str] = set()
         self._all = False
-        self._error: DfsError | None = None
+        self._error: Exception | None = None
         self._event = asyncio.Event()
         self.ready = asyncio.Event()  # set once local changes are being watched, or watching has failed
         self.took_s = 0.0  # duration of the last comparison
@@ -63,6 +63,10 @@ class PendingChanges:
         """Whether any changes are waiting to be returned by `next`."""
         return self._event.is_set()
 
+    def peek(self) -> frozenset[str]:
+        """Return the keys that have changed since the last `next`, and leave them for the following one."""
+        return frozenset(self._keys)
+
     def _signal(self) -> None:
         if not self._event.is_set():
             self._event.set()
@@ -74,7 +78,7 @@ class PendingChanges:
         self._all |= len(self._keys) > _KEYS_MAX
         self._signal()
 
-    def add_all(self, error: DfsError | None = None) -> None:
+    def add_all(self, error: Exception | None = None) -> None:
         """Request a comparison of the whole folder, usually because events were lost.
 
         If `error` is given, the method `next` raises it.
@@ -151,6 +155,7 @@ async def watch_changes(
     `Client.watch`.
     """
     changes = PendingChanges()
+    sync.scope.later_events = changes.peek
     cluster_events = cluster_events or partial(sync.client.watch, _STATUS_S, _STATUS_S)
     direction = sync.options.policy.direction
     tasks = []
@@ -177,21 +182,16 @@ class _WatchedTree:
         self._how = Walked(excluded=sync.options.excluded)
 
     def key(self, path: Path) -> str:
-        """Return the key that sync must check again after the local `path` has changed.
-
-        For an exclude file such as `.dfsignore`, return the key of its directory, so that all of it is checked again.
-        """
-        if path.name in _EXCLUDE_FILES:
-            path = path.parent
+        """Return the key that the local `path` implies."""
         return "/".join((self.root.key, *map(key_part, path.relative_to(self.folder).parts)))
 
     def directories(self, folder: Path) -> Iterator[Path]:
         """Yield `folder` and all its subdirectories, except for excluded ones. Does blocking I/O."""
         key, rules = self.key(folder), None
         if folder != self.folder:
-            ignored = IgnoredKeys(self.root, self._how)
-            rules = ignored.folder(key.rpartition("/")[0])[1]
-            if rules is None or ignored.folder(key)[1] is None:
+            rules = IgnoredKeys(self.root, self._how).folder(key.rpartition("/")[0])[1]
+            # A directory that a file inside it keeps from being synced is watched, to notice a change of that file.
+            if rules is None or rules.exclude(str(folder), is_folder=True):
                 return
         yield from map(Path, folders_in(Root(str(folder), key, folder=True), self._how, rules))
 
@@ -200,9 +200,12 @@ async def _watch_folder(sync: Synchroniser, changes: PendingChanges) -> None:
     folder = Path(await asyncio.to_thread(os.path.realpath, sync.root.path))
     watch = _watch_on_linux if sys.platform == "linux" else _watch_elsewhere
     try:
-        await watch(_WatchedTree(sync, folder), changes, sync.watcher.noted)
+        with disk.confined_to(folder):
+            await watch(_WatchedTree(sync, folder), changes, sync.watcher.noted)
     except OSError as error:  # the directory is gone
         changes.add_all(FileUnusable(str(folder), f"cannot be watched for changes: {error.strerror or error}"))
+    except Exception as error:  # noqa: BLE001 - raised by `PendingChanges.next`
+        changes.add_all(error)
     finally:
         changes.ready.set()
 
@@ -219,12 +222,13 @@ async def _watch_on_linux(tree: _WatchedTree, changes: PendingChanges, noted: Ca
 
     while True:
         events = await asyncio.to_thread(FolderEvents, tree.folder, tree.directories)
+        if changes.ready.is_set():  # only now, or a change between the comparison and the new watches would be missed
+            changes.add_all()
         changes.ready.set()
         try:
             await _process_events(events, tree, changes, report_unwatched)
         finally:
             events.close()
-        changes.add_all()
 
 
 async def _process_events(
@@ -232,8 +236,8 @@ async def _process_events(
 ) -> None:
     """Add inotify events to `changes`, and poll the directories that cannot be watched.
 
-    Returns when the watches must be set up again: the directory was replaced, or a file system was mounted or
-    unmounted.
+    Returns when the watches must be set up again: events were lost, the directory was replaced, or a file system was
+    mounted or unmounted.
     """
     loop, ready = asyncio.get_running_loop(), asyncio.Event()
     if events.fileno() >= 0:
@@ -248,13 +252,11 @@ async def _process_events(
                     await ready.wait()
             ready.clear()
             should_poll = loop.time() >= poll_at
-            paths, lost, ended = await asyncio.to_thread(events.read, everywhere=should_poll)
+            paths, _, ended = await asyncio.to_thread(events.read, everywhere=should_poll)
             if should_poll:
                 poll_at = loop.time() + max(POLL_UNWATCHED_S, _POLL_FACTOR * changes.took_s)
-            if lost:
-                changes.add_all()
             for path in paths:
-                if path.name in _EXCLUDE_FILES:
+                if changes_rules(path.name):
                     await asyncio.to_thread(events.watch, path.parent)
                 if not is_partial(path.name):
                     changes.add(tree.key(path))
@@ -295,6 +297,6 @@ async def _watch_cluster(
                     changes.add_all()
                 elif isinstance(event, KeyChanged) and event.entry.key.startswith(f"{sync.root.key}/"):
                     changes.add(event.entry.key)
-        changes.add_all()
-    except DfsError as error:
+        changes.add_all(DfsError("the node has stopped sending its changes"))
+    except Exception as error:  # noqa: BLE001 - raised by `PendingChanges.next`
         changes.add_all(error)

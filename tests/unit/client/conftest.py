@@ -9,7 +9,7 @@ import pytest
 import pytest_asyncio
 
 from dfs_core.client import Client
-from dfs_core.client.folders import batch_listing_and_hashing
+from dfs_core.client.folders import batch_listing_and_hashing, ignore_file_saves
 from dfs_core.client.tree import STAT_CACHE_NAME, STATE_DIR
 from dfs_core.encoding.control_messages import FileFollows, SmallFile
 from dfs_core.transport.fd_passing import PassedFiles
@@ -168,3 +168,10 @@ async def put_all(client, files, *, mtime_ns=0, mode=0):
     made = [SmallFile(key, os.urandom(16), mtime_ns, mode, data) for key, data in files.items()]
     for start in range(0, len(made), 512):
         assert not [one for one in await client.store_files(made[start : start + 512]) if isinstance(one, Exception)]
+
+
+@pytest.fixture(autouse=True)
+def ignore_files_rest_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let a sync use a changed ignore file without waiting for an editor to finish."""
+    monkeypatch.setattr(ignore_file_saves, "REST_S", 0.0)
+    monkeypatch.setattr(ignore_file_saves, "EMPTY_REST_S", 0.0)

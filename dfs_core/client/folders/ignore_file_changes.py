@@ -1,0 +1,192 @@
+"""Keep excluded files on their machine while a sync downloads, replaces or deletes the ignore files that exclude them.
+
+Only a user may make a file lose its exclusion:
+
+- Nothing below an arriving ignore file is uploaded before that file is in place.
+- Before an ignore file is deleted because it is gone from the cluster, a "kept" copy of it is made, which still applies
+  and is never uploaded. `leftover_files` removes the copy when it no longer excludes anything.
+- No copy is made if a user deleted the ignore file on purpose. The listing cannot show that, because a directory that
+  is being renamed or deleted also loses its keys one by one. So the machine on which the file was deleted, and its
+  directory was not, records that in an attribute of the directory's folder entry.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import stat
+from collections.abc import Collection, Sequence
+from functools import partial
+
+from blake3 import blake3
+
+from dfs_core.client import confined_disk as disk
+from dfs_core.client.connection import with_reconnect
+from dfs_core.client.excludes import KEPT_PREFIX, is_ignore_file
+from dfs_core.client.filename_key_mapping import folder_key, is_below, is_folder_key
+from dfs_core.client.folders.plan import Step, SyncAction
+from dfs_core.client.folders.state_db import SyncBase
+from dfs_core.client.folders.sync_pass_state import SyncRun
+from dfs_core.client.folders.tree_diff import is_at_or_below
+from dfs_core.client.tree import FOLDER_MODE, Problem
+from dfs_core.encoding.control_messages import KeyEntry
+from dfs_core.errors import FileUnusable, KeyNotFound, Refused
+
+_DELETED = "dfs-deleted:"  # stored, followed by the name of an ignore file; the value is the version that was deleted
+_RECORDS_MAX = 20  # the number of earlier deletions that a folder entry keeps
+_UPLOADS = (SyncAction.STORE, SyncAction.CONFLICT)
+_DOWNLOADS = (SyncAction.RETRIEVE, SyncAction.CONFLICT)
+_REMOVALS = (SyncAction.REMOVE, SyncAction.DELETE)
+
+
+class IgnoreFileChanges:
+    """Guards the steps of one sync pass that concern ignore files."""
+
+    def __init__(self, run: SyncRun, sync_base: SyncBase) -> None:
+        self._run, self._sync_base = run, sync_base
+        self.kept: list[str] = []  # the paths of the copies that this pass has made
+        self._watched: dict[str, object] = {}  # by path: the state of ignore files whose change needs another pass
+
+    async def prepare(self, steps: list[Step], unsettled: Collection[str]) -> list[Step]:
+        """Return the steps that can be carried out without exposing a file, and make the kept copies for them.
+
+        `unsettled` are the keys of ignore files that are still being saved.
+        """
+        run = self._run
+        changes = [step for step in steps if is_ignore_file(_name(step.pair.key)) and step.pair.key not in unsettled]
+        if run.dry_run or not (changes or unsettled):
+            return steps
+        for key in unsettled:
+            text = "is still being changed, so nothing in its directory was uploaded. Close the program that writes it"
+            run.failed(Problem(run.disk_path(key), FileUnusable(run.disk_path(key), text), key))
+        arriving = {step.pair.key for step in changes if step.action in _DOWNLOADS}
+        held = _uploads_below(steps, {_folder(key) for key in (*arriving, *unsettled)}, arriving) | set(unsettled)
+        for step in changes:
+            key, found, _ = step.pair
+            if key in held:
+                continue
+            if step.action in (*_DOWNLOADS, SyncAction.DELETE) and (held or found is not None):
+                self._watched[run.disk_path(key)] = await asyncio.to_thread(_state, run.disk_path(key))
+            held.add(key)
+            with run.per_file_errors(run.disk_path(key)):
+                if step.action is SyncAction.REMOVE:
+                    await self._record_deletion(step, steps, held)
+                elif found is not None and await self._loses_rules(step, steps):
+                    self.kept.append(await asyncio.to_thread(_keep_copy, found.path))
+                held.remove(key)
+        return [step for step in steps if step.pair.key not in held]
+
+    async def finish(self) -> None:
+        """Request another pass if this one has changed the rules. Call this after the steps were carried out."""
+        for path, before in self._watched.items():
+            self._run.needs_repeat |= await asyncio.to_thread(_state, path) != before
+
+    async def _loses_rules(self, step: Step, steps: Sequence[Step]) -> bool:
+        """Return whether the step deletes or replaces a local ignore file although no user has removed its patterns."""
+        key = step.pair.key
+        if step.action is SyncAction.RETRIEVE:
+            return await asyncio.to_thread(self._was_replaced, _folder(key), steps)
+        if step.action is not SyncAction.DELETE:
+            return False
+        entry = await self._folder_entry(_folder(key))
+        deleted = entry.attributes.get(_DELETED + _name(key), "") if entry is not None else ""
+        return not (deleted.isdecimal() and step.base is not None and 0 < step.base.version <= int(deleted))
+
+    async def _record_deletion(self, step: Step, steps: Sequence[Step], held: set[str]) -> None:
+        """Record in the cluster that the user has deleted an ignore file, unless its whole directory is gone.
+
+        This stores the directory's folder entry, so its key is added to `held`.
+        """
+        run, (key, _, removed) = self._run, step.pair
+        assert removed is not None
+        folder, path = _folder(key), run.disk_path(_folder(key))
+        if not await asyncio.to_thread(lambda: disk.is_dir(path) and not self._was_replaced(folder, steps)):
+            return
+        entry = await self._folder_entry(folder)
+        attributes = dict(list(entry.attributes.items())[-_RECORDS_MAX:]) if entry is not None else {}
+        attributes[_DELETED + _name(key)] = str(removed.version)
+        mode = entry.mode if entry is not None else stat.S_IFDIR | FOLDER_MODE
+        own = next((one for one in steps if one.pair.key == folder_key(folder)), None)
+        if own is not None and own.action is SyncAction.STORE and own.pair.found is not None:
+            mode = own.pair.found.facts.st_mode
+        with contextlib.suppress(Refused):  # a node is too old for attributes, so the other machines keep the rules
+            expects = entry.version if entry is not None else 0
+            await run.client.store(folder_key(folder), b"", mode=mode, expects=expects, attributes=attributes)
+            held.add(folder_key(folder))
+            run.needs_repeat = True  # to enter the new folder entry into the sync base
+
+    async def _folder_entry(self, folder: str) -> KeyEntry | None:
+        try:
+            return (await with_reconnect(partial(self._run.client.stat, folder_key(folder), holders=False))).entry
+        except KeyNotFound:
+            return None
+
+    def _was_replaced(self, folder: str, steps: Sequence[Step]) -> bool:
+        """Return whether files below `folder` are being removed and none stays as it is. Does blocking I/O.
+
+        The directory was then deleted, and another one has taken its name. Ignore files do not count.
+        """
+        changed = {
+            step.pair.key: step.action
+            for step in steps
+            if is_below(step.pair.key, folder) and _is_content(step.pair.key) and step.action is not SyncAction.AGREE
+        }
+        if not any(action in _REMOVALS for action in changed.values()):
+            return False
+        rows = self._sync_base.below(folder).finish()
+        return all(key in changed for key, row in rows.items() if _is_content(key) and not row.was_excluded)
+
+
+def _uploads_below(steps: Sequence[Step], folders: Collection[str], allowed: Collection[str]) -> set[str]:
+    """Return the keys of the steps that upload from `folders`, and of the removals that may be their old names."""
+    uploads = [
+        step
+        for step in steps
+        if step.action in _UPLOADS and step.pair.key not in allowed and is_at_or_below(step.pair.key, folders)
+    ]
+    sizes = {step.size for step in uploads if step.pair.entry is None}
+    old_names = [step for step in steps if step.action is SyncAction.REMOVE and step.size in sizes]
+    return {step.pair.key for step in (*uploads, *old_names)}
+
+
+def _keep_copy(path: str) -> str:
+    """Make a kept copy of the ignore file at `path`, and return the path of the copy. Does blocking I/O."""
+    is_link = disk.is_link(path)
+    if is_link:
+        content = os.fsencode(disk.readlink(path))
+    else:
+        with disk.reader(path) as source:
+            content = source.readall()
+    copy = path.removesuffix(_name(path)) + KEPT_PREFIX + blake3(content).hexdigest()[:8]
+    with contextlib.suppress(FileNotFoundError):
+        disk.unlink(copy)  # it may be incomplete after a crash
+    if is_link:
+        disk.symlink(os.fsdecode(content), copy)
+        return copy
+    with os.fdopen(disk.open(copy, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666), "wb") as file:
+        file.write(content)
+        file.flush()
+        os.fsync(file.fileno())
+    return copy
+
+
+def _state(path: str) -> object:
+    """Return a value that changes when the file at `path` is created, replaced or deleted. Does blocking I/O."""
+    try:
+        facts = disk.lstat(path)
+    except OSError:
+        return None
+    return facts.st_ino, facts.st_size, facts.st_mtime_ns
+
+
+def _is_content(key: str) -> bool:
+    return not is_folder_key(key) and not is_ignore_file(_name(key))
+
+
+def _name(key: str) -> str:
+    return key.rpartition("/")[2]
+
+
+def _folder(key: str) -> str:
+    return key.rpartition("/")[0]

@@ -1,0 +1,105 @@
+"""Tell an ignore file that the user has changed from one that a program is still saving or deleting.
+
+An editor empties the file or renames it away before it writes the new text, and `rm -r` may delete it before the files
+that it excludes. A comparison at that moment finds those files not excluded. Its result counts only if the ignore file
+had been at rest when the comparison began.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from dfs_core.client import confined_disk as disk
+from dfs_core.client.excludes import is_ignore_file, is_kept_copy
+from dfs_core.client.filename_key_mapping import folders_above
+from dfs_core.client.folders.plan import Step, SyncAction
+from dfs_core.client.folders.sync_pass_state import SyncRun
+from dfs_core.client.folders.tree_diff import is_at_or_below
+
+REST_S = 1.0
+EMPTY_REST_S = 5.0  # for an ignore file that is empty or missing
+
+_Stamp = tuple[int, ...]  # changes whenever a file does; empty if the file is missing
+
+
+class _Seen(NamedTuple):
+    """The last known state of a changed ignore file, and the monotonic time since which it has been in that state."""
+
+    stamp: _Stamp
+    losses: int
+    since_s: float
+
+
+class IgnoreFileSaves:
+    """Tracks the local changes of a synced folder's ignore files from one comparison to the next."""
+
+    def __init__(self) -> None:
+        self._began_s = 0.0
+        self._seen: dict[str, _Seen] = {}  # by key
+        # Ignore files that are excluded themselves, as by the pattern `.*`, have no entry in the sync base.
+        self._excluded: dict[str, _Stamp] = {}
+
+    def comparison_begins(self) -> None:
+        self._began_s = time.monotonic()
+
+    def changed_excluded_files(self, run: SyncRun) -> set[str]:
+        """Return the keys of the excluded ignore files that have changed since they last rested. Does blocking I/O."""
+        return {key for key, stamp in self._excluded.items() if _stamp(run.disk_path(key)) != stamp}
+
+    def unsettled(self, run: SyncRun, steps: Sequence[Step]) -> dict[str, float]:
+        """Return the keys of the ignore files that these steps cannot rely on yet, each with the seconds to wait.
+
+        Does blocking I/O.
+        """
+        if run.dry_run:
+            return {}
+        changed = {step.pair.key for step in steps if _is_local_change(step)} | self.changed_excluded_files(run)
+        losses = Counter[str]()  # by directory; grows while its files are being deleted
+        for step in steps if changed else ():
+            for above in folders_above(step.pair.key):
+                losses[above] += (step.pair.found is None) - (step.pair.entry is None)
+        self._seen = {key: seen for key, seen in self._seen.items() if key in changed}
+        waits = {key: self._wait_s(run, key, losses[key.rpartition("/")[0]]) for key in changed}
+        unsettled = {key: wait_s for key, wait_s in waits.items() if wait_s is not None}
+        compared = set(run.planner.compared_keys)
+        now = {run.disk_key(path): _stamp(path) for path in run.planner.excluded_ignore_files if not is_kept_copy(path)}
+        self._excluded = now | {
+            key: stamp for key, stamp in self._excluded.items() if key in unsettled or not is_at_or_below(key, compared)
+        }
+        return unsettled
+
+    def _wait_s(self, run: SyncRun, key: str, losses: int) -> float | None:
+        """Return how long to wait for an ignore file, or None if it has rested or its whole directory is gone."""
+        stamp, folder = _stamp(run.disk_path(key)), run.disk_path(key.rpartition("/")[0])
+        if not disk.is_dir(folder):
+            return None
+        now_s, seen = time.monotonic(), self._seen.get(key)
+        if seen is None or seen.stamp != stamp:
+            changed_ns = max((stamp or _stamp(folder))[1:], default=0)
+            seen = _Seen(stamp, losses, now_s - max(0.0, (time.time_ns() - changed_ns) / 1e9))
+        elif not stamp and losses > seen.losses:
+            seen = seen._replace(since_s=now_s)
+        self._seen[key] = seen._replace(losses=losses)
+        rested_at = seen.since_s + (REST_S if stamp and stamp[0] else EMPTY_REST_S)
+        return None if rested_at <= self._began_s else max(0.0, rested_at - now_s)
+
+
+def _is_local_change(step: Step) -> bool:
+    """Return whether the step is for a stored ignore file that was changed or deleted on this machine."""
+    key, found, entry = step.pair
+    if entry is None or not is_ignore_file(key.rpartition("/")[2]):
+        return False
+    is_missing = found is None and step.base is not None
+    return step.action in (SyncAction.STORE, SyncAction.REMOVE) or (step.action is SyncAction.KEEP and is_missing)
+
+
+def _stamp(path: str) -> _Stamp:
+    """Return the size, mtime and ctime of `path`. Does blocking I/O."""
+    try:
+        facts = disk.lstat(path)
+    except OSError:
+        return ()
+    return facts.st_size, facts.st_mtime_ns, facts.st_ctime_ns

@@ -1,0 +1,223 @@
+"""Excluded files stay on their machine, whatever a sync does to the ignore files and directories around them."""
+
+import asyncio
+import errno
+import shutil
+
+import pytest
+
+from dfs_core.client.folders import ignore_file_changes, ignore_file_saves, retrieve
+from dfs_core.client.folders.comparison_policy import Direction
+from dfs_core.client.folders.sync import Synchroniser
+
+from .conftest import Watcher, fill, on_disk, refusing, write
+from .test_folder_sync import in_store, put, sync_options
+
+
+class Machine:
+    """A directory that is synced in both directions with the key prefix `k`."""
+
+    def __init__(self, world, path):
+        self.world, self.path = world, path
+        path.mkdir(exist_ok=True)
+        self.restart()
+
+    def __truediv__(self, name):
+        return self.path / name
+
+    def restart(self):
+        options = sync_options(Direction.BOTH, delete=True)
+        self.synchroniser = Synchroniser(self.world.client, self.path, self.world.key("k"), options, Watcher())
+
+    async def sync(self, *names):
+        """Sync as after events for `names`, or everything."""
+        self.synchroniser.watcher = watcher = Watcher()
+        await self.synchroniser.run({self.world.key(f"k/{name}") for name in names})
+        return watcher
+
+    def files(self):
+        """The names of the files, with the hash removed from those of kept ignore files."""
+        return {name[:-9] if ".kept-" in name else name for name in on_disk(self.path)}
+
+
+@pytest.fixture
+def a(world, tmp_path):
+    return Machine(world, tmp_path / "a")
+
+
+@pytest.fixture
+def b(world, tmp_path):
+    return Machine(world, tmp_path / "b")
+
+
+async def share_project(a, b, ignore_file="p/.dfsignore", patterns=".env\nmodules/\n"):
+    """Both machines get the project `p`, and only `b` has excluded files in it."""
+    fill(a.path, "other", "p/main", "p/src/code")
+    write(a / ignore_file, patterns)
+    await a.sync()
+    await b.sync()
+    for name in ("p/.env", "p/modules/m", "p/private/.env"):
+        write(b / name, "secret")
+    (b / "p/private").chmod(0o700)
+    await b.sync()
+
+
+async def settle(world, *machines):
+    """Sync until nothing is left to do, and check that no excluded file was ever stored."""
+    for machine in (*machines, *machines):
+        await machine.sync()
+    for machine in machines:
+        watcher = await machine.sync()
+        assert (watcher.acts, watcher.problems) == ([], [])
+    assert b"secret" not in (await in_store(world)).values()
+
+
+@pytest.mark.parametrize("ignore_file", ["p/.dfsignore", ".dfsignore"])
+async def test_excluded_files_follow_a_renamed_directory(world, a, b, ignore_file):
+    await share_project(a, b, ignore_file)
+    (a / "p").rename(a / "q")
+    await settle(world, a, b)
+    assert b.files() - a.files() == {"q/.env", "q/modules/m", "q/private/.env"}
+    assert (b / "q/private").stat().st_mode & 0o777 == 0o700
+    assert not any(path.exists() for path in (a / "p", b / "p", a / "q/private"))
+
+
+async def test_excluded_files_follow_a_directory_whose_keys_move_one_by_one(world, a, b):
+    await share_project(a, b)
+    for name in ("main", ".dfsignore", "src/code"):
+        await world.client.move(world.key(f"k/p/{name}"), world.key(f"k/q/{name}"))
+        await b.sync(f"p/{name}", f"q/{name}")
+    await settle(world, a, b)
+    assert b.files() - a.files() == {"q/.env", "q/modules/m", "q/private/.env"}
+    assert not (b / "p").exists()
+
+
+async def test_excluded_files_do_not_follow_to_where_they_would_be_synced(world, a, b):
+    await share_project(a, b, ".dfsignore", "/p/**/.env\nmodules/\n")
+    (a / "p").rename(a / "q")
+    await settle(world, a, b)
+    assert b.files() - a.files() == {"p/.env", "p/private/.env", "q/modules/m"}
+
+
+async def test_excluded_files_do_not_follow_files_into_an_older_directory(world, a, b):
+    fill(a.path, "q/own")
+    await share_project(a, b, ".dfsignore")
+    for name in ("main", "src"):
+        (a / "p" / name).rename(a / "q" / name)
+    (a / "p").rmdir()
+    await settle(world, a, b)
+    assert b.files() - a.files() == {"p/.env", "p/modules/m", "p/private/.env"}
+
+
+async def test_excluded_files_of_a_deleted_directory_stay_excluded_without_the_sync_base(world, a, b, own_record):
+    await share_project(a, b)
+    shutil.rmtree(a / "p")
+    await a.sync()
+    assert "To sync them, delete" in (await b.sync("p/.dfsignore", "p/main", "p/src/code")).notes[0]
+    shutil.rmtree(own_record.parent)
+    b.restart()
+    (b / "p").chmod(0o700)
+    await settle(world, b, a)
+    assert b.files() - a.files() == {"p/.dfsignore.kept", "p/.env", "p/modules/m", "p/private/.env"}
+    assert not (a / "p").exists()
+    for name in ("modules", "private"):
+        shutil.rmtree(b / "p" / name)
+    (b / "p/.env").unlink()
+    await b.sync("p/.env")
+    assert not (b / "p").exists(), "the kept ignore file goes with the last file that it excludes"
+
+
+@pytest.mark.parametrize("case", ["edited on b", "interrupted rm -r", "replaced", "emptied"])
+async def test_a_directory_that_outlives_its_deletion_keeps_its_rules(world, a, b, case):
+    await share_project(a, b)
+    if case == "interrupted rm -r":
+        await world.client.remove(world.key("k/p/.dfsignore"))
+        await settle(world, b, a)
+        return
+    if case == "edited on b":
+        write(b / "p/main", "edited")
+        await b.sync()
+    shutil.rmtree(a / "p")
+    if case == "replaced":
+        write(a / "p/.dfsignore", "unrelated\n")
+    elif case == "emptied":
+        (a / "p").mkdir()
+    await settle(world, a, b)
+    assert on_disk(b / "p")[".env"] == b"secret"
+
+
+async def test_an_ignore_file_stays_if_it_cannot_be_kept(world, a, b, monkeypatch):
+    await share_project(a, b)
+    shutil.rmtree(a / "p")
+    await a.sync()
+    with monkeypatch.context() as patched:
+        patched.setattr(ignore_file_changes.os, "fsync", refusing(errno.ENOSPC))
+        assert "No space left" in (await b.sync()).problems[0].text
+    assert (b / "p/.dfsignore").exists()
+    await settle(world, b, a)
+
+
+@pytest.mark.parametrize("how", ["edited", "deleted", "moved"])
+async def test_a_pattern_that_a_user_removes_ends_on_all_machines(world, a, b, how):
+    await share_project(a, b)
+    if how == "edited":
+        write(a / "p/.dfsignore", "# nothing\n")
+    elif how == "deleted":
+        (a / "p/.dfsignore").unlink()
+    else:
+        (a / "p/.dfsignore").rename(a / "p/src/.dfsignore")
+    for machine in (a, b):
+        await machine.sync("p/.dfsignore", "p/src/.dfsignore")
+    assert (await in_store(world))["p/.env"] == b"secret"
+    assert (await b.sync()).acts == []
+    await a.sync()
+    assert on_disk(a.path) == on_disk(b.path)
+
+
+@pytest.mark.parametrize("events", [(), ("p/.env",)])
+async def test_an_arriving_ignore_file_applies_before_anything_is_uploaded(world, a, b, events, monkeypatch):
+    fill(b.path, "p/main")
+    await b.sync()
+    await put(world, "p/.dfsignore", b".env\n")
+    write(b / "p/.env", "secret")
+    write(b / "p/new")
+    with monkeypatch.context() as patched:
+        patched.setattr(retrieve.DirectoryMaker, "_make", refusing(errno.ENOSPC))
+        with pytest.raises(Exception, match="No space left"):
+            await b.sync(*events)
+    assert (await b.sync(*events)).acts == ["retrieve p/.dfsignore", "store p/new"]
+
+
+async def test_both_versions_of_an_ignore_file_in_conflict_apply(world, a, b):
+    await share_project(a, b)
+    write(a / "p/.dfsignore", "!.env\n")
+    write(b / "p/.dfsignore", ".env\nmodules/\nmore\n")
+    await settle(world, a, b)
+    assert len([name for name in a.files() if name.startswith("p/.dfsignore")]) == 2
+
+
+@pytest.mark.parametrize("how", ["emptied", "cut off", "renamed away"])
+@pytest.mark.parametrize("patterns", [".env\nmodules/\n", "modules/\n.*\n"], ids=["synced", "excludes itself"])
+async def test_a_half_saved_ignore_file_exposes_nothing(world, b, monkeypatch, how, patterns):
+    fill(b.path, "p/main")
+    write(b / "p/.env", "secret")
+    path = write(b / "p/.dfsignore", patterns)
+    await b.sync()
+    if how == "renamed away":
+        path.unlink()
+    else:
+        path.write_text("" if how == "emptied" else patterns[:3])
+    sleep = asyncio.sleep
+
+    async def finish_saving(seconds):
+        if seconds > 30:
+            path.write_text(patterns)
+            monkeypatch.setattr(ignore_file_saves, "REST_S", 0.0)
+        await sleep(0 if seconds > 30 else seconds)
+
+    monkeypatch.setattr(ignore_file_saves, "REST_S", 60.0)
+    monkeypatch.setattr(ignore_file_saves, "EMPTY_REST_S", 60.0)
+    monkeypatch.setattr(asyncio, "sleep", finish_saving)
+    assert (await b.sync("p/.env")).problems == []
+    assert path.read_text() == patterns
+    assert set((await in_store(world)).values()) <= {b"p/main", patterns.encode()}
