@@ -98,7 +98,7 @@ class ComparisonScope:
             return {run.root.key}
         steps = [step for step in steps if step.action is not SyncAction.AGREE]
         keys = {step.pair.key for step in steps if step.action is not SyncAction.KEEP or step.base is not None}
-        parts = (key.rpartition("/") for key in keys | self._saves.changed_excluded_files(run))
+        parts = (key.rpartition("/") for key in keys | self._saves.changed_without_step(run))
         changed = {step.pair.found.key for step in steps if step.pair.found is not None}
         folders = {folder for folder, _, name in parts if changes_rules(name)}
         return folders | self._links.other_names(run.root, changed.__contains__)

@@ -29,6 +29,7 @@ from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.state_db import SyncBase
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.folders.tree_diff import is_at_or_below
+from dfs_core.client.symlink_following import open_followed
 from dfs_core.client.tree import FOLDER_MODE, Problem
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable, KeyNotFound, Refused
@@ -152,18 +153,11 @@ def _uploads_below(steps: Sequence[Step], folders: Collection[str], allowed: Col
 
 def _keep_copy(path: str) -> str:
     """Make a kept copy of the ignore file at `path`, and return the path of the copy. Does blocking I/O."""
-    is_link = disk.is_link(path)
-    if is_link:
-        content = os.fsencode(disk.readlink(path))
-    else:
-        with disk.reader(path) as source:
-            content = source.readall()
+    with os.fdopen(open_followed(path, within_root=True), "rb") as source:
+        content = source.read()
     copy = path.removesuffix(_name(path)) + KEPT_PREFIX + blake3(content).hexdigest()[:8]
     with contextlib.suppress(FileNotFoundError):
         disk.unlink(copy)  # it may be incomplete after a crash
-    if is_link:
-        disk.symlink(os.fsdecode(content), copy)
-        return copy
     with os.fdopen(disk.open(copy, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666), "wb") as file:
         file.write(content)
         file.flush()

@@ -7,7 +7,10 @@ had been at rest when the comparison began.
 
 from __future__ import annotations
 
+import os
+import stat
 import time
+from dfs_core.client.symlink_following import open_followed
 from collections import Counter
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -39,15 +42,15 @@ class IgnoreFileSaves:
     def __init__(self) -> None:
         self._began_s = 0.0
         self._seen: dict[str, _Seen] = {}  # by key
-        # Ignore files that are excluded themselves, as by the pattern `.*`, have no entry in the sync base.
-        self._excluded: dict[str, _Stamp] = {}
+        # No step shows a change of an ignore file that is a symlink, or is excluded itself, as by the pattern `.*`.
+        self._stamps: dict[str, _Stamp] = {}
 
     def comparison_begins(self) -> None:
         self._began_s = time.monotonic()
 
-    def changed_excluded_files(self, run: SyncRun) -> set[str]:
-        """Return the keys of the excluded ignore files that have changed since they last rested. Does blocking I/O."""
-        return {key for key, stamp in self._excluded.items() if _stamp(run.disk_path(key)) != stamp}
+    def changed_without_step(self, run: SyncRun) -> set[str]:
+        """Return the keys of the changed ignore files whose change no step shows. Does blocking I/O."""
+        return {key for key, stamp in self._stamps.items() if _stamp(run.disk_path(key)) != stamp}
 
     def unsettled(self, run: SyncRun, steps: Sequence[Step]) -> dict[str, float]:
         """Return the keys of the ignore files that these steps cannot rely on yet, each with the seconds to wait.
@@ -56,7 +59,7 @@ class IgnoreFileSaves:
         """
         if run.dry_run:
             return {}
-        changed = {step.pair.key for step in steps if _is_local_change(step)} | self.changed_excluded_files(run)
+        changed = {step.pair.key for step in steps if _is_local_change(step)} | self.changed_without_step(run)
         losses = Counter[str]()  # by directory; grows while its files are being deleted
         for step in steps if changed else ():
             for above in folders_above(step.pair.key):
@@ -66,8 +69,10 @@ class IgnoreFileSaves:
         unsettled = {key: wait_s for key, wait_s in waits.items() if wait_s is not None}
         compared = set(run.planner.compared_keys)
         now = {run.disk_key(path): _stamp(path) for path in run.planner.excluded_ignore_files if not is_kept_copy(path)}
-        self._excluded = now | {
-            key: stamp for key, stamp in self._excluded.items() if key in unsettled or not is_at_or_below(key, compared)
+        links = (key for key in run.planner.seen_links.symlinks if is_ignore_file(key.rpartition("/")[2]))
+        now |= {key: _stamp(run.disk_path(key)) for key in links}
+        self._stamps = now | {
+            key: stamp for key, stamp in self._stamps.items() if key in unsettled or not is_at_or_below(key, compared)
         }
         return unsettled
 
@@ -97,9 +102,12 @@ def _is_local_change(step: Step) -> bool:
 
 
 def _stamp(path: str) -> _Stamp:
-    """Return the size, mtime and ctime of `path`. Does blocking I/O."""
+    """Return the size, mtime and ctime of `path`, or of the file that a symlink there leads to. Does blocking I/O."""
     try:
         facts = disk.lstat(path)
+        if stat.S_ISLNK(facts.st_mode):
+            with os.fdopen(open_followed(path, within_root=True), "rb") as file:
+                facts = os.fstat(file.fileno())
     except OSError:
         return ()
     return facts.st_size, facts.st_mtime_ns, facts.st_ctime_ns

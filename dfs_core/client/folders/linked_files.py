@@ -15,9 +15,9 @@ from typing import NamedTuple
 
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import file_name, key_part
+from dfs_core.client.excludes import is_ignore_file
+from dfs_core.client.symlink_following import SYMLINK_DEPTH_MAX
 from dfs_core.client.tree import Found, Problem, Root
-
-_SYMLINKS_MAX = 40  # Linux follows no more than these in one path
 
 
 class _Inode(NamedTuple):
@@ -60,10 +60,12 @@ class LinkedFiles:
     def update(self, seen: SeenLinks, was_compared: Callable[[str], bool], *, follows: bool) -> bool:
         """Take over the results of a comparison. `follows` says whether the sync follows symlinks.
 
+        An ignore file that is a symlink is always followed.
+
         Returns whether a file has new names that the comparison did not find.
         """
         self._targets = {key: keys for key, keys in self._targets.items() if not was_compared(key)}
-        self._targets |= dict.fromkeys(seen.symlinks if follows else ())
+        self._targets |= dict.fromkeys(key for key in seen.symlinks if follows or is_ignore_file(key.rpartition("/")[2]))
         self._hard_links = {key: one for key, one in self._hard_links.items() if not was_compared(key)}
         self._hard_links |= seen.hard_links
         names = defaultdict(list)
@@ -93,7 +95,7 @@ def _keys_on_the_way(root: Root, link: str) -> Iterable[str]:
     left = [file_name(part) for part in reversed(link[len(root.key) + 1 :].split("/"))]
     at: list[str] = []
     followed = 0
-    while left and followed <= _SYMLINKS_MAX:
+    while left and followed <= SYMLINK_DEPTH_MAX:
         name = left.pop()
         if name == os.pardir:
             if not at:
