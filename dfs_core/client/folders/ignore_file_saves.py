@@ -10,7 +10,6 @@ from __future__ import annotations
 import os
 import stat
 import time
-from dfs_core.client.symlink_following import open_followed
 from collections import Counter
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -21,6 +20,7 @@ from dfs_core.client.filename_key_mapping import folders_above
 from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.folders.tree_diff import is_at_or_below
+from dfs_core.client.symlink_following import open_followed
 
 REST_S = 1.0
 EMPTY_REST_S = 5.0  # for an ignore file that is empty or missing

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from dfs_core.client import confined_disk as disk
-from dfs_core.client.filename_key_mapping import file_name, key_part
 from dfs_core.client.excludes import is_ignore_file
+from dfs_core.client.filename_key_mapping import file_name, key_part
 from dfs_core.client.symlink_following import SYMLINK_DEPTH_MAX
 from dfs_core.client.tree import Found, Problem, Root
 
@@ -65,7 +65,9 @@ class LinkedFiles:
         Returns whether a file has new names that the comparison did not find.
         """
         self._targets = {key: keys for key, keys in self._targets.items() if not was_compared(key)}
-        self._targets |= dict.fromkeys(key for key in seen.symlinks if follows or is_ignore_file(key.rpartition("/")[2]))
+        self._targets |= dict.fromkeys(
+            key for key in seen.symlinks if follows or is_ignore_file(key.rpartition("/")[2])
+        )
         self._hard_links = {key: one for key, one in self._hard_links.items() if not was_compared(key)}
         self._hard_links |= seen.hard_links
         names = defaultdict(list)
