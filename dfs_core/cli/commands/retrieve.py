@@ -232,7 +232,15 @@ async def _retrieve_folder(
                     totals = (await client.folder_totals(prefix, at=at)).totals
                     report.bar.set_total(sum(one.bytes for one in totals))
             await retrieve_folder(
-                client, prefix, target, report, if_exists=policy, keep_same=True, at=at, outside_links=outside_links
+                client,
+                prefix,
+                target,
+                report,
+                if_exists=policy,
+                keep_same=True,
+                at=at,
+                outside_links=outside_links,
+                leave_base=True,
             )
     except KeyNotFound:
         try:

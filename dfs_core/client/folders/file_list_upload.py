@@ -16,6 +16,7 @@ from dfs_core.client.folders.store import (
     StoreWatcher,
     Turn,
     UploadCandidate,
+    leaving_base,
     no_turn,
     open_stat_cache,
 )
@@ -36,14 +37,19 @@ async def store_named(
     """Upload files and directory entries, given as (path, key) pairs, in the same way as `store_roots`.
 
     If `compare` is false, unchanged files get a new version too. `roots` are the files and directories in which
-    `files` were found; a directory that has become a symlink since then is not followed.
+    `files` were found; a directory that has become a symlink since then is not followed. Each directory gets a
+    sync base.
     """
     found_in = await asyncio.to_thread(lambda: [Root(path, "", is_folder(Path(path))) for path in roots])
-    async with open_stat_cache(client, is_needed=len(files) > 1) as stat_cache:
-        scanner = ChangeScanner(client, watcher, stat_cache)
+    directories = [root.path for root in found_in if root.folder]
+    async with (
+        open_stat_cache(client, is_needed=len(files) > 1) as stat_cache,
+        leaving_base(client, watcher, directories) as recorder,
+    ):
+        scanner = ChangeScanner(client, recorder, stat_cache)
         candidates = _compare_files(scanner, files) if compare else scanner.without_comparing(map(_stat_file, files))
         with confined_to_roots(found_in):
-            await FolderUploader(client, watcher, STORE, turn=turn, stat_cache=stat_cache).run(candidates)
+            await FolderUploader(client, recorder, STORE, turn=turn, stat_cache=stat_cache).run(candidates)
 
 
 async def _compare_files(scanner: ChangeScanner, files: Sequence[tuple[str, str]]) -> AsyncIterator[UploadCandidate]:

@@ -60,12 +60,10 @@ class LinkedFiles:
     def update(self, seen: SeenLinks, was_compared: Callable[[str], bool], *, follows: bool) -> bool:
         """Take over the results of a comparison. `follows` says whether the sync follows symlinks.
 
-        An ignore file that is a symlink is always followed.
-
         Returns whether a file has new names that the comparison did not find.
         """
         self._targets = {key: keys for key, keys in self._targets.items() if not was_compared(key)}
-        self._targets |= dict.fromkeys(
+        self._targets |= dict.fromkeys(  # the patterns of an ignore file are always read through a symlink
             key for key in seen.symlinks if follows or is_ignore_file(key.rpartition("/")[2])
         )
         self._hard_links = {key: one for key, one in self._hard_links.items() if not was_compared(key)}

@@ -191,6 +191,7 @@ async def retrieve_folder(
     keep_same: bool = False,
     at: datetime | None = None,
     outside_links: bool = False,
+    leave_base: bool = False,
 ) -> bool:
     """Download every key below the folder `prefix` ("" for all keys) into the local directory `folder`.
 
@@ -200,7 +201,7 @@ async def retrieve_folder(
     With `keep_same`, a file that already has the stored content is not downloaded again, even if `if_exists` says to
     replace it; it only gets the stored mtime and permissions. With `at`, the folder is downloaded as it was at that
     point in time (see `Client.page_keys`). With `outside_links`, stored symlinks are created even if they lead out of
-    `folder`.
+    `folder`. With `leave_base`, a later sync of `folder` and `prefix` knows which side has changed a file since.
 
     Returns whether the key listing may be stale. Raises KeyNotFound if there is no key below `prefix`.
     """
@@ -225,11 +226,24 @@ async def retrieve_folder(
             if _is_folder(entry):
                 with contextlib.suppress(InvalidInput):  # reported later
                     modes[folder_of(folder, prefix, entry.key)] = entry.mode
-        downloader = _TreeDownloader(
-            client, prefix, folder, watcher, if_exists, keep_same=keep_same, modes=modes, outside_links=outside_links
-        )
         use_batches = release_of(await with_reconnect(client.node_version)) >= BATCHING_RELEASE
-        await downloader.download(_entries(functools.partial(page, below), first), use_batches=use_batches)
+        recording: contextlib.AbstractAsyncContextManager[RetrieveWatcher] = contextlib.nullcontext(watcher)
+        if leave_base and prefix and at is None:
+            from dfs_core.client.folders.transfer_base import recording_base  # other calls need no SQLite
+
+            recording = recording_base(client, watcher, [folder], prefix, skips_unread=if_exists is IfExists.SKIP)
+        async with recording as recorder:
+            downloader = _TreeDownloader(
+                client,
+                prefix,
+                folder,
+                recorder,
+                if_exists,
+                keep_same=keep_same,
+                modes=modes,
+                outside_links=outside_links,
+            )
+            await downloader.download(_entries(functools.partial(page, below), first), use_batches=use_batches)
     return first.stale or reads.stale
 
 
@@ -248,6 +262,7 @@ class LocalFiles(NamedTuple):
     same: Mapping[str, SameContent]
     may_rename: Collection[str] = ()  # keys of files that get a substitute name if a directory has theirs
     key_of: Callable[[str], str] = str  # maps a stored key to its spelling on disk (see `NameMapper`)
+    modes: Mapping[str, int] = {}  # the modes of files and directories that must not get the stored one
 
 
 async def retrieve_entries(
@@ -270,8 +285,9 @@ async def retrieve_entries(
     with disk.confined_to(folder):
         for entry in entries:
             if _is_folder(entry):
+                mode = local_files.modes.get(entry.key, entry.mode)
                 with contextlib.suppress(InvalidInput):  # reported later
-                    modes[folder_of(folder, prefix, local_files.key_of(entry.key))] = entry.mode
+                    modes[folder_of(folder, prefix, local_files.key_of(entry.key))] = mode
         downloader = _TreeDownloader(
             client,
             prefix,
@@ -543,9 +559,10 @@ class _TreeDownloader:
     async def _retrieve(self, entry: KeyEntry, destination: _Destination) -> Retrieved:
         path = destination.path
         replaces = self._local_files.replaced.get(entry.key)
-        same = self._local_files.same.get(entry.key)
+        same, mode = self._local_files.same.get(entry.key), self._local_files.modes.get(entry.key, 0)
         if destination.existing is _ExistingKind.NOTHING and same is not None:
-            if await asyncio.to_thread(reuse_local_file, same, path, entry, self._afterwards):
+            wanted = msgspec.structs.replace(entry, mode=mode or entry.mode)
+            if await asyncio.to_thread(reuse_local_file, same, path, wanted, self._afterwards):
                 return Retrieved(entry, path, 0, 0, False)
         elif destination.existing is not _ExistingKind.NOTHING and self._compares and replaces is None:
             found = await self._compare(entry, path, destination.existing)
@@ -566,6 +583,7 @@ class _TreeDownloader:
                 follow=False,
                 afterwards=self._afterwards,
                 replaces=replaces,
+                mode=mode,
             )
         )
 

@@ -854,7 +854,7 @@ async def while_another_computer_stores(client: Client, folder: Path, key: str, 
 async def of_a_file_that_was_never_stored(client: Client, folder: Path, key: str, *, looks: bool) -> None:
     write(folder / "a", "precious")
     await client.store(f"{key}/b", b"stored")
-    always = patch.object(remove, "is_in_history", AsyncMock(return_value=True))
+    always = patch.object(remove, "is_dispensable", AsyncMock(return_value=True))
     with contextlib.nullcontext() if looks else always:
         await synchronise_key(client, folder, DOWN, key, delete=True)
 
