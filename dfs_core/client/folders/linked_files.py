@@ -113,7 +113,8 @@ def _keys_on_the_way(root: Root, link: str) -> Iterable[str]:
         yield key
         followed += 1
         if target.is_absolute():
-            tops = [top for top in (disk.real_root(), Path(root.path).absolute()) if top and target.is_relative_to(top)]
+            spellings = disk.split(root.path)[0], Path(root.path).absolute()
+            tops = [top for top in spellings if target.is_relative_to(top)]
             if not tops:
                 return
             at, target = [], target.relative_to(tops[0])
