@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
-from dfs_core.client.excludes import IGNORE_NAME
+from dfs_core.client.excludes import is_ignore_file
 from dfs_core.client.filename_key_mapping import folder_key, folders_above
 from dfs_core.client.folders.changing_files import ChangingFiles
 from dfs_core.client.folders.comparison_policy import Direction
@@ -329,7 +329,7 @@ def _locks_folder(step: Step) -> bool:
 
 
 def _is_ignore_file(key: str) -> bool:
-    return key.endswith(f"/{IGNORE_NAME}")
+    return is_ignore_file(key.rpartition("/")[2])
 
 
 def _identity(found: Found | None) -> tuple[int, int]:
