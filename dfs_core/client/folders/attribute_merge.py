@@ -28,7 +28,7 @@ class Modes(NamedTuple):
     stored: int
 
 
-class Outdated(NamedTuple):
+class OutdatedSides(NamedTuple):
     """The sides that need a new version of a file only because of its attributes. The disk is updated first."""
 
     disk: bool
@@ -79,7 +79,7 @@ def _without_widening(local: int, stored: int) -> int:
     return _with_bits(local, stored & (local | ~0o077) if widens else stored)
 
 
-def outdated_sides(pair: Pair, base: SyncBaseEntry | None, direction: Direction) -> Outdated:
+def outdated_sides(pair: Pair, base: SyncBaseEntry | None, direction: Direction) -> OutdatedSides:
     """Return the sides that need other attributes. The file must exist on both sides."""
     _, found, entry = pair
     assert found is not None and entry is not None
@@ -89,16 +89,16 @@ def outdated_sides(pair: Pair, base: SyncBaseEntry | None, direction: Direction)
     if not entry.mode and (base is None or base.mode == local):
         in_cluster = False
     if stat.S_ISDIR(local) or has_mtime(found, entry):
-        return Outdated(on_disk, in_cluster)
+        return OutdatedSides(on_disk, in_cluster)
     local_touched = base is None or base.mtime_ns != mtime_of(found.facts)
     stored_touched = base is None or base.last_stored_mtime_ns != entry.mtime_ns
     if not local_touched and not stored_touched:
-        return Outdated(on_disk, in_cluster)
+        return OutdatedSides(on_disk, in_cluster)
     if direction is Direction.BOTH:
         local_wins = not stored_touched or (base is not None and base.is_newer_than(entry))
     else:
         local_wins = direction is Direction.UP
-    return Outdated(False, True) if local_wins else Outdated(True, in_cluster)
+    return OutdatedSides(False, True) if local_wins else OutdatedSides(True, in_cluster)
 
 
 def mode_to_record(pair: Pair, base: SyncBaseEntry | None, direction: Direction) -> int:

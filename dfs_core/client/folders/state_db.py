@@ -355,7 +355,7 @@ class SyncBaseEntry(KnownFile):
 
 
 _FOLDER = "sync"
-UNUSED_MARK = "unused"  # a file next to a sync base that only transfers have written (see `transfer_base`)
+_UNUSED_MARK = "unused"  # a file next to a sync base that only transfers have written (see `transfer_base`)
 # Releases before 0.9.0 need `agreed` to have exactly these columns. They do not update `stored`, so a row of `stored`
 # counts only if its version is that of the row in `agreed`.
 _SYNC_BASE_SCHEMA = """
@@ -408,9 +408,9 @@ class SyncBase:
         overrides the default location of the database. Unless `for_transfer` is set, the base counts as used by a sync.
         """
         self.lost = lost
-        self.path = path or _sync_base_path(cluster, folder, key)
-        self.is_unused = self.path is not None and _update_unused_mark(self.path, for_transfer=for_transfer)
-        self._state_file = StateFile(self.path, _SYNC_BASE_SCHEMA)
+        path = path or _sync_base_path(cluster, folder, key)
+        self.is_unused = path is not None and _update_unused_mark(path, for_transfer=for_transfer)
+        self._state_file = StateFile(path, _SYNC_BASE_SCHEMA)
 
     def below(self, key: str) -> SyncBaseCursor:
         """Return a cursor over the entries of `key` and all keys below it.
@@ -572,8 +572,8 @@ class SyncBaseCursor:
 
 
 def _update_unused_mark(path: Path, *, for_transfer: bool) -> bool:
-    """Create, renew or remove the UNUSED_MARK of the sync base at `path`, and return whether it has one now."""
-    mark = path.with_name(UNUSED_MARK)
+    """Create, renew or remove the _UNUSED_MARK of the sync base at `path`, and return whether it has one now."""
+    mark = path.with_name(_UNUSED_MARK)
     with contextlib.suppress(OSError):
         if not for_transfer:
             mark.unlink()
@@ -582,6 +582,17 @@ def _update_unused_mark(path: Path, *, for_transfer: bool) -> bool:
             mark.touch()
             return True
     return False
+
+
+def delete_unused_bases(*, keep: int) -> None:
+    """Delete the sync bases that no sync has used, except the `keep` most recently written ones."""
+    bases = default_path(_FOLDER)
+    with contextlib.suppress(OSError):  # another transfer is doing the same
+        marks = sorted(bases.glob(f"*/{_UNUSED_MARK}") if bases else (), key=lambda mark: mark.stat().st_mtime_ns)
+        for mark in marks[:-keep]:
+            mark.unlink()  # fails if a sync has begun to use the base
+            _remove(mark.with_name(SYNC_BASE_NAME))
+            mark.parent.rmdir()
 
 
 def _stored_rows(entries: Mapping[str, SyncBaseEntry]) -> Iterator[tuple[object, ...]]:

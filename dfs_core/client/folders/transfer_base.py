@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import shutil
 import time
 from collections.abc import AsyncIterator, Iterable
 from pathlib import Path
@@ -21,7 +20,7 @@ from dfs_core.client.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, is_folder_key, key_part
 from dfs_core.client.folders.base_entries import downloaded_entry, read_entry, uploaded_version
 from dfs_core.client.folders.directory_modes import created_directories
-from dfs_core.client.folders.state_db import UNUSED_MARK, SyncBase, SyncBaseEntry
+from dfs_core.client.folders.state_db import SyncBase, SyncBaseEntry, delete_unused_bases
 from dfs_core.client.tree import Found, Problem
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
 from dfs_core.errors import FileThere
@@ -149,7 +148,6 @@ class _Recorder:
         )
 
     def _save(self, batches: dict[tuple[str, str], _Batch], *, last: bool = False) -> None:
-        place = None
         for (directory, prefix), batch in batches.items():
             sync_base = SyncBase(self._cluster, Path(directory), prefix, for_transfer=True)
             with contextlib.closing(sync_base), disk.confined_to(directory):
@@ -157,9 +155,8 @@ class _Recorder:
                 entries_max = self._counts[directory, prefix] + SPARE_ENTRIES_MAX
                 if last and sync_base.is_unused and sync_base.entry_count() > entries_max:
                     _forget_deleted(sync_base, directory, prefix)
-            place = sync_base.path
-        if last and place is not None:
-            _delete_old_bases(place.parent.parent)
+        if last and batches:
+            delete_unused_bases(keep=UNUSED_BASES_MAX)
 
 
 def _forget_deleted(sync_base: SyncBase, directory: str, prefix: str) -> None:
@@ -171,12 +168,3 @@ def _forget_deleted(sync_base: SyncBase, directory: str, prefix: str) -> None:
 
     rows = sync_base.below(prefix).finish()
     sync_base.write({}, [key for key, row in rows.items() if not row.was_refused and not exists(key)])
-
-
-def _delete_old_bases(state_dir: Path) -> None:
-    """Delete all but the most recently written of the sync bases that no sync has used."""
-    with contextlib.suppress(OSError):  # another transfer is doing the same
-        marks = sorted(state_dir.glob(f"*/{UNUSED_MARK}"), key=lambda mark: mark.stat().st_mtime_ns)
-        for mark in marks[:-UNUSED_BASES_MAX]:
-            mark.unlink()  # fails if a sync has begun to use the base
-            shutil.rmtree(mark.parent)

@@ -19,6 +19,7 @@ from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.disk import mounts
 from dfs_core.encoding.control_messages import NodeStatus, RetrieveFile, RetrieveFiles, StoreFile, StoreFiles
 from dfs_core.errors import Unconfirmed
+from tests.support.sync_machines import Machine, soon
 
 from .conftest import Watcher, fill, on_disk, refusing, write
 from .test_folder_sync import BOTH, DOWN, UP, in_store, put, sent, store_all, sync_options, synchronise
@@ -178,7 +179,7 @@ async def test_a_transfer_leaves_a_base_that_removes_nothing(world, folder, othe
     assert await both(world, folder) == ["remove there"], "it is still known to have been on both sides"
 
 
-async def test_the_bases_of_transfers_do_not_grow_for_ever(world, folder, own_record, monkeypatch):
+async def test_the_bases_of_transfers_are_bounded(world, folder, own_record, monkeypatch):
     monkeypatch.setattr(transfer_base, "UNUSED_BASES_MAX", 2)
     monkeypatch.setattr(transfer_base, "SPARE_ENTRIES_MAX", 1)
     fill(folder, "a", "b", "c")
@@ -249,3 +250,18 @@ async def test_a_key_that_this_disk_refused_is_not_removed(world, folder, comman
         await retrieve_folder(world.client, world.key("k"), folder, Watcher(), leave_base=True)
     (folder / "a").unlink()
     assert (await synchronise(world, folder, UP, delete=True)).acts == ["remove a"]
+
+
+async def test_the_sync_service_brings_back_the_newer_files_of_a_restored_folder(world, folder, tmp_path):
+    fill(folder, "a", "b", "c")
+    await both(world, folder)
+    for name in "abc":
+        write(folder / name, "older", when_ns=10**18)
+    machine = Machine(world, tmp_path / "machine")
+    machine.add(folder)
+    with soon():
+        async with machine.running(lambda state: state.questions):
+            machine.wish("keep")
+            await machine.until(lambda state: state.state == "same")
+    assert [(folder / name).read_text() for name in "abc"] == ["a", "b", "c"]
+    assert list(on_disk(folder).values()).count(b"older") == 3, "content that the cluster never had is kept"
