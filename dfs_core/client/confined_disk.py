@@ -84,10 +84,11 @@ def confined_to(*roots: StrPath) -> Iterator[None]:
 def confined_items(items: Iterator[Item], root: StrPath) -> Iterator[Item]:
     """Run the generator `items` confined to `root`, unless `root` lies within the current confinement."""
     scope = _scope.get()
-    if scope is None or scope.find(os.fspath(root)) is None:
-        scope = _Scope([root])
+    if scope is not None and scope.find(os.fspath(root)) is not None:
+        yield from items
+        return
     context = copy_context()  # a `with` block around a `yield` would confine the caller too
-    context.run(_scope.set, scope)
+    context.run(_scope.set, _Scope([root]))
     with contextlib.suppress(StopIteration):
         while True:
             yield context.run(next, items)

@@ -32,6 +32,8 @@ _QUOTE = "".join(f"‛x{byte:02X}" for byte in "‛".encode())
 
 def key_part(name: str | bytes) -> str:
     """Return the key component for a file name."""
+    if isinstance(name, str) and name.isascii():  # nearly all names of a walk
+        return name
     raw = os.fsencode(name)
     text = _AMBIGUOUS.sub(_QUOTE, raw.decode("utf-8", "surrogateescape"))
     if sys.platform == "darwin":
@@ -46,6 +48,8 @@ def _escape_invalid_bytes(text: str) -> str:
 
 def file_name(part: str) -> str:
     """Return the file name for a key component. This is the inverse of `key_part`."""
+    if part.isascii():
+        return part
     raw = _ESCAPED.sub(lambda found: chr(0xDC00 + int(found[1], 16)), part)
     return os.fsdecode(raw.encode("utf-8", "surrogateescape"))
 
