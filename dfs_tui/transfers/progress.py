@@ -174,7 +174,14 @@ class FolderDownloadTracker:
         if_exists = IfExists.SKIP if request.if_exists is IfExists.SKIP else IfExists.REPLACE
         at = datetime.fromtimestamp(request.at_s, UTC) if request.at_s else None
         await retrieve_folder(
-            client, request.key.rstrip("/"), self.path, self, if_exists=if_exists, keep_same=True, at=at
+            client,
+            request.key.rstrip("/"),
+            self.path,
+            self,
+            if_exists=if_exists,
+            keep_same=True,
+            at=at,
+            leave_base=True,
         )
 
     def retrieved(self, outcome: Retrieved) -> None:

@@ -1,0 +1,251 @@
+"""The three-way comparison of a sync: content by hash, attributes apart from it, and the bases that transfers leave."""
+
+import contextlib
+import errno
+import os
+import shutil
+import sqlite3
+from unittest.mock import patch
+
+import msgspec
+import pytest
+
+from dfs_core.client import retrieve_folder
+from dfs_core.client.folders import transfer_base
+from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
+from dfs_core.client.folders.file_list_upload import store_named
+from dfs_core.client.folders.state_db import SyncBase
+from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.disk import mounts
+from dfs_core.encoding.control_messages import NodeStatus, RetrieveFile, RetrieveFiles, StoreFile, StoreFiles
+from dfs_core.errors import Unconfirmed
+
+from .conftest import Watcher, fill, on_disk, refusing, write
+from .test_folder_sync import BOTH, DOWN, UP, in_store, put, sent, store_all, sync_options, synchronise
+
+
+@pytest.fixture
+def other(folder):
+    """The directory of a second machine."""
+    folder.with_name("other").mkdir()
+    return folder.with_name("other")
+
+
+async def both(world, *folders, **options):
+    """Sync each folder in turn, and return all actions."""
+    watchers = [await synchronise(world, one, BOTH, delete=True, **options) for one in folders]
+    assert [problem for watcher in watchers for problem in watcher.problems] == []
+    return [act for watcher in watchers for act in watcher.acts]
+
+
+async def purge(world, *names):
+    await world.client.remove([world.key(f"k/{name}") for name in names], purge=True)
+
+
+def modes(folder, *names):
+    return [(folder / name).stat().st_mode & 0o777 for name in names]
+
+
+@contextlib.contextmanager
+def umask(mask):
+    before = os.umask(mask)
+    try:
+        yield
+    finally:
+        os.umask(before)
+
+
+def databases(own_record):
+    return list(own_record.parent.rglob("agreed.sqlite"))
+
+
+@pytest.mark.parametrize("direction", [BOTH, DOWN])
+async def test_unchanged_files_follow_the_cluster_without_a_history(world, folder, direction):
+    fill(folder, "deleted", "changed", "edited", "other")
+    await both(world, folder)
+    await purge(world, "deleted", "changed", "edited")
+    await put(world, "changed", b"newer")
+    write(folder / "edited", "EDITED")
+    await synchronise(world, folder, direction, delete=True)
+    assert on_disk(folder) == {"changed": b"newer", "edited": b"EDITED", "other": b"other"}
+
+
+@pytest.mark.parametrize("last_version", [-1, 0], ids=["a node of 0.8.0", "an unnoticed rollback"])
+async def test_a_cluster_that_may_have_lost_a_file_does_not_delete_it(world, folder, last_version):
+    fill(folder, "lost", "replaced", "other")
+    await both(world, folder)
+    await purge(world, "lost", "replaced")
+    await put(world, "replaced", b"older")
+    world.changes[NodeStatus] = lambda status: msgspec.structs.replace(status, last_version=last_version)
+    await synchronise(world, folder, BOTH, delete=True)
+    assert set(on_disk(folder).values()) == {b"lost", b"replaced", b"older", b"other"}
+
+
+async def test_a_touch_or_chmod_neither_beats_an_edit_nor_undoes_a_deletion(world, folder, other):
+    fill(folder, "1", "2", "3", "4", "5", "6")
+    await both(world, folder, other)
+    for toucher, editor, (edited, deleted) in ((folder, other, "12"), (other, folder, "34")):
+        for name in (edited, deleted):
+            os.utime(toucher / name)
+            (toucher / name).chmod(0o700)
+        write(editor / edited, "E")
+        (editor / deleted).unlink()
+    os.utime(other / "5", ns=(2 * 10**18, 2 * 10**18))
+    (folder / "5").chmod(0o600)
+    (folder / "6").chmod(0o755)
+    (other / "6").chmod(0o640)
+    await both(world, folder, other, folder)
+    for one in (folder, other):
+        assert on_disk(one) == {"1": b"E", "3": b"E", "5": b"5", "6": b"6"}
+        assert modes(one, "1", "3", "5", "6") == [0o700, 0o700, 0o600, 0o740]
+        assert (one / "5").stat().st_mtime_ns == 2 * 10**18
+    assert await both(world, other, folder) == []
+
+
+async def test_permissions_that_no_user_changed_stay_on_their_machine(world, folder, other):
+    fill(folder, "diary", "new/deep/page", "known/a")
+    fill(other, "diary", "known/a")
+    (other / "diary").chmod(0o600)
+    (other / "known").chmod(0o777)
+    await both(world, folder)
+    with umask(0o077):
+        await both(world, other, other)
+    (other / "new").rename(other / "renamed")
+    for editor in (folder, other):
+        write(editor / "diary", editor.name)
+        await both(world, editor, folder, other, folder)
+    names = "diary", "renamed", "renamed/deep", "known"
+    assert modes(folder, *names) == [0o644, 0o755, 0o755, 0o755]
+    assert modes(other, *names) == [0o600, 0o700, 0o700, 0o777]
+    (other / "renamed").chmod(0o750)
+    (folder / "renamed/deep").chmod(0o775)
+    await both(world, other, folder, other)
+    assert modes(folder, *names[1:3]) == modes(other, *names[1:3]) == [0o750, 0o775]
+
+
+async def test_a_disk_without_permissions_changes_none_in_the_cluster(world, folder, monkeypatch):
+    device, table = folder.stat().st_dev, folder.with_name("mountinfo")
+    table.write_text(f"32 1 {os.major(device)}:{os.minor(device)} / / rw - exfat /dev/sdb1 rw\n")
+    monkeypatch.setattr(mounts, "TABLE", table)
+    for name in ("edited", "old"):
+        await put(world, name, name.encode(), mode=0o600)
+    with patch.object(os, "chmod", refusing(errno.EPERM)):
+        await both(world, folder)
+    fill(folder, "d/new")
+    write(folder / "edited", "again")
+    (folder / "old").rename(folder / "renamed")
+    for path in folder.rglob("*"):
+        path.chmod(0o777)
+    assert await both(world, folder, folder) == ["rename renamed", "store d/new", "store edited"]
+    stored = (await world.client.page_keys(world.key("k/"), folders=True)).entries
+    assert [entry.mode for entry in stored] == [0o644, 0o600, 0o600]
+
+
+async def test_entries_of_an_earlier_release_get_their_hash_without_a_transfer(world, folder, own_record):
+    fill(folder, "a", "edited", "other")
+    await both(world, folder)
+    with contextlib.closing(sqlite3.connect(*databases(own_record))) as database:
+        database.execute("DROP TABLE stored")
+    world.requests.clear()
+    await put(world, "edited", b"edited", mtime_ns=5)
+    write(folder / "edited", "changed here")
+    assert await both(world, folder) == ["store edited"]
+    assert sent(world, RetrieveFiles) == 0 and sent(world, StoreFile, StoreFiles) == 2
+    await purge(world, "a")
+    assert await both(world, folder) == ["delete a"]
+
+
+@pytest.mark.parametrize("transfer", ["store", "drop", "retrieve"])
+async def test_a_transfer_leaves_a_base_that_removes_nothing(world, folder, other, transfer):
+    names = "d/here", "there", "deleted"
+    fill(other if transfer == "retrieve" else folder, *names)
+    if transfer == "drop":
+        files = [(str(folder / name), world.key(f"k/{name}")) for name in names]
+        await store_named(world.client, files, Watcher(), roots=[str(folder)])
+    else:
+        await store_all(world.client, other if transfer == "retrieve" else folder, world.key("k"))
+    if transfer == "retrieve":
+        with umask(0o077):
+            await retrieve_folder(world.client, world.key("k"), folder, Watcher(), leave_base=True)
+    write(folder / "d/here", "edited here")
+    await put(world, "there", b"edited there")
+    (folder / "deleted").unlink()
+    assert await both(world, folder) == ["retrieve deleted", "retrieve there", "store d/here"]
+    assert len((await world.client.page_keys(world.key("k/"), folders=True)).entries) == 3, "the umask is not stored"
+    write(folder / "there", "stored by hand")
+    await store_all(world.client, folder, world.key("k"))
+    (folder / "there").unlink()
+    assert await both(world, folder) == ["remove there"], "it is still known to have been on both sides"
+
+
+async def test_the_bases_of_transfers_do_not_grow_for_ever(world, folder, own_record, monkeypatch):
+    monkeypatch.setattr(transfer_base, "UNUSED_BASES_MAX", 2)
+    monkeypatch.setattr(transfer_base, "SPARE_ENTRIES_MAX", 1)
+    fill(folder, "a", "b", "c")
+    await store_all(world.client, folder, world.key("k"))
+    await both(world, folder)
+    for key in "1233":
+        await store_all(world.client, folder, world.key(key))
+    assert len(databases(own_record)) == 3
+    (folder / "a").unlink()
+    (folder / "b").unlink()
+    counts = []
+    for key in "3k":
+        await store_all(world.client, folder, world.key(key))
+        with contextlib.closing(SyncBase((await world.client.status()).cluster, folder, world.key(key))) as base:
+            counts.append(base.entry_count())
+    assert counts == [1, 3]
+
+
+@pytest.mark.parametrize(("copy", "answer"), [(shutil.copy2, "confirm"), (shutil.copy, "bring back")])
+async def test_a_restored_folder_waits_for_an_answer(world, folder, other, copy, answer):
+    fill(folder, "a", "b", "c", "d")
+    await both(world, folder)
+    shutil.copytree(folder, other, dirs_exist_ok=True)
+    for name in ("a", "b", "c", "new"):
+        write(folder / name, name.upper())
+    await both(world, folder)
+    newer = on_disk(folder)
+    (folder / "new").unlink()
+    shutil.copytree(other, folder, copy_function=copy, dirs_exist_ok=True)
+    write(folder / "unrelated", "u")
+    with pytest.raises(Unconfirmed, match=r"3 files \(a, b, c\) went back") as question:
+        await both(world, folder)
+    sync = Synchroniser(world.client, folder, world.key("k"), sync_options(BOTH, delete=True), Watcher())
+    for name in ("a", "new"):
+        with pytest.raises(Unconfirmed) as again:
+            await sync.run([world.key(f"k/{name}")])
+        assert again.value.about == question.value.about
+    assert await in_store(world) == newer | {"unrelated": b"u"}
+    confirmation = DeleteConfirmation([question.value.about])
+    is_confirmed = answer == "confirm"
+    await synchronise(world, folder, BOTH, delete=is_confirmed, confirmation=confirmation, brings_back=not is_confirmed)
+    expected = (on_disk(other) if is_confirmed else newer) | {"unrelated": b"u"}
+    assert await in_store(world) == on_disk(folder) == expected
+    assert await both(world, folder) == []
+
+
+async def test_renaming_files_that_look_alike_takes_one_request_for_each_hash(world, folder, other):
+    for number in range(20):
+        write(folder / f"old/{number}", f"{number:02}", when_ns=10**18)
+    await both(world, folder, other)
+    (folder / "new").mkdir()
+    for number in range(20):
+        (folder / f"old/{number}").rename(folder / f"new/{number}.raw")
+    world.requests.clear()
+    assert {act.split()[0] for act in await both(world, folder, other)} == {"rename"}
+    assert on_disk(folder) == on_disk(other)
+    assert sent(world, RetrieveFile) <= 20
+
+
+@pytest.mark.parametrize("command", ["sync", "retrieve"])
+async def test_a_key_that_this_disk_refused_is_not_removed(world, folder, command):
+    for name in ("a", "b", "c"):
+        await put(world, name, b"content")
+    await put(world, "link", b"/usr/bin/python3", mode=0o120777)
+    if command == "sync":
+        await synchronise(world, folder, DOWN)
+    else:
+        await retrieve_folder(world.client, world.key("k"), folder, Watcher(), leave_base=True)
+    (folder / "a").unlink()
+    assert (await synchronise(world, folder, UP, delete=True)).acts == ["remove a"]
