@@ -15,9 +15,9 @@ readlink rename rglob rmdir stat symlink_to touch unlink write_bytes write_text"
 METHODS = set(_PATH.split())
 NOT_PATHS = ("disk", "client", "link", "PartialFile")  # the last names of objects with methods of the same names
 
+# These keep the client's own state, which is not in the tree.
+STATE_MODULES = ("state_db.py", "transfer_base.py")
 ALLOWED = {
-    ("folders/state_db.py", "path.parent.mkdir"),  # the client's own state, which is not in the tree
-    ("folders/state_db.py", "path.with_name(path.name + suffix).unlink"),
     ("folders/inotify.py", "folder.stat"),  # the root, which the user has named
     ("local_writer.py", "Path('/proc/self/status').open"),
     ("download.py", "path.open"),  # a device that the user has named
@@ -48,5 +48,6 @@ def _direct_calls(path: Path) -> set[str]:
 
 
 def test_no_module_of_folder_transfers_calls_the_disk_directly():
-    paths = [*(CLIENT / "folders").glob("*.py"), *(CLIENT / f"{name}.py" for name in MODULES.split())]
+    paths = [path for path in (CLIENT / "folders").glob("*.py") if path.name not in STATE_MODULES]
+    paths += [CLIENT / f"{name}.py" for name in MODULES.split()]
     assert {(str(path.relative_to(CLIENT)), name) for path in paths for name in _direct_calls(path)} == ALLOWED

@@ -256,7 +256,9 @@ class GeneratedClient:
     async def peers(self):
         return [with_defaults(api.PeerStatus, gateways=[GATEWAY])]
 
-    async def retrieve_path(self, key, path, *, version=0, progress=lambda _: None, if_exists=api.IfExists.NUMBER):
+    async def retrieve_path(
+        self, key, path, *, version=0, progress=lambda _: None, if_exists=api.IfExists.NUMBER, follow=True
+    ):
         found = self._found(key, version)
         begin = partial(self._cluster.begin, Direction.RETRIEVE, key, found.size, progress)
         await self._source.transfer(begin)
