@@ -30,6 +30,11 @@ def mark_from_cluster(path: StrPath, mtime_ns: int) -> None:
     disk.utime(path, mtime_ns, _MARK_NS)
 
 
+def set_link_mtime(path: StrPath, mtime_ns: int) -> None:
+    """Set the mtime of the symlink at `path` without adding or removing the mark."""
+    disk.utime(path, mtime_ns, _MARK_NS if is_from_cluster(disk.lstat(path)) else time.time_ns())
+
+
 def is_from_cluster(file_stat: os.stat_result) -> bool:
     """Return whether this `lstat` result is that of a symlink that a download has created."""
     # The mtime counts too, because `relatime` resets an access time that is not later than the mtime.

@@ -39,7 +39,7 @@ from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.local_writer import numbered, rename_no_replace, set_metadata, substitute_name, where_supported
-from dfs_core.client.symlink_following import mark_from_cluster, stat_followed
+from dfs_core.client.symlink_following import set_link_mtime, stat_followed
 from dfs_core.client.tree import Found, Problem, Walked, is_folder, stat_path
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable, InvalidInput, KeyNotFound
@@ -110,7 +110,7 @@ async def _touch(run: SyncRun, pair: Pair, found: Found, entry: KeyEntry) -> Non
             return False  # the symlink may point outside the synced folder
         with where_supported():
             if stat.S_ISLNK(entry.mode):
-                mark_from_cluster(path, entry.mtime_ns)
+                set_link_mtime(path, entry.mtime_ns)
             else:
                 set_metadata(path, mode=mode, mtime_ns=entry.mtime_ns)
         return attributes_match(found._replace(facts=disk.lstat(path)), msgspec.structs.replace(entry, mode=mode))

@@ -106,6 +106,8 @@ async def test_a_link_from_the_cluster_is_never_followed(world, folder, outside,
     """Neither when its key is gone and the sync base is lost, nor through a link of the user, nor by `store -r`."""
     await put(world, "note", outside / "deep/diary", mtime_ns=mtime_ns)
     await sync(world, folder, outside_links=True)
+    await put(world, "note", outside / "deep/diary", mtime_ns=mtime_ns + 10**10)
+    assert (await sync(world, folder, outside_links=True)).acts == ["touch note"]
     (folder / "mine").symlink_to("note")
     await world.client.remove(world.key("k/note"), purge=True)
     moved = folder.rename(folder.with_name("without a base"))
