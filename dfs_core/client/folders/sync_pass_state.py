@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import copy
+import os
 import stat
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Protocol
 
@@ -15,6 +18,7 @@ from dfs_core.client import confined_disk as disk
 from dfs_core.client.administration import all_readable
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
+from dfs_core.client.filename_key_mapping import file_name, key_part
 from dfs_core.client.folders.attribute_merge import merge_modes, mode_to_record
 from dfs_core.client.folders.base_entries import downloaded_entry, read_entry, uploaded_version
 from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS
@@ -79,9 +83,12 @@ class SyncRun:
         self.folder, self.dry_run = Path(root.path), options.dry_run
         self.is_two_way = options.policy.direction is Direction.BOTH
         self.marks_shared = options.policy.shared_only  # whether to record that both sides have a file
-        self.planner = Planner(client, root, options, sync_base, stat_cache, self.failed)
+        self._new_planner = partial(Planner, client, root, options, sync_base, stat_cache)
+        self.planner = self._new_planner(self.failed)
+        self.on_failure: Callable[[Problem], None] = lambda problem: None  # gets what the watcher's `failed` gets
         self.needs_repeat = False  # files changed during this pass, so the comparison must be repeated
         self.may_be_wrong_disk = False  # nearly all files are missing, as if this were another disk: see `save`
+        self.reported: set[str] = set()  # the errors of this pass and of earlier ones in the same run
         self.reads_local_files = True  # True except during downloads: a missing file is then not an error
         self.obsolete_keys: list[str] = []  # keys that are gone on both sides
         self.removed_locally: list[Found] = []  # local files that were deleted or renamed
@@ -99,9 +106,36 @@ class SyncRun:
         self.tried_downloads: list[str] = []  # keys without a local file whose download has succeeded or failed
         self._downloaded: list[tuple[KeyEntry, Path]] = []
 
+    def continuation(self, client: Client, sync_base: SyncBase, *, may_repeat: bool) -> SyncRun:
+        """Return the state for transfers that this pass has planned, but that run after it has saved its results.
+
+        It shares the plan, and saves only the results of these transfers.
+        """
+        self.planner.obsolete_keys, self.planner.excluded, self.planner.directory_modes.adopted = [], {}, {}
+        run = copy.copy(self)
+        run.client, run.sync_base, run._may_repeat, run.needs_repeat = client, sync_base, may_repeat, False
+        run.obsolete_keys, run.tried_downloads, run._downloaded, run._synced, run._preserved = [], [], [], {}, {}
+        run.reported = set()
+        return run
+
+    def restart_planner(self, failed: Callable[[Problem], None]) -> Planner:
+        """Discard the results of the comparison, and return a new `planner` that reports its errors to `failed`."""
+        self.planner = self._new_planner(failed)
+        self.local_files = self.local_files._replace(key_of=self.planner.key_on_disk)
+        return self.planner
+
     def path(self, key: str, *, replaces_link: bool = False) -> Path:
         """Return the local path for `key`, whether or not it exists yet (see `path_below`). Does blocking I/O."""
         return path_below(self.folder, self.root.key, self.planner.key_on_disk(key), replaces_link=replaces_link)
+
+    def disk_path(self, key: str) -> str:
+        """Return the local path for `key`, or for the synced folder's own key, without looking at the disk."""
+        parts = self.planner.key_on_disk(key).split("/")[self.root.key.count("/") + 1 :]
+        return os.path.join(self.root.path, *map(file_name, parts))  # noqa: PTH118 - spelled like the paths of a walk
+
+    def disk_key(self, path: str) -> str:
+        """Return the key that the local `path` implies. The cluster may spell it differently."""
+        return "/".join((self.root.key, *map(key_part, Path(path).relative_to(self.folder).parts)))
 
     def report(
         self, action: str, key: str, path: Path | str, size: int, other: Path | str = "", *, sent: int = 0
@@ -117,7 +151,9 @@ class SyncRun:
         is_gone = self.reads_local_files and isinstance(problem.error.__cause__, FileNotFoundError)
         if is_gone or (self._may_repeat and isinstance(problem.error, VersionChanged | FileThere)):
             self.needs_repeat = True
-        else:
+        elif problem.text not in self.reported:
+            self.reported.add(problem.text)
+            self.on_failure(problem)
             self.watcher.failed(problem)
 
     @contextlib.contextmanager
