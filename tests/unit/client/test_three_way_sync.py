@@ -21,7 +21,7 @@ from dfs_core.encoding.control_messages import NodeStatus, RetrieveFile, Retriev
 from dfs_core.errors import Unconfirmed
 from tests.support.sync_machines import Machine, soon
 
-from .conftest import Watcher, fill, on_disk, refusing, write
+from .conftest import Watcher, damage, fill, on_disk, refusing, write
 from .test_folder_sync import BOTH, DOWN, UP, in_store, put, sent, store_all, sync_options, synchronise
 
 
@@ -244,6 +244,8 @@ async def test_a_key_that_this_disk_refused_is_not_removed(world, folder, comman
     for name in ("a", "b", "c"):
         await put(world, name, b"content")
     await put(world, "link", b"/usr/bin/python3", mode=0o120777)
+    await put(world, "large", bytes(2_000_000))
+    damage(world)  # only the large file is downloaded on its own, and fails
     if command == "sync":
         await synchronise(world, folder, DOWN)
     else:
