@@ -48,6 +48,7 @@ class ComparisonScope:
         self.unsettled: Collection[str] = ()  # keys of the ignore files that were still being saved at the last plan
         self.waited_s = 0.0  # how long the last plan waited for such files
         self.later_events: Callable[[], Collection[str]] = tuple  # returns the keys of events for the next run
+        self.open_keys: Collection[str] = ()  # files that are open for writing, as far as a watcher knows
         self._links, self._saves = LinkedFiles(), IgnoreFileSaves()
 
     async def plan(
@@ -74,7 +75,7 @@ class ComparisonScope:
                 if wider != self.keys:
                     self.keys = wider
                     continue
-            self.unsettled = unsettled = await asyncio.to_thread(self._saves.unsettled, run, steps)
+            self.unsettled = unsettled = await asyncio.to_thread(self._saves.unsettled, run, steps, self.open_keys)
             if not unsettled or not waits_left:
                 break
             waits_left -= 1

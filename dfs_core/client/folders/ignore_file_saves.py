@@ -11,7 +11,7 @@ import os
 import stat
 import time
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from dfs_core.client import confined_disk as disk
@@ -28,7 +28,7 @@ EMPTY_REST_S = 5.0  # for an ignore file that is empty or missing
 _Stamp = tuple[int, ...]  # changes whenever a file does; empty if the file is missing
 
 
-class _Seen(NamedTuple):
+class _Observation(NamedTuple):
     """The last known state of a changed ignore file, and the monotonic time since which it has been in that state."""
 
     stamp: _Stamp
@@ -41,7 +41,7 @@ class IgnoreFileSaves:
 
     def __init__(self) -> None:
         self._began_s = 0.0
-        self._seen: dict[str, _Seen] = {}  # by key
+        self._seen: dict[str, _Observation] = {}  # by key
         # No step shows a change of an ignore file that is a symlink, or is excluded itself, as by the pattern `.*`.
         self._stamps: dict[str, _Stamp] = {}
 
@@ -52,10 +52,10 @@ class IgnoreFileSaves:
         """Return the keys of the changed ignore files whose change no step shows. Does blocking I/O."""
         return {key for key, stamp in self._stamps.items() if _stamp(run.disk_path(key)) != stamp}
 
-    def unsettled(self, run: SyncRun, steps: Sequence[Step]) -> dict[str, float]:
+    def unsettled(self, run: SyncRun, steps: Sequence[Step], open_keys: Collection[str]) -> dict[str, float]:
         """Return the keys of the ignore files that these steps cannot rely on yet, each with the seconds to wait.
 
-        Does blocking I/O.
+        `open_keys` are the files that a program is known to have open for writing. Does blocking I/O.
         """
         if run.dry_run:
             return {}
@@ -66,6 +66,7 @@ class IgnoreFileSaves:
                 losses[above] += (step.pair.found is None) - (step.pair.entry is None)
         self._seen = {key: seen for key, seen in self._seen.items() if key in changed}
         waits = {key: self._wait_s(run, key, losses[key.rpartition("/")[0]]) for key in changed}
+        waits |= {key: REST_S for key in changed if key in open_keys}
         unsettled = {key: wait_s for key, wait_s in waits.items() if wait_s is not None}
         compared = set(run.planner.compared_keys)
         now = {run.disk_key(path): _stamp(path) for path in run.planner.excluded_ignore_files if not is_kept_copy(path)}
@@ -84,7 +85,7 @@ class IgnoreFileSaves:
         now_s, seen = time.monotonic(), self._seen.get(key)
         if seen is None or seen.stamp != stamp:
             changed_ns = max((stamp or _stamp(folder))[1:], default=0)
-            seen = _Seen(stamp, losses, now_s - max(0.0, (time.time_ns() - changed_ns) / 1e9))
+            seen = _Observation(stamp, losses, now_s - max(0.0, (time.time_ns() - changed_ns) / 1e9))
         elif not stamp and losses > seen.losses:
             seen = seen._replace(since_s=now_s)
         self._seen[key] = seen._replace(losses=losses)

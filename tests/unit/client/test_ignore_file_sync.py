@@ -6,11 +6,11 @@ import shutil
 
 import pytest
 
-from dfs_core.client.folders import ignore_file_changes, ignore_file_saves, retrieve
+from dfs_core.client.folders import ignore_file_changes, ignore_file_saves
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.sync import Synchroniser
 
-from .conftest import Watcher, fill, on_disk, refusing, write
+from .conftest import Watcher, damage, fill, on_disk, refusing, write
 from .test_folder_sync import in_store, put, sync_options
 
 
@@ -175,16 +175,16 @@ async def test_a_pattern_that_a_user_removes_ends_on_all_machines(world, a, b, h
 
 
 @pytest.mark.parametrize("events", [(), ("p/.env",)])
-async def test_an_arriving_ignore_file_applies_before_anything_is_uploaded(world, a, b, events, monkeypatch):
+async def test_an_arriving_ignore_file_applies_before_anything_is_uploaded(world, a, b, events):
     fill(b.path, "p/main")
     await b.sync()
     await put(world, "p/.dfsignore", b".env\n")
     write(b / "p/.env", "secret")
     write(b / "p/new")
-    with monkeypatch.context() as patched:
-        patched.setattr(retrieve.DirectoryMaker, "_make", refusing(errno.ENOSPC))
-        with pytest.raises(Exception, match="No space left"):
-            await b.sync(*events)
+    damage(world)
+    failed = await b.sync(*events)
+    assert (failed.acts, len(failed.problems)) == ([], 1)
+    world.changes.clear()
     assert (await b.sync(*events)).acts == ["retrieve p/.dfsignore", "store p/new"]
 
 
