@@ -243,7 +243,7 @@ async def watch_changes(
     `Client.watch`.
     """
     changes = PendingChanges()
-    sync.scope.later_events = changes.peek
+    sync.scope.later_events, sync.scope.open_keys = changes.peek, changes.open_keys
     cluster_events = cluster_events or partial(sync.client.watch, _STATUS_S, _STATUS_S)
     tasks = [asyncio.create_task(_watch_folder(sync, changes))]
     if sync.options.policy.direction is not Direction.UP:
@@ -312,6 +312,7 @@ async def _watch_on_linux(tree: _WatchedTree, changes: PendingChanges, noted: Ca
     while True:
         events = await asyncio.to_thread(FolderEvents, tree.folder, tree.directories)
         if changes.ready.is_set():  # only now, or a change between the comparison and the new watches would be missed
+            changes.open_keys.clear()
             changes.add_all()
         changes.ready.set()
         try:
@@ -344,7 +345,8 @@ async def _process_events(
             paths, _, ended, written = await asyncio.to_thread(events.read, everywhere=should_poll)
             if should_poll:
                 is_synced.clear()
-                changes.open_keys.clear()
+                # An ignore file stays until it is closed, since it may expose other files while it is half-written.
+                changes.open_keys &= {key for key in changes.open_keys if changes_rules(key.rpartition("/")[2])}
                 poll_at = loop.time() + max(POLL_UNWATCHED_S, _POLL_FACTOR * changes.took_s)
             for path in paths:
                 if changes_rules(path.name):

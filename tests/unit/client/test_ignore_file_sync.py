@@ -9,9 +9,11 @@ import pytest
 from dfs_core.client.folders import ignore_file_changes, ignore_file_saves
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.sync import Synchroniser
+from tests.world import until
 
 from .conftest import Watcher, damage, fill, on_disk, refusing, write
 from .test_folder_sync import in_store, put, sync_options
+from .test_watch import watching
 
 
 class Machine:
@@ -221,3 +223,17 @@ async def test_a_half_saved_ignore_file_exposes_nothing(world, b, monkeypatch, h
     assert (await b.sync("p/.env")).problems == []
     assert path.read_text() == patterns
     assert set((await in_store(world)).values()) <= {b"p/main", patterns.encode()}
+
+
+async def test_an_ignore_file_that_is_open_for_writing_exposes_nothing(world, folder):
+    write(folder / ".env", "secret")
+    path = write(folder / ".dfsignore", ".env\n")
+    async with watching(world, folder, Direction.UP) as watcher:
+        await watcher.until("store k/.dfsignore")
+        with path.open("w") as file:
+            write(folder / ".env", "secret")
+            await until(lambda: bool(watcher.problems))
+            assert "is still being changed" in watcher.problems[0].text
+            file.write(".env\nmore\n")
+        await watcher.until("store k/.dfsignore")
+    assert await world.names() == ["k/.dfsignore"]
