@@ -6,12 +6,14 @@ import shutil
 
 import pytest
 
-from dfs_core.client.folders import ignore_file_changes, ignore_file_saves, retrieve
+from dfs_core.client.folders import ignore_file_changes, ignore_file_saves
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.sync import Synchroniser
+from tests.world import until
 
-from .conftest import Watcher, fill, on_disk, refusing, write
+from .conftest import Watcher, damage, fill, on_disk, refusing, write
 from .test_folder_sync import in_store, put, sync_options
+from .test_watch import watching
 
 
 class Machine:
@@ -175,16 +177,16 @@ async def test_a_pattern_that_a_user_removes_ends_on_all_machines(world, a, b, h
 
 
 @pytest.mark.parametrize("events", [(), ("p/.env",)])
-async def test_an_arriving_ignore_file_applies_before_anything_is_uploaded(world, a, b, events, monkeypatch):
+async def test_an_arriving_ignore_file_applies_before_anything_is_uploaded(world, a, b, events):
     fill(b.path, "p/main")
     await b.sync()
     await put(world, "p/.dfsignore", b".env\n")
     write(b / "p/.env", "secret")
     write(b / "p/new")
-    with monkeypatch.context() as patched:
-        patched.setattr(retrieve.DirectoryMaker, "_make", refusing(errno.ENOSPC))
-        with pytest.raises(Exception, match="No space left"):
-            await b.sync(*events)
+    damage(world)
+    failed = await b.sync(*events)
+    assert (failed.acts, len(failed.problems)) == ([], 1)
+    world.changes.clear()
     assert (await b.sync(*events)).acts == ["retrieve p/.dfsignore", "store p/new"]
 
 
@@ -221,3 +223,17 @@ async def test_a_half_saved_ignore_file_exposes_nothing(world, b, monkeypatch, h
     assert (await b.sync("p/.env")).problems == []
     assert path.read_text() == patterns
     assert set((await in_store(world)).values()) <= {b"p/main", patterns.encode()}
+
+
+async def test_an_ignore_file_that_is_open_for_writing_exposes_nothing(world, folder):
+    write(folder / ".env", "secret")
+    path = write(folder / ".dfsignore", ".env\n")
+    async with watching(world, folder, Direction.UP) as watcher:
+        await watcher.until("store k/.dfsignore")
+        with path.open("w") as file:
+            write(folder / ".env", "secret")
+            await until(lambda: bool(watcher.problems))
+            assert "is still being changed" in watcher.problems[0].text
+            file.write(".env\nmore\n")
+        await watcher.until("store k/.dfsignore")
+    assert await world.names() == ["k/.dfsignore"]
