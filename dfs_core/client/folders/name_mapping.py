@@ -60,7 +60,7 @@ def name_on_disk(folder: str, part: str) -> str:
     return next((one for one in others if disk.is_dir(Path(folder, one))), name)
 
 
-def _may_differ(name: str) -> bool:
+def may_differ(name: str) -> bool:
     """Return whether this local name or path may be spelled differently in the cluster.
 
     That is the case if it looks like a substitute for a rejected name, or has more than one Unicode normal form.
@@ -93,7 +93,7 @@ class NameMapper:
 
     def may_differ(self, key: str) -> bool:
         """Return whether the cluster may spell `key` differently. `key` is derived from the path of a local file."""
-        return _may_differ(key[len(self._root.key) :])
+        return may_differ(key[len(self._root.key) :])
 
     async def find(self, key: str) -> tuple[str, KeyEntry | None]:
         """Look for a local file in the cluster under other spellings. Return the key to use and its stored version.
@@ -107,7 +107,7 @@ class NameMapper:
         above, _, part = key.rpartition("/")
         matches, new = await self._matching_prefixes(above)
         for folder in matches:
-            if folder != above or _may_differ(part):
+            if folder != above or may_differ(part):
                 for name in await self._matching_names(part, folder):
                     if await self._is_free(f"{folder}/{name}", key):
                         return f"{folder}/{name}", self._listings[folder][name]
@@ -144,7 +144,7 @@ class NameMapper:
             root = new = self._root.key
             matches = [root]
             for part in key[len(root) + 1 :].split("/") if key != root else ():
-                if _may_differ(part):
+                if may_differ(part):
                     matches = [f"{one}/{name}" for one in matches for name in await self._matching_names(part, one)]
                 else:
                     matches = [f"{one}/{part}" for one in matches]

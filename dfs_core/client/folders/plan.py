@@ -39,7 +39,7 @@ from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
 from dfs_core.client.folders.directory_modes import DirectoryModes, needs_step
 from dfs_core.client.folders.linked_files import SeenLinks
 from dfs_core.client.folders.merge_join import Pair, unreadable_below
-from dfs_core.client.folders.name_mapping import substitutes_for
+from dfs_core.client.folders.name_mapping import may_differ, substitutes_for
 from dfs_core.client.folders.state_db import (
     EXCLUDED_NS,
     NEVER_SHARED_NS,
@@ -237,7 +237,7 @@ class Planner:
         sent = await asyncio.to_thread(self._sync_base.pending_uploads, key)
         rows = self._sync_base.below(key)
         known: dict[str, SyncBaseEntry] = {}
-        same, conflicts = 0, list[str]()
+        same, conflicts, plain_folders = 0, list[str](), set[str]()
         shared_only, reads_all = self._policy.shared_only, self._policy.reads is ReadPolicy.ALL
         without_ctime = await asyncio.to_thread(devices_without_ctime, Path(self._root.path))
 
@@ -287,7 +287,9 @@ class Planner:
                     same += 1
                     return None
             elif is_folder and found is not None and entry is None and not needs_step(found, row):
-                return None
+                if not may_differ(name[len(self._root.key) :]):  # else its folder entry may have another spelling
+                    return None
+                plain_folders.add(name)
             if row is not None:
                 known[name] = row
             return _compact(pair)
@@ -305,6 +307,8 @@ class Planner:
             name for name in gone.keys() - {pair.key for pair in pairs} if not is_at_or_below(name, unknown)
         ]
         known |= gone
+        pairs = [one for one in pairs if one.entry or not one.found or one.found.key not in plain_folders]
+        self.stored_folders.update(found.key for key, found, entry in pairs if found and entry and is_folder_key(key))
         steps = [Step(pair, SyncAction.NONE, trusted_entry(pair, known.get(pair.key))) for pair in pairs]
         self._record_remapped_names(steps)
         steps = await self._assign_actions(steps)

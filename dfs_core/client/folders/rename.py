@@ -19,7 +19,7 @@ from typing import NamedTuple
 import msgspec
 
 from dfs_core.client import confined_disk as disk
-from dfs_core.client.filename_key_mapping import folders_above, is_below, is_folder_key, key_part
+from dfs_core.client.filename_key_mapping import folders_above, is_folder_key, key_part
 from dfs_core.client.folders.attribute_merge import outdated_sides
 from dfs_core.client.folders.batch_listing_and_hashing import (
     PER_FILE_ERRORS,
@@ -33,6 +33,7 @@ from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.renamed_folder_copies import RenamedFolderCopies
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.folders.sync_pass_state import SyncRun
+from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.local_writer import SameContent, substitute_name
 from dfs_core.client.tree import Found, Problem
 from dfs_core.encoding.control_messages import KeyEntry
@@ -182,14 +183,16 @@ async def find_on_disk(run: SyncRun, steps: list[Step]) -> list[Step]:
             index.add(step, content)
     same: dict[str, SameContent] = {}
     moved: set[str] = set()
+    new_keys = {step.pair.key for step in new}
+    new_folders = {above for key in new_keys for above in folders_above(key)} if stored else set()
     for step, content in stored:
         source, is_first = index.take(step, content)
         if source is None or (found := source.pair.found) is None:
             continue
         key, old_key, file_stat = step.pair.key, source.pair.key, file_stats[found.path]
         moves = source.action is SyncAction.DELETE and stat.S_ISREG(file_stat.st_mode)
-        # A file that is moved cannot be copied any more, and one path may block the other.
-        if (moves and not is_first) or is_below(old_key, key) or is_below(key, old_key):
+        # A file that is moved cannot be copied any more. A file in the way of a download is gone before the downloads.
+        if (moves and not is_first) or old_key in new_folders or is_at_or_below(old_key, new_keys):
             continue
         if moves:
             moved.add(old_key)

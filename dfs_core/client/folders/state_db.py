@@ -13,7 +13,8 @@ machine's clock are compared. On file systems that do not store the ctime, no ro
 hashes, and their attributes on each side. There is one such database per pair of local directory and key prefix, and
 changes are written in one transaction. Only `sync` marks a file as one that both sides have, which allows its removal;
 other transfers add rows without that mark (`transfer_base`). A file without a row counts as new on both sides, so a
-missing row never causes a removal.
+missing row never causes a removal. It does bring a deleted file back. A two-way sync therefore stops while its base
+cannot be used, as on a full disk, and results that could not be saved wait in memory.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ from dfs_core.client.folders.change_detection import SETTLE_S, UNKNOWN_NS, Known
 from dfs_core.client.tree import FOLDER_MODE, STAT_CACHE_NAME, STATE_DIR, SYNC_BASE_NAME, Found, mtime_of
 from dfs_core.disk.mounts import devices_without_ctime
 from dfs_core.encoding.control_messages import KeyEntry
-from dfs_core.errors import DfsError
+from dfs_core.errors import DfsError, FileUnusable
 from dfs_core.model.file_version import VersionsLost, stored_mode
 from dfs_core.paths import home
 
@@ -102,6 +103,11 @@ class StateFile:
             if self._database is not None:
                 self._database.close()
                 self._database = None
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether the file exists but has failed, for example because the disk is full."""
+        return bool(self.error_text) and self._path is not None and os.access(self._path, os.F_OK)
 
     def _handle_error(self, error: sqlite3.Error) -> None:
         self.close()
@@ -384,6 +390,10 @@ INSERT INTO stored VALUES (?1, ?2, ?3, ?4, ?5) ON CONFLICT (key) DO UPDATE
 SET number = ?2, hash = ?3, stored_mtime_ns = ?4, stored_mode = ?5 WHERE number < ?2
 """
 _BELOW = "WHERE key = ? OR key > ? AND key < ? ORDER BY key"
+# By database and key, the entries that `SyncBase.write` could not save, or None for a deleted entry. They belong to the
+# process, because a sync starts afresh after an error.
+_unsaved: dict[Path | None, dict[str, SyncBaseEntry | None]] = {}
+_unsaved_lock = threading.Lock()
 
 
 class SyncBase:
@@ -408,9 +418,19 @@ class SyncBase:
         overrides the default location of the database. Unless `for_transfer` is set, the base counts as used by a sync.
         """
         self.lost = lost
-        path = path or _sync_base_path(cluster, folder, key)
-        self.is_unused = path is not None and _update_unused_mark(path, for_transfer=for_transfer)
-        self._state_file = StateFile(path, _SYNC_BASE_SCHEMA)
+        self._path = path or _sync_base_path(cluster, folder, key)
+        self.is_unused = self._path is not None and _update_unused_mark(self._path, for_transfer=for_transfer)
+        self._state_file = StateFile(self._path, _SYNC_BASE_SCHEMA)
+        self._is_reported = False
+        if self._path in _unsaved:
+            self.write({})
+
+    def check_usable(self, folder: str) -> None:
+        """Raise FileUnusable for the synced directory `folder` if the database exists but has failed."""
+        if self._state_file.is_blocked:
+            self._is_reported = True
+            text = f"is not synced, because dfs cannot read or save the sync state: {self._state_file.error_text}"
+            raise FileUnusable(folder, with_advice(text, WRITABLE()))
 
     def below(self, key: str) -> SyncBaseCursor:
         """Return a cursor over the entries of `key` and all keys below it.
@@ -449,8 +469,17 @@ class SyncBase:
     def write(self, entries: Mapping[str, SyncBaseEntry], deleted_keys: Iterable[str] = ()) -> None:
         """Save `entries` and delete the entries of `deleted_keys`, in one transaction.
 
-        Any records of pending uploads for these keys are cleared.
+        Any records of pending uploads for these keys are cleared. If the database fails, the changes are saved when
+        this process next opens it.
         """
+        with _unsaved_lock:
+            changes = _unsaved.pop(self._path, {}) | dict.fromkeys(deleted_keys) | dict(entries)
+            saved = {key: row for key, row in changes.items() if row is not None}
+            self._write(saved, changes.keys() - saved.keys())
+            if changes and self._state_file.is_blocked:
+                _unsaved[self._path] = changes
+
+    def _write(self, entries: Mapping[str, SyncBaseEntry], deleted_keys: Iterable[str]) -> None:
         gone = [(key.encode(),) for key in deleted_keys]
         self._state_file.write(
             ("DELETE FROM sent WHERE key = ?", chain(gone, ((key.encode(),) for key in entries))),
@@ -522,7 +551,7 @@ class SyncBase:
     def close(self) -> str:
         """Close the database. Return a warning for the user if it could not be used, otherwise "". Idempotent."""
         self._state_file.close()
-        if not self._state_file.error_text:
+        if not self._state_file.error_text or self._is_reported:
             return ""
         warning = "files deleted on one side will come back, because dfs cannot save the sync state"
         return with_advice(f"{warning}: {self._state_file.error_text}", WRITABLE())

@@ -225,6 +225,8 @@ class _SyncPass:
             self._scheduler.comparison_begins()
         steps = await self._scope.plan(run, self._sync_base, only, changed)
         self.took_s = monotonic() - started - self._scope.waited_s
+        if run.is_two_way:  # without the sync base, each deleted file looks like a new one on the other side
+            self._sync_base.check_usable(run.root.path)
         if self._scheduler is not None:
             steps = await self._scheduler.without_transfers_in_flight(run, steps)
         if steps and await self._update_lost_versions(steps):

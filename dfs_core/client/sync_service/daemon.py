@@ -145,8 +145,11 @@ class SyncDaemon:
             self._written_as_synced -= {state.id for state in states}
             self._written_as_synced |= {state.id for state in states if state.state == "same"}
             for state in states:
-                with contextlib.suppress(OSError):  # the disk may be full; syncing continues
+                try:
                     await asyncio.to_thread(write_state, state, self._config_dir)
+                except OSError:  # the disk may be full; try again, or the file would show an old state for ever
+                    self._changed.add(state.id)
+                    self._state_changed.set()
 
 
 def _without_request(folder: SyncedFolder) -> SyncedFolder:
