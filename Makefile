@@ -26,7 +26,7 @@ help:
 	@echo "make simulate     simulate SEEDS=1000 clusters in virtual time: crashes, network cuts, data loss, bad disks;"
 	@echo "                  with LOG=seeds.txt, an interrupted run resumes where it stopped"
 	@echo "make recoveries   simulate emergencies and their documented recovery on SEEDS=1000 clusters; also takes LOG"
-	@echo "make months       simulate three machines that sync a folder for a month, SEEDS=1000 times"
+	@echo "make months       simulate people who work in a synced folder, SEEDS=1000 times"
 	@echo "make thrash       kill, pause, disconnect and fill up five real nodes for SECONDS=300"
 	@echo "make ablation     disable each safeguard in turn, and find a simulation seed that fails without it"
 	@echo "make mutants      check that the tests catch small changes to the source; ONLY=dfs_core/store runs a subset"
@@ -130,7 +130,7 @@ recoveries: $(INSTALLED_TEST)
 	$(BIN)/python -m tests.simulation.seeds 1-$(SEEDS) --recovery $(if $(LOG),--log $(LOG))
 
 months: $(INSTALLED_TEST)
-	$(BIN)/python -m tests.support.synced_month 1-$(SEEDS)
+	$(BIN)/python -m tests.sync_model 1-$(SEEDS) $(if $(LOG),--log $(LOG))
 
 SECONDS ?= 300
 thrash: $(INSTALLED_TEST)

@@ -17,7 +17,6 @@ from dfs_core.client.sync_service.status_text import details, summary
 from dfs_core.encoding.control_messages import FileStored, GetStatus, StoreFileWith
 from dfs_core.errors import InvalidInput, NoMajority, NotFound, OutcomeUnknown
 from tests.support.sync_machines import Machine, soon
-from tests.support.synced_month import month
 from tests.world import status_when
 
 from .conftest import on_disk, refusing
@@ -309,11 +308,6 @@ async def test_a_conflict_is_listed_until_somebody_has_chosen(machine, world, fo
         Path(copy).replace(folder / "letter.txt")
         await machine.until(lambda state: not state.conflicts)
         assert await world.names() == ["k/letter.txt"]
-
-
-async def test_after_some_days_all_folders_are_in_sync_and_nothing_is_lost(world, tmp_path):
-    """`make months` lives longer."""
-    await month(world, tmp_path, seed=1, days=4)
 
 
 def test_a_folder_is_found_by_its_path_its_key_or_enough_of_its_id(machine, tmp_path):

@@ -1,0 +1,56 @@
+"""Run seeds of the model test for synced folders, and report the failures.
+
+    python -m tests.sync_model 7                         run one seed and print its diary
+    python -m tests.sync_model 1-2000 --log seeds.txt    run the seeds that `seeds.txt` does not list yet
+
+The exit code is 1 if a seed fails.
+"""
+
+import argparse
+import gc
+import logging
+import os
+import sys
+import tempfile
+import time
+import traceback
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from tests.simulation.seeds import SeedResult, run
+from tests.sync_model.month import months
+
+_SEEDS_PER_NODE = 50  # a node with a long past is slower
+_MEMORY = Path("/dev/shm")
+
+
+def _results(seeds: Sequence[int]) -> Iterator[SeedResult]:
+    for start in range(0, len(seeds), _SEEDS_PER_NODE):
+        with tempfile.TemporaryDirectory(prefix="dfs-months-", dir=_MEMORY) as place, months(Path(place)) as live:
+            gc.freeze()
+            for seed in seeds[start : start + _SEEDS_PER_NODE]:
+                began, error, diary = time.process_time(), "", []
+                try:
+                    diary = live(seed)
+                except AssertionError as broken:
+                    error = str(broken)
+                except Exception:  # noqa: BLE001 - reported like a broken law
+                    error = traceback.format_exc()
+                yield SeedResult(seed, error, time.process_time() - began, "\n".join(diary))
+            gc.unfreeze()
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.sync_model")
+    parser.add_argument("seeds", help="a seed, or a range such as 1-2000")
+    parser.add_argument("--log", type=Path, metavar="FILE", help="record results here and skip recorded seeds")
+    arguments = parser.parse_args()
+    if os.environ.get("PYTHONHASHSEED") != "0":  # the order of a set must be the same in each run
+        os.execve(sys.executable, sys.orig_argv, {**os.environ, "PYTHONHASHSEED": "0", "DFS_MDNS": "off"})
+    logging.disable()
+    first, _, last = arguments.seeds.partition("-")
+    return bool(run(range(int(first), int(last or first) + 1), _results, arguments.log))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,15 @@
+"""A few seeds of the model test for synced folders. `make months` runs more."""
+
+import subprocess
+import sys
+
+import pytest
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="the model uses inotify")
+def test_the_laws_of_synced_folders_hold():
+    """Takes some seconds. It needs a process of its own, since the model replaces the clock and fixes the hash seed."""
+    done = subprocess.run(
+        [sys.executable, "-m", "tests.sync_model", "1-4"], capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
