@@ -25,7 +25,7 @@ from tests.world import World
 
 DAYS = (1, 1, 2, 3)  # short seeds find more for their time, and are easier to read
 HABITS = ("directories", "ignore files", "attributes", "symlinks", "hard links", "databases", "large files")
-HABITS += ("exFAT", "downloads", "backups")
+HABITS += ("exFAT", "downloads", "backups", "projects")
 TROUBLES = ("", "", "off", "paused", "unmounted", "lost events", "lost connection", "expired history", "full disk")
 _SETTLE_S = 1500.0
 _QUIET_S = 1.25  # longer than the interval at which a service writes its state
@@ -90,9 +90,10 @@ class Month:
         first = self._users[0]
         for name in self._random.sample(first.names, 4):
             first.act(lambda name=name: first.write(name))
-        if "ignore files" in self._habits:
+        if self._habits & {"ignore files", "projects"}:
             first.act(lambda: first.edit_ignore_file("d/", PATTERNS))
             first.act(lambda: first.write("d/x.env"))
+            first.act(lambda: first.write("d/build/o"))
 
     async def _observe(self) -> None:
         """Record each new version, with the tokens in it."""
@@ -208,6 +209,7 @@ class Month:
         while (waited_s := self._loop.time() - began) < _SETTLE_S:
             count = len(self._changes)
             await asyncio.sleep(_QUIET_S if was_quiet else max(_QUIET_S, waited_s / 4))
+            self._check_sentinel()
             states = [one.state() for one in self._computers]
             for computer, state in zip(self._computers, states, strict=True):
                 if state.state == "waits" and computer.has_answered():
@@ -229,7 +231,6 @@ class Month:
         ledger = self._ledger
         await self._settle()
         snapshot = await self._snapshot()
-        self._check_sentinel()
         laws.check_secrets(ledger, self._stored_tokens)
         laws.check_downloads(self._changes)
         laws.check_contents(snapshot, ledger)
@@ -240,7 +241,6 @@ class Month:
             for computer in self._computers:
                 computer.service.wish("run")
             await self._settle()
-            self._check_sentinel()
             laws.check_unchanged(snapshot, await self._snapshot())
         laws.check_convergence(snapshot)
         laws.check_conflict_lists(snapshot)

@@ -47,7 +47,8 @@ class User:
         has_links = not self.computer.is_exfat
         by_habit = {
             "directories": [self.rename_directory, self.remove_directory, self.make_directory, self.swap_type],
-            "ignore files": [self.edit_ignore_file, self.drop_ignore_file, self.write_excludable] * 2,
+            "ignore files": [self.edit_ignore_file, self.drop_ignore_file, self.write_excludable],
+            "projects": [self.move_project, self.move_project, self.write_excludable],
             "attributes": [self.touch, self.chmod, self.save_unchanged],
             "symlinks": [self.symlink] * 4 * (has_links and self.computer.options["links"] == "keep"),
             "hard links": [self.hard_link] * 2 * has_links,
@@ -236,13 +237,13 @@ class User:
         self._log(f"makes the directory {name}")
         self._make_parents(f"{name}/.keep")
 
-    def remove_directory(self) -> None:
-        if name := self._pick(lambda _, item: item.is_directory):
+    def remove_directory(self, name: str | None = None) -> None:
+        if name := name or self._pick(lambda _, item: item.is_directory):
             self._log(f"removes the directory {name}")
             self._remove(self._folder / name)
 
-    def rename_directory(self) -> None:
-        name, other = self._pick(lambda _, item: item.is_directory), self._random.choice(DIRECTORIES)
+    def rename_directory(self, name: str | None = None) -> None:
+        name, other = name or self._pick(lambda _, item: item.is_directory), self._random.choice(DIRECTORIES)
         if name and not os.path.lexists(self._folder / other) and not other.startswith(f"{name}/"):
             self._log(f"renames the directory {name} to {other}")
             target = self._make_parents(other)
@@ -300,6 +301,13 @@ class User:
             self._log(f"renames {name} to {other}")
             self._ledger.may_return |= read_item(self._folder / name).tokens
             (self._folder / name).rename(self._make_parents(other))
+
+    def move_project(self) -> None:
+        """Rename or remove a directory that has an ignore file. The user then stays away from its old name."""
+        if name := self._pick(lambda name, _: name.endswith(f"/{IGNORE}")):
+            folder = name.rpartition("/")[0]
+            self._random.choice((self.rename_directory, self.remove_directory))(folder)
+            self.names = (*(one for one in self.names if not one.startswith(f"{folder}/")), "h")
 
     def write_excludable(self) -> None:
         self.write(self._random.choice(EXCLUDABLE_FILES))
