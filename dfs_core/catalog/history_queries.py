@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from dfs_core.catalog.moves import NEWEST, Moves
+from dfs_core.catalog.moves import AGE_COLUMNS, NEWEST, Moves, version_age
 from dfs_core.db.connection import Connection
 from dfs_core.model.file_history import FileHistory, Move, Stretch
 from dfs_core.model.version_retention import VersionAge
@@ -127,13 +127,13 @@ def histories(
     One call covers the keys of about `rows` versions. Files with a single version and no tombstone are omitted, and
     so are those that were also renamed once after the log time `renamed_after_ms`.
     """
-    query = "SELECT key, number, log_ms, removed FROM version WHERE key > ? ORDER BY key, number LIMIT ?"
+    query = f"SELECT key, {AGE_COLUMNS} FROM version WHERE key > ? ORDER BY key, number LIMIT ?"
     read = connection.execute(query, (after, rows)).fetchall()
     if not read:
         return [], ""
     moves, by_key = Moves.reading(connection), dict[str, list[VersionAge]]()
-    for key, number, log_ms, removed in read:
-        by_key.setdefault(key, []).append(VersionAge(number, log_ms, removed == 1))
+    for key, *columns in read:
+        by_key.setdefault(key, []).append(version_age(*columns))
     is_cut = len(read) == rows  # the last key may have more versions
     if is_cut and len(by_key) > 1:
         by_key.popitem()

@@ -18,6 +18,12 @@ from dfs_core.model.version_retention import VersionAge
 
 NEWEST = 2**63 - 1  # above every version number
 
+# The fields of `VersionAge`, from the table `version`.
+AGE_COLUMNS = (
+    "number, log_ms, removed, content_token,"
+    " CASE WHEN (SELECT count(*) FROM secret_epoch) > 1 THEN size || ' ' || mtime_ns ELSE '' END"
+)
+
 _ONLY_RENAMED = (
     "SELECT target FROM move AS one JOIN version AS moved ON moved.key = one.target AND moved.number = one.arrival"
     " WHERE target BETWEEN ? AND ? AND moved.log_ms > ?"
@@ -27,6 +33,11 @@ _ONLY_RENAMED = (
     " AND NOT EXISTS (SELECT 1 FROM move WHERE target = one.target AND number != one.number)"
     " AND NOT EXISTS (SELECT 1 FROM move WHERE target = one.key AND arrival < one.number)"
 )
+
+
+def version_age(number: int, log_ms: int, removed: int, content_token: bytes, size_and_mtime: str) -> VersionAge:
+    """Convert the AGE_COLUMNS of a version."""
+    return VersionAge(number, log_ms, removed == 1, content_token, size_and_mtime)
 
 
 def not_moved(key: str, number: str) -> str:
@@ -97,8 +108,8 @@ class Moves:
     def rows(self, key: str, ending: Move | None = None) -> list[VersionAge]:
         """Return the rows of the stretch of `key` that `ending` ended, or of the unfinished one, oldest first."""
         where = _in_stretch("version.number") if self.exist else "number > ?2 AND number <= ?3"
-        query = f"SELECT number, log_ms, removed FROM version WHERE key = ?1 AND {where} ORDER BY number"
-        return [VersionAge(number, ms, gone == 1) for number, ms, gone in self._execute(query, _bounds(key, ending))]
+        query = f"SELECT {AGE_COLUMNS} FROM version WHERE key = ?1 AND {where} ORDER BY number"
+        return [version_age(*row) for row in self._execute(query, _bounds(key, ending))]
 
     def into(self, key: str, ending: Move | None = None) -> list[Move]:
         """Return the moves into the stretch of `key` that `ending` ended, or into the unfinished one, oldest first."""

@@ -12,11 +12,12 @@ version and its copy under the new key count as one, and the tombstone of a move
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from itertools import dropwhile
 from typing import NamedTuple
 
 from dfs_core.model import version_retention
-from dfs_core.model.version_retention import THINNED_ABOVE, Policy, VersionAge
+from dfs_core.model.version_retention import THINNED_ABOVE, Policy, Restore, VersionAge
 
 
 class Move(NamedTuple):
@@ -53,17 +54,23 @@ class Stretch(NamedTuple):
 
 
 FileHistory = Sequence[Stretch]  # the stretch of the current key comes first, and each parent before its children
-_Rule = Callable[[Sequence[VersionAge], Policy, int, Collection[int]], list[int]]
 
 
 def expired(file: FileHistory, policy: Policy, now_ms: int) -> set[int]:
     """Return the numbers of the rows of `file` that the policy does not keep at log time `now_ms`."""
-    return _not_kept(file, policy, now_ms, version_retention.expired)
+    copies = moved_copies(file)
+    branches, pinned = _branches_and_pins(file, copies, policy, now_ms)
+    gone = _not_kept(branches, lambda rows: version_retention.expired(rows, policy, now_ms, pinned))
+    return _rows_of(file, gone, copies, names_kept_after(policy, now_ms))
 
 
 def deletable(file: FileHistory, policy: Policy, now_ms: int) -> set[int]:
     """Return the rows of `file` to propose for deletion. See `version_retention.deletable`."""
-    return _not_kept(file, policy, now_ms, version_retention.deletable)
+    copies = moved_copies(file)
+    branches, pinned = _branches_and_pins(file, copies, policy, now_ms)
+    restores = {number: each for rows in branches for number, each in version_retention.restores(rows).items()}
+    gone = _not_kept(branches, lambda rows: version_retention.deletable(rows, policy, now_ms, pinned, restores))
+    return _rows_of(file, gone - _evidence(branches, restores, gone), copies, names_kept_after(policy, now_ms))
 
 
 def names_kept_after(policy: Policy, now_ms: int) -> int:
@@ -82,21 +89,46 @@ def moved_copies(file: FileHistory) -> dict[int, int]:
     return copies
 
 
-def _not_kept(file: FileHistory, policy: Policy, now_ms: int, rule: _Rule) -> set[int]:
+def _branches_and_pins(
+    file: FileHistory, copies: dict[int, int], policy: Policy, now_ms: int
+) -> tuple[list[Sequence[VersionAge]], set[int]]:
+    """Return the branches of `file`, and the versions that thinning must not delete."""
     if len(file) == 1:
-        return set(rule(file[0].rows, policy, now_ms, ()))
-    copies = moved_copies(file)
+        return [file[0].rows], set()
     arrivals = {stretch.move.arrival for stretch in file if stretch.move}
     # If thinning deleted the first version under a new name, the file would have no name at that point in time.
     firsts = (stretch.rows[0] for stretch in file if stretch.rows[0].number in arrivals)
     pinned = {copies.get(row.number, row.number) for row in firsts if now_ms - row.log_ms < policy.age_ms}
+    return [*_branches(file, copies)], pinned
+
+
+def _not_kept(branches: Sequence[Sequence[VersionAge]], rule: Callable[[Sequence[VersionAge]], list[int]]) -> set[int]:
+    """Return the versions that `rule` deletes. A version on several branches is judged on the oldest of them."""
     is_gone: dict[int, bool] = {}
-    for branch in _branches(file, copies):
-        gone = set(rule(branch, policy, now_ms, pinned))
+    for branch in branches:
+        gone = set(rule(branch))
         for row in branch:
             is_gone.setdefault(row.number, row.number in gone)
-    numbers = {row.number for each in file for row in each.versions if is_gone[copies.get(row.number, row.number)]}
-    return numbers | _unneeded_names(file, numbers, copies, names_kept_after(policy, now_ms))
+    return {number for number in is_gone if is_gone[number]}
+
+
+def _evidence(branches: Sequence[Sequence[VersionAge]], restores: dict[int, Restore], gone: set[int]) -> set[int]:
+    """Return the versions without which a remaining tombstone would no longer count as undone.
+
+    They are needed as long as a version from before that tombstone is not in `gone`.
+    """
+    needed: set[int] = set()
+    for branch in branches:
+        for row in dropwhile(lambda row: row.removed or row.number in gone, branch):
+            if row.number not in gone:
+                needed.update(restores.get(row.number, ()))
+    return needed
+
+
+def _rows_of(file: FileHistory, gone: set[int], copies: dict[int, int], names_after_ms: int) -> set[int]:
+    """Return the rows to delete for the versions `gone`: those under each name, and the names that become unneeded."""
+    numbers = {row.number for each in file for row in each.versions if copies.get(row.number, row.number) in gone}
+    return numbers | _unneeded_names(file, numbers, copies, names_after_ms)
 
 
 def _branches(file: FileHistory, copies: dict[int, int]) -> Iterator[list[VersionAge]]:

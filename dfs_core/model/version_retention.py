@@ -5,15 +5,16 @@ Ages are measured in *log time*, a clock that advances with the log and stands s
 The rules, in order of precedence:
 
 1. The current version is kept.
-2. A tombstone is kept until it is `removed_ms` old, and is then deleted together with all older versions.
+2. A tombstone is kept until it is `removed_ms` old, and is then deleted together with all older versions. This
+   does not apply if the file was restored since (`restores`).
 3. The newest `versions` versions with content are kept, whatever their age.
 4. Versions younger than `age_ms` are kept. If a key has more than THINNED_ABOVE of them, the versions with the least
    time between their two neighbours are deleted, so that recent history is dense and old history is sparse.
 5. The version that was current `age_ms` ago is kept, so that every later point in time can be restored completely.
 
-Rule 4 never deletes the oldest version, the newest tombstone, or a version that rule 1 or 3 keeps. Rule 5 applies when
-deletions are proposed (`deletable`). It is not checked when a log entry is applied, since all nodes must apply the
-entry in the same way and older releases do not know the rule.
+Rule 4 never deletes the oldest version, the newest tombstone, or a version that rule 1 or 3 keeps. Rule 5 and the
+exception to rule 2 apply when deletions are proposed (`deletable`). They are not checked when a log entry is applied,
+since all nodes must apply the entry in the same way and older releases do not know them.
 """
 
 from __future__ import annotations
@@ -26,11 +27,24 @@ THINNED_ABOVE = 100  # versions of one key
 
 
 class VersionAge(NamedTuple):
-    """One version of a key: its number, when it was stored (by the log's clock), and whether it is a tombstone."""
+    """One version of a key: its number, when it was stored (by the log's clock), and whether it is a tombstone.
+
+    Versions with the same `content_token` have the same content. Tokens change with the cluster secret, so once that
+    was replaced, `size_and_mtime` is set and identifies the content too.
+    """
 
     number: int
     log_ms: int
     removed: bool
+    content_token: bytes = b""
+    size_and_mtime: str = ""
+
+
+class Restore(NamedTuple):
+    """The numbers of a version from before a tombstone, and of a version after it with the same content."""
+
+    source: int
+    copy: int
 
 
 class Policy(NamedTuple):
@@ -52,36 +66,60 @@ def expired(rows: Sequence[VersionAge], policy: Policy, now_ms: int, pinned: Col
     `rows` are all versions of one key, in ascending order. Applying the policy again to the remaining versions expires
     nothing more. The versions in `pinned` expire only by rule 2.
     """
-    if not rows:
-        return []
-    ended = _deleted_by_tombstone(rows, policy, now_ms)
-    rest = rows[ended:]
-    fixed = _always_kept(rest, policy).union(pinned)
-    young = [row for row in rest if row.number in fixed or now_ms - row.log_ms < policy.age_ms]
-    kept = {row.number for row in _thinned(young, fixed)}
+    kept = _kept(rows[_deleted_by_tombstone(rows, policy, now_ms) :], policy, now_ms, pinned)
     return [row.number for row in rows if row.number not in kept]
 
 
-def deletable(rows: Sequence[VersionAge], policy: Policy, now_ms: int, pinned: Collection[int] = ()) -> list[int]:
+def deletable(
+    rows: Sequence[VersionAge], policy: Policy, now_ms: int, pinned: Collection[int] = (), undone: Collection[int] = ()
+) -> list[int]:
     """Return the versions of a key to propose for deletion.
 
     These are the `expired` versions, except for the one that was current `policy.age_ms` ago. That version is needed to
-    restore the key as it was at that time.
+    restore the key as it was at that time. Rule 2 does not apply to the tombstones in `undone`. They stay instead, or
+    listings of the past and S3 would show the version before them.
     """
-    numbers = expired(rows, policy, now_ms, pinned)
-    old = sum(now_ms - row.log_ms >= policy.age_ms for row in rows)
-    if old > _deleted_by_tombstone(rows, policy, now_ms):
-        numbers = [number for number in numbers if number != rows[old - 1].number]
-    return numbers
+    rest = rows[_deleted_by_tombstone(rows, policy, now_ms, undone) :]
+    kept = _kept(rest, policy, now_ms, pinned)
+    kept.update([row.number for row in rest if now_ms - row.log_ms >= policy.age_ms][-1:])
+    kept.update(row.number for row in rest if row.removed and now_ms - row.log_ms >= policy.removed_ms)
+    return [number for number in expired(rows, policy, now_ms, pinned) if number not in kept]
 
 
-def _deleted_by_tombstone(rows: Sequence[VersionAge], policy: Policy, now_ms: int) -> int:
+def restores(rows: Sequence[VersionAge]) -> dict[int, Restore]:
+    """Return the number of each tombstone that was undone, with the restore that undid it.
+
+    The catalog does not record restores, so any later version with the content of an earlier one counts.
+    """
+    found: dict[int, Restore] = {}
+    tombstones: list[int] = []  # those that are not undone so far
+    newest: dict[bytes | str, int] = {}  # the position of the newest version with each content
+    for position, row in enumerate(rows):
+        if row.removed:
+            tombstones.append(position)
+            continue
+        for content in filter(None, (row.content_token, row.size_and_mtime)):
+            source, newest[content] = newest.get(content, position), position
+            while tombstones and tombstones[-1] > source:
+                found[rows[tombstones.pop()].number] = Restore(rows[source].number, row.number)
+    return found
+
+
+def _kept(rows: Sequence[VersionAge], policy: Policy, now_ms: int, pinned: Collection[int]) -> set[int]:
+    """Return the numbers of the versions that rules 1, 3 and 4 keep."""
+    fixed = _always_kept(rows, policy).union(pinned)
+    young = [row for row in rows if row.number in fixed or now_ms - row.log_ms < policy.age_ms]
+    return {row.number for row in _thinned(young, fixed)}
+
+
+def _deleted_by_tombstone(rows: Sequence[VersionAge], policy: Policy, now_ms: int, undone: Collection[int] = ()) -> int:
     """Return how many of the oldest `rows` expire because the key was removed long enough ago.
 
     An expired tombstone is deleted together with all older versions, and is included in the count.
     """
     for index in range(len(rows) - 1, -1, -1):
-        if rows[index].removed and now_ms - rows[index].log_ms >= policy.removed_ms:
+        row = rows[index]
+        if row.removed and now_ms - row.log_ms >= policy.removed_ms and row.number not in undone:
             return index + 1
     return 0
 

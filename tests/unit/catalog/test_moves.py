@@ -2,7 +2,7 @@
 
 import pytest
 
-from dfs_core.encoding.commands import EndVersion, Expire, LockVersion, Recount, SetCopies, SetSetting
+from dfs_core.encoding.commands import EndVersion, Expire, LockVersion, Recount, SecretEpoch, SetCopies, SetSetting
 from dfs_core.model.file_history import deletable, names_kept_after
 from dfs_core.model.ids import FOLDER_PART, UPLOADS
 from dfs_core.model.version_retention import Policy
@@ -25,8 +25,13 @@ class Files:
         return self.ledger.apply(self.drafts.commit(key, pages), elapsed_ms=1).version
 
     def move(self, old, new):
-        source = self.reader.current(old).number
-        return self.ledger.apply(self.drafts.commit(new, source_key=old, source_version=source, moves=True)).version
+        source = self.reader.current(old)
+        values = {"source_key": old, "source_version": source.number, "content_token": source.content_token}
+        return self.ledger.apply(self.drafts.commit(new, moves=True, **values)).version
+
+    def restore(self, key, number):
+        token = self.reader.version(key, number).content_token
+        return self.ledger.apply(self.drafts.commit(key, content_token=token), elapsed_ms=1).version
 
     def remove(self, key, purge=False):
         return self.ledger.apply(self.drafts.remove(key, purge)).reason
@@ -99,6 +104,58 @@ def test_a_document_that_is_renamed_to_a_backup_and_written_again_shows_its_hist
     second = files.store("document")
     files.remove("document~")
     assert [each.number for each in files.reader.file_history("document", 9) if not each.removed] == [second, first]
+
+
+@pytest.mark.parametrize("level_is_raised", [False, True])
+def test_a_restored_file_keeps_its_versions_like_any_other_and_a_new_file_does_not(request, drafts, level_is_raised):
+    files = Files(request.getfixturevalue("raised" if level_is_raised else "ledger"), drafts)
+    files.apply(SetSetting, "history_versions", 3)
+    _, older, last = (files.store("restored") for _ in range(3))
+    files.store("reused")
+    for key in ("restored", "reused"):
+        files.remove(key)
+    tombstone, restored, new = files.history("restored")[0], files.restore("restored", last), files.store("reused")
+    for _ in range(2):
+        files.expire()
+        assert files.history("restored") == [restored, tombstone, last, older] and files.history("reused") == [new]
+    files.remove("restored")
+    files.expire()
+    assert files.history("restored") == []
+
+
+def test_a_restore_counts_when_its_source_is_no_longer_among_the_newest_versions(files):
+    files.apply(SetSetting, "removed_ms", 2 * MINUTE)
+    source, last = files.store("a"), files.store("a")
+    files.remove("a")
+    files.restore("a", source)
+    for _ in range(3):
+        files.expire()
+    assert last in files.history("a")
+    later = [files.store("a") for _ in range(2)]
+    for _ in range(2):
+        files.expire()
+    assert files.history("a") == later[::-1]
+
+
+def test_a_restore_counts_after_the_cluster_secret_was_replaced(files, drafts):
+    files.apply(SecretEpoch, 1, drafts.bytes(32), b"authority")
+    before = files.store("a")
+    files.remove("a")
+    files.apply(SecretEpoch, 2, drafts.bytes(32), b"authority")
+    files.store("a")  # with the same size and modification time, and another content token
+    files.expire()
+    assert before in files.history("a")
+
+
+def test_a_replaced_file_keeps_its_versions_after_the_move_is_undone(files):
+    _, replaced = (files.store("b") for _ in range(2))
+    files.store("a")
+    files.move("a", "b")
+    files.move("b", "a")
+    files.restore("b", replaced)
+    files.move("b", "c")
+    files.expire()
+    assert replaced in files.history("c")
 
 
 def test_thinning_keeps_the_first_version_under_a_new_name(files):

@@ -7,6 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dfs_core.catalog.settings import SETTINGS
+from dfs_core.model import file_history
 from dfs_core.model.version_retention import THINNED_ABOVE, Policy, VersionAge, deletable, expired
 
 DAY = 86_400_000
@@ -105,6 +106,20 @@ def test_a_version_that_was_replaced_lately_stays_although_it_is_old():
     rows = contents(90, 80, *([5] * 10))
     assert gone(rows) == [1, 2]
     assert deletable(rows, POLICY, 1_000 * DAY) == [1], "until five days ago, the second one was current"
+
+
+@given(st.lists(st.integers(0, 6), min_size=1, max_size=30), st.integers(1, 5), st.integers(0, 30), st.integers(1, 30))
+def test_a_restored_file_keeps_its_newest_versions_however_often_expiry_runs(history, versions, age_ms, removed_ms):
+    """In `history`, 0 is a deletion, and other numbers are contents."""
+    rows = [VersionAge(at, at, not content, bytes(content)) for at, content in enumerate(history)]
+    final = [at for at, content in enumerate(history) if not content and {*history[:at]} & {*history[at:]} <= {0}]
+    newest = {*[row for row in rows[max(final, default=0) :] if not row.removed][-versions:]}
+    policy = Policy(versions, age_ms, removed_ms)
+    for now_ms in range(len(history), len(history) + 35):
+        lost = file_history.deletable([file_history.Stretch("key", rows)], policy, now_ms)
+        assert lost <= set(expired(rows, policy, now_ms)), "otherwise the log refuses to delete them"
+        rows = [row for row in rows if row.number not in lost]
+    assert newest <= set(rows)
 
 
 def current(rows: list[VersionAge], at_ms: int) -> VersionAge | None:

@@ -7,11 +7,13 @@ import asyncio
 import os
 import random
 import time
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
 import pytest
 
+from dfs_core.errors import KeyNotFound
 from dfs_core.replication.workers.gc import ExpiryWorker
 
 KEYS = [f"{folder}/{name}" for folder in "xyz" for name in "ab"]
@@ -51,6 +53,32 @@ class File:
         if self.states:
             self.states[-1].successor = state
         self.states.append(state)
+
+    def undone(self):
+        """Return each deletion that a restore has undone, with the contents that were restored."""
+        found = {}
+        for state in self.states:
+            later = [*state.later()]
+            for at, deletion in enumerate(later):
+                if state.content and not deletion.content and state.content in (each.content for each in later[at:]):
+                    found.setdefault(deletion, set()).add(state.content)
+        return found
+
+    def expire(self, shown, deletions_expire):
+        """Drop the expired states. The node may keep a restored content for longer, and has the versions `shown`."""
+        undone = self.undone()
+        kept = [state for state in self.states if is_kept(state, deletions_expire, undone)]
+        needed = {
+            content for state in kept if state.content for each in state.later() for content in undone.get(each, ())
+        }
+        self.keep({*kept, *(state for state in self.states if state.content in needed and state.numbers[-1] in shown)})
+        if deletions_expire:
+            self.keep({*(state for state in self.states if state.content), *self.undone()})
+
+    def keep(self, kept):
+        self.states = [state for state in self.states if state in kept]
+        for state in self.states:
+            state.successor = next((each for each in state.later() if each in kept), None)
 
 
 class Both:
@@ -112,9 +140,17 @@ class Both:
         key = self.random.choice([*self.existing()])
         await self.client.remove(key)
         self.files[key].add(State(None, [(await self.client.page_history(key, limit=1)).entries[0].version]))
+        return key
 
     async def restore(self):
-        key = self.random.choice(sorted(key for key, file in self.files.items() if file.is_restorable))
+        await self.restore_version(
+            self.random.choice(sorted(key for key in self.files if self.files[key].is_restorable))
+        )
+
+    async def undelete(self):
+        await self.restore_version(await self.delete())
+
+    async def restore_version(self, key):
         state = self.random.choice([state for state in self.files[key].states if state.content])
         stored = await self.client.restore(key, state.numbers[-1])
         assert await self.client.retrieve(key) == state.content
@@ -141,13 +177,18 @@ class Both:
         for name in short:
             await self.client.change_setting(name, before[name])
         for key, file in [*self.files.items()]:
-            file.states = [state for state in file.states if is_kept(state, deleted)]
+            file.expire({entry.version async for entry in self.history(key)}, deleted)
             if not file.states:
                 del self.files[key]
             elif file.met:  # old names expire too, and a rename that the history no longer shows is forgotten
                 sources = {entry.version: entry.renamed_from async for entry in self.client.history(key)}
                 file.met = [(sources[number], number, met) for _, number, met in file.met if sources.get(number)]
         self.past.clear()
+
+    async def history(self, key):
+        with suppress(KeyNotFound):
+            async for entry in self.client.history(key):
+                yield entry
 
     async def check(self):
         for key, file in self.files.items():
@@ -168,20 +209,21 @@ class Both:
         assert {entry.key: entry.version async for entry in self.client.keys(at=at)} == expected
 
 
-def is_kept(state, deletions_expire):
-    later = [each.content for each in state.later()]
-    if deletions_expire and None in (state.content, *later):
+def is_kept(state, deletions_expire, undone):
+    if deletions_expire and any(not each.content and each not in undone for each in (state, *state.later())):
         return False
-    return state.content is None or sum(map(bool, later)) < KEPT
+    later = [each.content for each in state.later()]
+    return sum(map(bool, later)) < KEPT if state.content else deletions_expire or all(later)
 
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("DFS_HISTORY_SEEDS", "2"))))
 async def test_history_trash_and_past_listings_agree_with_the_model(own_world, seed):
     """Takes over a second, which is the shortest time for which a deleted file can be kept."""
     both = Both(own_world, seed)
-    changes = (both.store, both.move, both.move_folder, both.swap, both.delete, both.restore, both.purge, both.expire)
+    weights = {both.store: 16, both.move: 8, both.move_folder: 3, both.swap: 3, both.delete: 4, both.restore: 4}
+    weights |= {both.undelete: 4, both.purge: 1, both.expire: 2}
     for step in range(STEPS):
-        (change,) = both.random.choices(changes, (16, 8, 3, 3, 4, 4, 1, 2))
+        (change,) = both.random.choices([*weights], weights.values())
         await (change if len(both.existing()) > 1 else both.store)()
         if step == STEPS * 2 // 3:
             await both.expire(deleted=True)
