@@ -98,7 +98,8 @@ def restores(rows: Sequence[VersionAge]) -> dict[int, Restore]:
         if row.removed:
             tombstones.append(position)
             continue
-        for content in filter(None, (row.content_token, row.size_and_mtime)):
+        contents: list[bytes | str] = [row.content_token, row.size_and_mtime]
+        for content in filter(None, contents):
             source, newest[content] = newest.get(content, position), position
             while tombstones and tombstones[-1] > source:
                 found[rows[tombstones.pop()].number] = Restore(rows[source].number, row.number)

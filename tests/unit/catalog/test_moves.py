@@ -137,6 +137,17 @@ def test_a_restore_counts_when_its_source_is_no_longer_among_the_newest_versions
     assert files.history("a") == later[::-1]
 
 
+def test_each_deletion_stays_in_the_history_of_a_file_that_was_restored_twice(files):
+    files.apply(SetSetting, "history_versions", 3)
+    first = files.store("a")
+    for _ in range(2):
+        files.remove("a")
+        files.restore("a", first)
+    before = files.history("a")
+    files.expire()
+    assert files.history("a") == before, "without its tombstone, S3 or a listing of the past would show a version"
+
+
 def test_a_restore_counts_after_the_cluster_secret_was_replaced(files, drafts):
     files.apply(SecretEpoch, 1, drafts.bytes(32), b"authority")
     before = files.store("a")

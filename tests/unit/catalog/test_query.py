@@ -193,7 +193,7 @@ def test_each_history_is_returned_once_and_complete_for_any_page_size(ledger, dr
     assert list(found) == ["b", "c", "d", "e"], "one content alone can never expire"
     for key, aged in found.items():
         history = [(version.number, version.log_ms, version.removed) for version in ledger.reader.history(key, 99)]
-        assert aged == sorted(history)
+        assert [row[:3] for row in aged] == sorted(history)
 
 
 def test_a_sample_contains_only_referenced_chunks(ledger, drafts):
