@@ -673,7 +673,7 @@ class KeysApi(KeyListings):
             raise KeyNotFound(request.source)
         if request.version and has_public_acl(dict(opened.head.attributes)):
             await catch_up_or_fail(self._log)  # the target may just have been made private
-        opened = await asyncio.to_thread(self._with_acl_of_copy, opened, target)
+        opened = await self._inline.run(self._with_acl_of_copy, opened, target)
         if request.move and opened.version.key == target:
             raise InvalidInput(f"nothing to move: the source key is already called {target!r}")
         if request.move and not is_hidden(target):
