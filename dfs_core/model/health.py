@@ -236,20 +236,10 @@ def _note_orphans(finding: Finding, expected: ExpectedCopies, held: Mapping[Node
     finding.orphan_chunks, finding.orphan_bytes = len(finding.orphans), sum(finding.orphans.values())
 
 
-def reachable_only_on(
-    expected: ExpectedCopies,
-    counting: Collection[NodeId],
-    held: Mapping[NodeId, Mapping[bytes, int]],
-    nodes: Collection[NodeId],
-) -> list[Address]:
-    """Return the chunks that would have no reachable copy without `nodes`."""
-    others = [node for node in sorted(held) if node not in nodes]
-    found = []
-    for (address, _), placed in zip(expected.chunks, expected.placed, strict=True):
-        kept = any(node in counting and node not in nodes and node not in held for node in placed)
-        if not kept and not any(address in held[node] for node in others):
-            found.append(Address(address))
-    return found
+def not_placed_on(expected: ExpectedCopies, nodes: Collection[NodeId]) -> list[Address]:
+    """Return the chunks that the layout places on none of `nodes`."""
+    chunks = zip(expected.chunks, expected.placed, strict=True)
+    return [Address(address) for (address, _), placed in chunks if not any(node in nodes for node in placed)]
 
 
 HEALTHY, DEGRADED, AT_RISK, LOST = "HEALTHY", "DEGRADED", "AT RISK", "LOST"

@@ -99,7 +99,7 @@ def _steps_after_rejoin(result: RejoinResult) -> Iterator[str]:
     yield f"the identity and the databases of the former node {former} are in {result.former_dir}"
     if result.former_is_member:
         yield (
-            "once the new node runs and the cluster's health is not LOST, remove the former one:"
+            "once 'dfs-core peers' shows that all nodes reach the new one, remove the former one:"
             f" 'dfs-core remove {former}'. But if that one still runs from the original data directory, keep it, and"
             " give one of the two another name ('dfs-core rename')"
         )

@@ -468,6 +468,10 @@ class InventoryReports:
         """Discard all reports, for example when this node becomes the leader."""
         self._reports.clear()
 
+    def empty_copy(self) -> InventoryReports:
+        """Return a collection without reports, whose `pull` does not consume the changes that this one awaits."""
+        return InventoryReports(node=self._node, inventory=self._inventory, store=self._store, peers=self._peers)
+
     def of(self, node: NodeId) -> InventoryReport | None:
         """Return the latest report of `node`, or None if it has not responded yet."""
         return self._reports.get(node)
@@ -489,6 +493,10 @@ class InventoryReports:
         """Return whether `node` has reported its checksum for `partition`."""
         report = self._reports.get(node)
         return report is not None and report.knows(partition)
+
+    def matches(self, node: NodeId, partition: int, expected: PartitionSum) -> bool:
+        """Return whether `node` has reported the checksum `expected` for `partition`."""
+        return self.knows(node, partition) and self._reports[node].sum_of(partition) == expected
 
     async def pull(self, nodes: Collection[NodeId]) -> dict[NodeId, Sequence[int]]:
         """Request inventory changes from `nodes`, and return the changed partitions by node.

@@ -26,7 +26,7 @@ from typing import NamedTuple
 from dfs_core.encoding.control_messages import Repair
 from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import OweChunks, ReleaseChunks
-from dfs_core.errors import DfsError, NotLeader
+from dfs_core.errors import DfsError
 from dfs_core.limits import OWE_CHUNKS_MAX, UNSYNCED_S
 from dfs_core.model.health import (
     NO_EXPECTED_COPIES,
@@ -36,7 +36,7 @@ from dfs_core.model.health import (
     Totals,
     audit_partition,
     expected_copies,
-    reachable_only_on,
+    not_placed_on,
 )
 from dfs_core.model.ids import PARTITION_COUNT, Address, NodeId, partition_bounds, partition_of
 from dfs_core.model.layout import Layout
@@ -292,10 +292,13 @@ class Audit:
         """Sleep until it is time to pull the next inventory reports."""
         await self._clock.sleep(max(0.05, self._next_pull - self._clock.now()) if self._term else PULL_S)
 
+    def _reachable_holders(self, layout: Layout) -> list[NodeId]:
+        reachable = self._peers.alive() | {self._node}
+        return [each.node for each in layout.members if each.listed and each.stores_chunks and each.node in reachable]
+
     async def _pull(self) -> None:
         layout = self._members.layout
-        reachable = self._peers.alive() | {self._node}
-        asked = [each.node for each in layout.members if each.listed and each.stores_chunks and each.node in reachable]
+        asked = self._reachable_holders(layout)
         now = self._clock.now()
         self._seen_at = {node: self._seen_at.get(node, now) for node in asked}
         changed = await self._reports.pull(asked)
@@ -613,23 +616,28 @@ class Audit:
         return report.chunks - sum(finding.orphans_on.get(node, 0) for finding in self._findings.values())
 
     async def only_on(self, nodes: Collection[NodeId], limit: int) -> list[Address]:
-        """Return up to `limit` referenced chunks that are held only by `nodes`, in address order.
+        """Return up to `limit` referenced chunks that have no reachable copy without `nodes`, in address order.
 
-        Reads all references, which takes a few seconds per million. Raises NotLeader if this node is not the leader or
-        has no inventory reports yet, and PeerError if a node does not respond.
+        The audit's own results are up to seconds old, and would miss a node that has just connected or chunks that were
+        just imported. So all reachable nodes are queried again, and all references are read, which takes a few seconds
+        per million. Raises PeerError if a node that may have such a chunk does not respond.
         """
-        if not self._consensus.leads or self._term != self._consensus.term or not self._counting:
-            raise NotLeader
+        layout, reports = self._members.layout, self._reports.empty_copy()
+        others = [node for node in self._reachable_holders(layout) if node not in nodes]
+        await reports.pull(others)
         found: list[Address] = []
         due = list(range(PARTITION_COUNT))
         while due and len(found) < limit:
-            batch, expected = await asyncio.to_thread(self._read_references, due, self._layout)
+            batch, expected = await asyncio.to_thread(self._read_references, due, layout)
             due = due[len(batch) :]
             for partition, each in expected.items():
-                counting = self._counting_in(partition)
-                differing = [node for node in counting if node not in nodes and self._differs(node, partition, each)]
-                held = {node: await self._reports.list_partition(node, partition) for node in differing}
-                found += reachable_only_on(each, counting, held, nodes)
+                matching = [node for node in others if reports.matches(node, partition, each.sum_of(node))]
+                missing = not_placed_on(each, matching)
+                for node in others:
+                    if missing and node not in matching:
+                        held = await reports.list_partition(node, partition)
+                        missing = [address for address in missing if address.digest not in held]
+                found += missing
         return found[:limit]
 
 

@@ -100,8 +100,8 @@ class AuditService:
         """Return up to `limit` versions that would be lost without `node`.
 
         The search may stop early, and then sets `key` in the result. Removing `node` is therefore safe only if both
-        `items` and `key` are empty. Raises NotLeader if the leader has not counted all copies yet, NoMajority if there
-        is no leader, and PeerError if a node did not respond.
+        `items` and `key` are empty. Raises NoMajority if there is no leader, and PeerError if a node did not respond.
+        Raises NotLeader if the leader has changed, or runs an older release and has not counted all copies yet.
         """
         return await self._query_leader(AskItems(limit=limit, only_on=str(node)), ONLY_ON_TIMEOUT_S)
 
@@ -126,6 +126,8 @@ class AuditService:
 
     async def _items_only_on(self, request: AskItems) -> ItemsListed:
         """Search page after page, because one page of a large catalog seldom contains any of the affected files."""
+        if not await self._consensus.catch_up():  # a new leader may not have applied all uploads yet
+            raise self._consensus.no_majority()
         deadline = self._clock.now() + ONLY_ON_SEARCH_S
         chunks = await self.audit.only_on({NodeId.parse(request.only_on)}, ONLY_ON_CHUNKS_MAX)
         copies = {address.digest: 1 for address in chunks}

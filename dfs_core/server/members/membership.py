@@ -92,12 +92,7 @@ class RemovalCheck:
                 ),
             ) from error
         if found.items or found.key:
-            steps = (START(it="it"), FORCE_REMOVE(it="it"))
-            is_reachable = node in self._peers.alive()
-            raise Refused(
-                "last_copies",
-                with_advice(_lost_files_text(name, found), *((DRAIN(node=name),) if is_reachable else steps)),
-            )
+            raise Refused("last_copies", with_advice(_lost_files_text(name, found), *self._ways_to_keep_files(node)))
         if self._leaves_one(member) and await asyncio.to_thread(self._catalog.has_files):
             raise Refused(
                 "one_copy",
@@ -107,6 +102,16 @@ class RemovalCheck:
                     ADD(),
                 ),
             )
+
+    def _ways_to_keep_files(self, node: NodeId) -> tuple[str, ...]:
+        """Return the advice for a node with the last reachable copies. Other unreachable nodes may have copies too."""
+        reachable = self._peers.alive() | {self._me}
+        if node in reachable:
+            return (DRAIN(node=node.short),)
+        storing = [each.node for each in self._members.layout.members if each.listed and each.stores_chunks]
+        if others := [each.short for each in storing if each != node and each not in reachable]:
+            return START(it=f"it or the other unreachable nodes ({', '.join(others)})"), FORCE_REMOVE(it="them")
+        return START(it="it"), FORCE_REMOVE(it="it")
 
     def _leaves_one(self, member: Member) -> bool:
         """Return whether removing `member` would leave a single storage node although the target is several copies.

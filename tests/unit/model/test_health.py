@@ -19,7 +19,6 @@ from dfs_core.model.health import (
     cluster_health,
     displayed_health,
     expected_copies,
-    reachable_only_on,
     restorable,
 )
 from dfs_core.model.ids import (
@@ -321,18 +320,6 @@ def test_an_unreferenced_chunk_is_an_orphan_and_not_surplus(world):
     assert finding.orphans_on == {NODES[0]: 1, NODES[1]: 1}
     assert (finding.surplus, advice) == (0, RepairAdvice())
     assert not finding.is_empty
-
-
-def test_chunks_held_only_by_the_given_nodes_are_listed(world):
-    address, _, placed = world.placed(0)
-    assert reachable_only_on(world.wanted, NODES, {}, placed[:2]) == []
-    only = reachable_only_on(world.wanted, NODES, {}, placed)
-    assert Address(address) in only
-    assert all(set(holders(each.digest, world.layout)) == set(placed) for each in only)
-    (elsewhere,) = set(NODES) - set(placed)
-    assert Address(address) not in reachable_only_on(world.wanted, NODES, {elsewhere: {address: 1}}, placed)
-    away = [node for node in NODES if node != placed[2]]
-    assert Address(address) in reachable_only_on(world.wanted, away, {}, placed[:2]), "a node that is away has no say"
 
 
 def test_a_chunk_without_a_copy_on_a_vault_is_counted():

@@ -140,6 +140,13 @@ async def test_a_node_that_may_have_last_copies_is_removed_by_force_only(answer,
     assert [call.args for call in only_on.call_args_list] in ([], [(OTHER, NAMED_MAX + 1)])
 
 
+async def test_files_are_not_called_lost_while_another_unreachable_node_may_have_them():
+    away = NodeId(bytes([3]) * 32)
+    removing = removal(AsyncMock(return_value=listed(1)), others=[member(THIRD, "vault"), member(away, "vault")])
+    with pytest.raises(Refused, match=rf"other unreachable nodes \({away.short}\).*cannot bring them back"):
+        await removing.check(THIRD, False)
+
+
 def test_members_and_operators_are_found_by_the_start_of_their_id():
     """No list of nodes contains operators, but the owner of a stolen laptop must be able to remove one."""
     who = removal(others=[member(THIRD, "vault")])

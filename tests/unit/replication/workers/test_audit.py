@@ -6,7 +6,7 @@ import pytest
 
 from dfs_core.encoding.admin_messages import Repair
 from dfs_core.encoding.peer_messages import AskBucket, AskInventory, OweChunks, ReleaseChunks
-from dfs_core.errors import NotLeader, PeerUnreachable
+from dfs_core.errors import PeerUnreachable
 from dfs_core.limits import OWE_CHUNKS_MAX
 from dfs_core.model.health import RepairAdvice
 from dfs_core.model.ids import PARTITION_COUNT
@@ -175,10 +175,9 @@ async def test_a_draining_node_is_emptied_with_visible_progress(world):
 
 
 async def test_chunks_held_only_by_the_given_nodes_are_named(world):
-    with pytest.raises(NotLeader):
-        await world.audit.only_on(world.nodes[:1], 10)
-    await world.rest()
+    """The answer is about this moment, whatever the audit has counted so far."""
     assert await world.audit.only_on(world.nodes[:2], 10) == []
+    await world.rest()
     here = next(number for number in MANY if ME in world.placed(number))
     going = set(world.placed(here))
     only = await world.audit.only_on(going, 100)
@@ -186,8 +185,12 @@ async def test_chunks_held_only_by_the_given_nodes_are_named(world):
     assert await world.audit.only_on(going, 1) == only[:1]
     (stays,) = set(world.nodes) - going
     await world.put(stays, world.address(here))
-    await world.rest(1)
-    assert world.address(here) not in await world.audit.only_on(going, 100)
+    assert world.address(here) not in await world.audit.only_on(going, 100), "it was just imported"
+    world.down.add(stays)
+    assert len(await world.audit.only_on(going, 100)) == len(MANY), "the node has just failed"
+    await world.rest(2)
+    world.down.clear()
+    assert await world.audit.only_on(going, 100) == [each for each in only if each != world.address(here)]
     world.mute.add(stays)
     with pytest.raises(PeerUnreachable):
         await world.audit.only_on(going, 100)
