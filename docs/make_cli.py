@@ -427,6 +427,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "lost_files": "for a removal, up to 100 versions that would have no reachable copy, as in `health --items`",
         "more_lost": "true if there may be more such versions",
         "lost_unknown": "why these versions could not be determined; empty if they could",
+        "removal_refused": "for a removal, why `remove` without `--force` would be refused; otherwise empty",
     },
     SettingEntry: {
         "name": "name of the setting",

@@ -498,7 +498,8 @@ class LayoutPreviewed(Message, frozen=True, tag="layout_previewed"):
     the number of nodes that would store chunks, or -1 from an older node.
 
     If the change removes a node, `lost_files` lists versions that would have no reachable copy, and `more_lost` says
-    that there may be others. `lost_unknown` is the reason if they could not be determined.
+    that there may be others. `lost_unknown` is the reason if they could not be determined. `removal_refused` is
+    the reason if the removal would be refused without force.
     """
 
     revision: int
@@ -517,6 +518,7 @@ class LayoutPreviewed(Message, frozen=True, tag="layout_previewed"):
     lost_files: list[HealthItem] = msgspec.field(default_factory=list)
     more_lost: bool = False
     lost_unknown: str = ""
+    removal_refused: str = ""
 
 
 class PreviewLayout(ClientRequest, frozen=True, tag="preview_layout"):

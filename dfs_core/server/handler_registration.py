@@ -137,7 +137,7 @@ def _cluster_handlers(parts: NodeParts, full: FullParts) -> list[object]:
         AccessApi(context, writer=full.writer, secrets=lambda: full.replica.keyring.secrets, levels=levels),
         SettingsApi(context, full.writer, full.apply_listener.reload),
         ClusterApi(context, admission=full.admission, removal=full.removal, levels=levels),
-        LayoutApi(context, parts.local.info, full.audit.audit.held_by, full.audit.only_on, levels),
+        LayoutApi(context, parts.local.info, full.audit.audit.held_by, full.audit.only_on, full.removal, levels),
         ReclaimApi(
             context,
             reader=full.reader,

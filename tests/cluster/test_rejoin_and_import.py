@@ -267,11 +267,12 @@ async def test_lost_and_remove_tell_where_the_chunks_of_a_rejoining_node_are(own
     await world.client.store("large", FILES["large"])
     await world.stop(old)
     await answer_when(lambda: world.run("lost"), lambda ended: "offline or rejected" in ended[1])
+    code, output = await world.run("remove", old.node_id.short, given="no terminal")
+    assert code and "--force removes" in output and "--yes" not in output, output
     assert (await world.run("recovery", "rejoin", await world.node.invite("vault", 600), "--yes", folder="n2"))[0] == 0
     new = await world.start("n2")
     await until(lambda: new.node_id in world.node.context.peers.alive())
     removal = [MemberChange(str(old.node_id), state="removed")]
-    preview = await answer_when(
-        lambda: world.client.preview_layout(removal), lambda found: not (found.lost_unknown or found.lost_files)
-    )
+    preview = await world.client.preview_layout(removal)
+    assert not (preview.lost_unknown or preview.lost_files or preview.removal_refused)
     assert preview.lost_chunks == 0

@@ -30,6 +30,7 @@ from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.cluster_space import cluster_capacity, spaces_if_empty
+from dfs_core.server.members.membership import RemovalCheck
 from dfs_core.transport.exchange import Exchange
 
 HeldBy = Callable[[NodeId], int]
@@ -45,13 +46,19 @@ class LayoutApi:
     """Handle layout requests on a full node. A change is a log entry, so all nodes apply it at the same log index."""
 
     def __init__(
-        self, context: FullContext, info: NodeInfo, held_by: HeldBy, only_on: OnlyOn, levels: FeatureLevels
+        self,
+        context: FullContext,
+        info: NodeInfo,
+        held_by: HeldBy,
+        only_on: OnlyOn,
+        removal: RemovalCheck,
+        levels: FeatureLevels,
     ) -> None:
         """`held_by(node)` returns how many referenced chunks that node holds, or -1 if that is unknown.
 
         Only the leader has these counts. `only_on` is `AuditService.only_on`.
         """
-        self._levels, self._only_on = levels, only_on
+        self._levels, self._only_on, self._removal = levels, only_on, removal
         self._consensus, self._catalog, self._peers = context.consensus, context.catalog, context.peers
         self._events, self._token, self._info, self._held_by = context.events, context.token, info, held_by
 
@@ -121,7 +128,9 @@ class LayoutApi:
         except DfsError as error:
             lost, unknown = [], "the copies are still being counted" if isinstance(error, NotLeader) else str(error)
         at_risk, lost_chunks = found.at_risk_chunks, found.lost_chunks
-        if len(edits) == len(lost) == 1 and not (lost[0].items or lost[0].key):
+        is_one_removal = len(edits) == len(lost) == 1
+        refusal = await self._removal_refusal(next(iter(edits)), lost[0]) if is_one_removal else ""
+        if is_one_removal and not (lost[0].items or lost[0].key):
             # The estimate assumes that chunks are where they belong. The search has found copies on other nodes.
             at_risk, lost_chunks = at_risk + lost_chunks, 0
         await exchange.respond(
@@ -142,8 +151,17 @@ class LayoutApi:
                 lost_files=[item for each in lost for item in each.items][:LOST_FILES_MAX],
                 more_lost=any(each.key for each in lost) or sum(len(each.items) for each in lost) > LOST_FILES_MAX,
                 lost_unknown=self._info.names.in_text(strip_advice(unknown)),
+                removal_refused=refusal,
             )
         )
+
+    async def _removal_refusal(self, node: NodeId, lost: ItemsListed) -> str:
+        """Return why a removal of `node` without force would be refused, or "" if it would succeed."""
+        try:
+            await self._removal.check(node, False, lost)
+        except Refused as error:
+            return self._info.names.in_text(str(error))
+        return ""
 
     async def _estimate(self, before: Layout, after: Layout) -> tuple[Preview, int, bool]:
         """Estimate the effect of changing the layout from `before` to `after`.

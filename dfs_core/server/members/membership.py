@@ -54,8 +54,8 @@ class RemovalCheck:
             more = f"; the operators are {operators}" if operators else ""
             raise InvalidInput(f"{error}, and 'dfs-core rm' removes a key{more}") from error
 
-    async def check(self, node: NodeId, force: bool) -> None:
-        """Check that `node` may be removed.
+    async def check(self, node: NodeId, force: bool, found: ItemsListed | None = None) -> None:
+        """Check that `node` may be removed. `found` is the result of `only_on`, if the caller already has it.
 
         Raises Refused if `node` is this node or not a member, or if the voters would lose their majority. Unless
         `force` is set or `node` is an operator, also raises Refused in these cases:
@@ -82,7 +82,7 @@ class RemovalCheck:
         if force or member.role == "operator":
             return
         try:
-            found = await self._only_on(node, NAMED_MAX + 1)
+            found = found or await self._only_on(node, NAMED_MAX + 1)
         except (NotLeader, PeerError) as error:
             raise Refused(
                 "not_counted",
