@@ -56,6 +56,7 @@ _PERHAPS_FULL = {
 _DAMAGED = {
     apsw.SQLITE_IOERR_DATA: "the checksum of a page is wrong",
     apsw.SQLITE_IOERR_READ: "a part of it cannot be read",
+    apsw.SQLITE_IOERR_SHORT_READ: "the end of the file is missing",
     apsw.SQLITE_IOERR_CORRUPTFS: "its file system is damaged",
 }
 _DAMAGED_KINDS = {apsw.SQLITE_CORRUPT, apsw.SQLITE_NOTADB}  # primary result codes: they match any extended code

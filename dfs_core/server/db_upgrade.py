@@ -31,10 +31,11 @@ def upgrade_databases(data_dir: Path) -> None:
     log, catalog, state = data_dir / "log.sqlite", data_dir / "catalog.sqlite", data_dir / "state.sqlite"
     files = (log, catalog, data_dir / OBJECTS_NAME, state)
     page_checksums.unchecked.difference_update(path.absolute() for path in files)
-    if not state.exists() or not state.stat().st_size or not was_used_by_older_release(state):
-        return
-    for end in (log.with_suffix(".end"), data_dir / END_NAME):  # older releases do not update these end markers
-        end.unlink(missing_ok=True)
+    with translate_os_errors(data_dir):
+        if not state.exists() or not state.stat().st_size or not was_used_by_older_release(state):
+            return
+        for end in (log.with_suffix(".end"), data_dir / END_NAME):  # older releases do not update these end markers
+            end.unlink(missing_ok=True)
     for path in files:
         if not path.exists():
             continue

@@ -362,3 +362,17 @@ def test_the_copy_does_not_contradict_what_an_older_release_wrote(tmp_path):
     state = NodeState(tmp_path / "state.sqlite")
     assert (state.get("members"), state.next_boot()) == (b"new", 3)
     state.close()
+
+
+def test_a_file_that_ends_within_a_large_document_is_reported_as_damage(tmp_path):
+    path = tmp_path / "state.sqlite"
+    state = NodeState(path)
+    state.next_boot()
+    state.put("members", bytes(range(256)) * 64)
+    state.close()
+    content = path.read_bytes()
+    for missing in range(1000, len(content), 4096):
+        path.write_bytes(content[:-missing])
+        with pytest.raises(FileDamaged):
+            was_used_by_older_release(path)
+            NodeState(path).close()
