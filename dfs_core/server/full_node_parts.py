@@ -213,7 +213,7 @@ def build_full_parts(
         pointers=pointers,
         writer=writer,
         info=info,
-        abandoned_files=AbandonedFiles(context, local.state, local.data_dir.path),
+        abandoned_files=AbandonedFiles(context, local.state, local.data_dir.path, send_report),
         introduces=is_real,
     )
     replica.observe(apply_listener)

@@ -19,6 +19,7 @@ from dfs_core.limits import GIB
 from dfs_core.model.ids import Address
 from dfs_core.rejection_mark import mark_rejected
 from dfs_core.server import Node, init
+from dfs_core.server.recovery.abandoned_files import DOCUMENT
 from dfs_core.server.recovery.rejoin import rejoin
 from dfs_core.store.data_dir import DataDir, marker_of
 from dfs_core.store.pack_format import ID_BYTES, RECORD_BYTES
@@ -249,12 +250,17 @@ async def test_a_rejoined_node_reports_lost_files_and_lift_then_needs_confirmati
         assert (await world.run(*force, folder="n1"))[0] == 0
     code, output = await world.run("recovery", "rejoin", await world.node.invite("full", 600), "--yes", folder="n2")
     assert code == 0 and "recovery files" not in output, output
-    await world.start("n2")
+    other = await world.start("n2")
     alarms = world.node.full.recovery.abandoned_files.alarms
     await until(lambda: "knows 1 file" in "".join(alarms()))
     code, output = await world.run("recovery", "lift", given="no terminal")
     assert code == 2 and "--yes" in output and alarms(), output
     assert (await world.run("recovery", "lift", "--yes", given="no terminal"))[0] == 0
+    shutil.copytree(other.data_dir, world.place / "n3", ignore=shutil.ignore_patterns("*.sock"))
+    assert (await world.run("recovery", "rejoin", await world.node.invite("full", 600), "--yes", folder="n3"))[0] == 0
+    clone = await world.start("n3")
+    await until(lambda: b"former-2" in (clone.chunk_service.state.get(DOCUMENT) or b""))
+    assert not clone.full.recovery.abandoned_files.alarms(), "an ended alarm stays ended after another rejoin"
 
 
 async def test_lost_and_remove_tell_where_the_chunks_of_a_rejoining_node_are(own_world):

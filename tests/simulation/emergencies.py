@@ -12,7 +12,6 @@ from pathlib import Path
 from random import Random
 
 from dfs_core.limits import LOG_KEPT_BYTES
-from dfs_core.server.recovery.directory_catalogs import catalogs_in
 from tests.simulation.cluster import SimNode, run_seed
 from tests.simulation.procedures import SIZES, Owner
 from tests.simulation.recovery_cluster import RecoveryCluster
@@ -236,11 +235,7 @@ class Emergencies:
         await owner.until(lambda: cluster.rejected, "the clone is rejected")
         await owner.pause(0.0)
         assert cluster.rejected == [clone], "the original was rejected"
-        has_former_catalogs = len(catalogs_in(clone.data_dir)) > 1
         await owner.rejoin(clone, is_clone=True)
-        if has_former_catalogs:  # the new member does not know that their alarm was ended, and raises it again
-            await owner.pause(3.0)
-            await owner.finish()
 
     async def remove_by_mistake(self) -> None:
         """A running node is removed with --force, although it may have the last copies of files."""

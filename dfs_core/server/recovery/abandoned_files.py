@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
 from pathlib import Path
 
@@ -26,8 +27,9 @@ from dfs_core.errors import StoreError
 from dfs_core.limits import REQUEST_TIMEOUT_S
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.db_repair import CATALOG_NAME, RETRY_S
+from dfs_core.server.db_repair import CATALOG_NAME, RETRY_S, STATE_NAME
 from dfs_core.server.recovery.directory_catalogs import catalogs_in
+from dfs_core.server.recovery.rejoin import former_directories
 from dfs_core.store.node_state import NodeState
 from dfs_core.util.format import counted, shell_word
 
@@ -36,13 +38,32 @@ _log = logging.getLogger(__name__)
 DOCUMENT = "abandoned files"
 
 
+def _saved_counts(state: NodeState) -> dict[str, int]:
+    return msgspec.msgpack.decode(state.get(DOCUMENT) or b"\x80", type=dict[str, int])
+
+
+def _settled_by_former_members(data_dir: Path) -> dict[str, int]:
+    """Return a count of 0 for each catalog that had no lost files, or whose alarm was ended, before a rejoin."""
+    settled: dict[str, int] = {}
+    for former in former_directories(data_dir):
+        if not (former / STATE_NAME).exists():
+            continue
+        with suppress(StoreError), closing(NodeState(former / STATE_NAME)) as state:  # else they are counted again
+            for name, files in _saved_counts(state).items():
+                if not files:  # the rejoin has moved the member's own catalogs to its directory
+                    settled[name if "/" in name else f"{former.name}/{name}"] = 0
+    return settled
+
+
 class AbandonedFiles:
     """The files that only catalogs of an abandoned log still list, on this node and on the other full nodes."""
 
-    def __init__(self, context: FullContext, state: NodeState, data_dir: Path) -> None:
-        """Load the saved counts. Does blocking I/O."""
-        self._context, self._state, self._data_dir = context, state, data_dir
-        self._counts = msgspec.msgpack.decode(state.get(DOCUMENT) or b"\x80", type=dict[str, int])  # by relative path
+    def __init__(
+        self, context: FullContext, state: NodeState, data_dir: Path, send_report: Callable[[NodeId], Awaitable[None]]
+    ) -> None:
+        """Load the saved counts. Does blocking I/O. `send_report(node)` sends a fresh report of this node to `node`."""
+        self._context, self._state, self._data_dir, self._send_report = context, state, data_dir, send_report
+        self._counts = _saved_counts(state) or _settled_by_former_members(data_dir)  # by relative path
         self._dismissed: dict[NodeId, NodeReport] = {}  # each node's last report before `recovery lift`
         self._catalog_replaced = asyncio.Event()
 
@@ -75,6 +96,9 @@ class AbandonedFiles:
                 _log.warning("cannot check whether %s lists files that the cluster has lost: %s", path, error)
                 continue
             self._counts[name] = files
+            if files:  # until the others have the count, they collect garbage, and `recovery lift` does not warn
+                for node in sorted(self._context.peers.alive()):
+                    await self._send_report(node)
             with suppress(StoreError):  # the next start counts again
                 await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(self._counts))
         if self.count():
