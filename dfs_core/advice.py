@@ -11,16 +11,17 @@ Each reason that `health` or an alert reports describes a problem, optionally fo
 from __future__ import annotations
 
 ARROW = " → "
+INVITE = "dfs-core invite"  # the command that adds a node, except in a local cluster
 
 
 class Advice:
     """A message template that tells the user what to do. Call it to fill in the placeholders: `START(it="them")`."""
 
-    def __init__(self, template: str) -> None:
-        self.template = template
+    def __init__(self, template: str, **defaults: str) -> None:
+        self.template, self.defaults = template, defaults
 
     def __call__(self, **names: object) -> str:
-        return self.template.format(**names)
+        return self.template.format(**self.defaults | names)
 
 
 # there is no node, or it is not running
@@ -29,7 +30,7 @@ START_NODE = Advice("start it with 'dfs-core {command}'")
 
 # a node is unreachable, or too few voters are reachable
 START = Advice("start {it}, or check the network between the machines")
-REPLACE = Advice("if you cannot bring {it} back, add another node: 'dfs-core invite'")
+REPLACE = Advice("if you cannot bring {it} back, add another node: '{add}'", add=INVITE)
 AWAIT_LEADER = Advice("wait a moment, then try again: a leader is being elected")
 # Do not reword: this is part of `errors.MAYBE_STALE`, which clients of other releases look for in errors.
 SEE_HEALTH = Advice("'dfs-core health' shows why; try again, or use another full node")
@@ -72,7 +73,7 @@ GET_NEW_INVITATION = Advice("ask for a new invitation: 'dfs-core invite' on a no
 UPGRADE = Advice("upgrade {it}")
 
 # too few copies or votes
-ADD = Advice("add a node: 'dfs-core invite'")
+ADD = Advice("add a node: '{add}'", add=INVITE)
 ADD_OR_FEWER = Advice("add a node, or keep fewer copies ('dfs-core settings copies {copies}')")
 MORE_COPIES = Advice("keep more copies: 'dfs-core settings copies {copies}'")
 ADD_TWO = Advice("add two more nodes: 'dfs-core invite --count 2'")
@@ -152,11 +153,6 @@ STORE_AGAIN = Advice("fix the cause and run that command again, or drop the job:
 def with_advice(problem: str, *steps: str) -> str:
     """Join the description of a problem and its advice into one message: "problem → step; step"."""
     return ARROW.join(filter(None, (problem, "; ".join(filter(None, steps)))))
-
-
-def for_local_cluster(reason: str, add_command: str) -> str:
-    """Return `reason` with `add_command` in place of an invitation, wherever it advises to add a node."""
-    return reason.replace("node: 'dfs-core invite'", f"node: '{add_command}'")
 
 
 def strip_advice(reason: str) -> str:

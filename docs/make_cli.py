@@ -303,6 +303,10 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
             "deleted chunks under this vault's deletion hold: `hold_s` (length of the hold in seconds; -1 if this node"
             " deletes immediately), `chunks`, `bytes`"
         ),
+        "abandoned_files": (
+            "by node id, the number of files that the cluster lost in a forced recovery or a rollback, but that an old"
+            " catalog of that node lists; `recovery lift` empties it"
+        ),
         "unfinished_moves": (
             "the newest 32 folder moves that have not ended: `source`, `target`, `started_by` (a node's or operator's"
             " name), `started_ms` and `running` (false if the move was interrupted)"

@@ -692,6 +692,8 @@ class NodeStatus(Message, frozen=True, tag="node_status"):
     versions_lost: list[VersionsLost] = msgspec.field(default_factory=list)  # in order
     room: Room = Room()
     unfinished_moves: list[UnfinishedMove] = msgspec.field(default_factory=list)  # the newest first
+    # By node id: the number of files that the cluster has lost, but that an old catalog of that node lists.
+    abandoned_files: dict[str, int] = msgspec.field(default_factory=dict)
 
 
 class GetStatus(ClientRequest, frozen=True, tag="get_status"):

@@ -32,6 +32,7 @@ from dfs_core.advice import (
     FIND_DISK,
     FREE_SPACE,
     IMPORT_CHUNKS,
+    INVITE,
     REJOIN,
     REPLACE,
     SEE_STATUS,
@@ -287,11 +288,12 @@ def cluster_health(
     without_space: Collection[NodeId] = (),
     behind: Collection[NodeId] = (),
     rejected: Collection[NodeId] = (),
+    add_command: str = INVITE,
 ) -> tuple[str, list[str]]:
     """Return the health state of the cluster and the reasons for it. Runs on the leader.
 
     `counting` are the nodes whose copies count, `without_space` the nodes whose disks are full, `behind` the nodes that
-    lag behind the log, and `rejected` the nodes that the leader has rejected permanently.
+    lag behind the log, and `rejected` the nodes that the leader has rejected permanently. `add_command` adds a node.
     """
     state, reasons = HEALTHY, []
     wanted, placed = layout.copies, len(layout.storing())
@@ -346,7 +348,7 @@ def cluster_health(
         reasons.append(
             with_advice(
                 f"each chunk should have {wanted} copies, but only {storing_text} chunks{besides}",
-                _too_few_nodes_advice(layout, away),
+                _too_few_nodes_advice(layout, away, add_command),
                 UNDO_DRAIN(node=draining[0].short) if draining else "",
             )
         )
@@ -366,16 +368,16 @@ def rejected_node_text(node: NodeId) -> str:
     return with_advice(fact, f"unless the current data directory still exists, {REJOIN(node=node.short)}")
 
 
-def _too_few_nodes_advice(layout: Layout, away: Sequence[Member]) -> str:
+def _too_few_nodes_advice(layout: Layout, away: Sequence[Member], add_command: str) -> str:
     """Return the advice for a cluster that has fewer storing nodes than its target number of copies.
 
     Lowering the target is suggested only if no node is out or draining, since it could otherwise delete existing
     copies.
     """
     if missed := sum(each.stores_chunks for each in away):
-        return REPLACE(it=it(missed))
+        return REPLACE(it=it(missed), add=add_command)
     placed = len(layout.storing())
-    return ADD_OR_FEWER(copies=placed) if 0 < placed == len(layout.possible_holders) else ADD()
+    return ADD_OR_FEWER(copies=placed) if 0 < placed == len(layout.possible_holders) else ADD(add=add_command)
 
 
 def _lagging_reasons(full: Collection[NodeId], behind: Collection[NodeId]) -> Iterator[str]:

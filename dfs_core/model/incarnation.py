@@ -38,6 +38,7 @@ _COPY = "Its folder was copied or put back from a backup, and must not be used a
 ORIGINAL_RUNS = "another process is still running as the same node"
 # A temporary refusal, which therefore lacks the prefix REFUSED.
 WAIT = "an earlier process of the same node may still be running; this one is accepted as soon as that one is gone"
+STOPPED = "this node is stopped"  # also temporary: `recovery force-quorum` is using the node's identity
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
+from dfs_core.advice import INVITE
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.query import CatalogReader
@@ -20,6 +21,7 @@ from dfs_core.encoding.peer_messages import CatalogDigest
 from dfs_core.limits import CHUNK_BYTES_DEFAULT
 from dfs_core.model.health import LatestSnapshot
 from dfs_core.model.ids import NodeId
+from dfs_core.paths import local_add_command
 from dfs_core.replication.files.copy_durability import AddedCopies
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.version_operations import FileCopier
@@ -236,6 +238,7 @@ def build_full_parts(
         context,
         chunk_service=chunk_service,
         applier=replica.applier,
+        add_command=local_add_command(local.data_dir.path) or INVITE,
         sealed=partial(_snapshot_on_vaults, context, recovery, level_worker),
         drilled=lambda: drill.last if drill else Drilled(),
         spares=lambda: returns.spares(chunk_service.reachable_reports),

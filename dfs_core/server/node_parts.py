@@ -132,7 +132,6 @@ async def build_node_parts(
         capacity_bytes=local.data_dir.marker.capacity,
         reserve=reserve,
         replica=replica,
-        data_dir=data_dir,
     )
     stack.push_async_callback(chunk_service.close)
     hold = None
@@ -176,7 +175,7 @@ async def build_node_parts(
         digests=full.catalog_digests if full else list,
         coming=full.reservations.reserved_bytes if full else int,
         left_over=full.aborted_upload_bytes if full else int,
-        abandoned_files=full.recovery.abandoned_files.count if full else int,
+        abandoned_files=full.recovery.abandoned_files.counts_by_node if full else dict,
         awaited=renewal.awaited if renewal else 0,
         witnessed=witness_role.voters if witness_role else tuple,
         awaited_voters=voter.awaited_voters if (voter := full.consensus if full else witness_role) else tuple,

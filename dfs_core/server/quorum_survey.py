@@ -21,7 +21,7 @@ from dfs_core.catalog.query import CatalogReader
 from dfs_core.encoding.peer_messages import AskChunks, ChunksHeld, MembersKnown, NodeReport, ReportNode, ShareAddresses
 from dfs_core.errors import DfsError, NotAllowed
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.incarnation import GIVEN_UP, KNOWN_LOSS
+from dfs_core.model.incarnation import GIVEN_UP, KNOWN_LOSS, STOPPED
 from dfs_core.model.member import check_listen
 from dfs_core.model.placement import holders
 from dfs_core.model.raft_types import SnapshotWanted
@@ -103,7 +103,7 @@ class QuorumSurvey:
         ours = self._known.generation, self._known.generation_id
         if node in self._full and hello.generation >= ours[0] and (hello.generation, hello.generation_id) != ours:
             self._forced.add(node)
-            return "this node is stopped"
+            return STOPPED
         if hello.log_end == KNOWN_LOSS:
             self.lacking_entries.add(node)
         else:

@@ -25,7 +25,7 @@ from dfs_core.encoding.message_base import Done
 from dfs_core.errors import PORT_IN_USE, InvalidInput, NotAllowed, PeerUnreachable, StoreError
 from dfs_core.limits import HELLO_TIMEOUT_S, JOINER_MESSAGE_BYTES_MAX, JOINER_REQUESTS_MAX, LINKS_MAX
 from dfs_core.model.ids import NodeId
-from dfs_core.model.incarnation import REFUSED, REMOVED, WAS_REMOVED
+from dfs_core.model.incarnation import REFUSED, REMOVED, STILL_MEMBER, STOPPED, WAS_REMOVED
 from dfs_core.model.member import split_host_port
 from dfs_core.transport.data_lanes import LaneServer
 from dfs_core.transport.exchange import Exchange, Handler
@@ -111,8 +111,10 @@ class Acceptor:
         try:
             link = await greet(accepted)
         except PeerUnreachable as error:
+            # These refusals are normal steps of a forced recovery, and need no action.
+            level = logging.INFO if STILL_MEMBER in error.reason or STOPPED in error.reason else logging.WARNING
             # REMOVED ends with outdated advice, which older releases need in order to recognise it.
-            _log.warning("%s: dropped: %s", address, error.reason.replace(REMOVED, f"{REFUSED}{WAS_REMOVED}"))
+            _log.log(level, "%s: dropped: %s", address, error.reason.replace(REMOVED, f"{REFUSED}{WAS_REMOVED}"))
             return
         if link is None:
             return

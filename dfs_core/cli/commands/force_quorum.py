@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import logging
 import sys
 from collections.abc import Iterable
 from pathlib import Path
@@ -11,7 +10,6 @@ from typing import TYPE_CHECKING
 
 import click
 
-from dfs_core.advice import advice_in
 from dfs_core.cli.commands.node import data_dir_option, how_to_start
 from dfs_core.cli.options import json_option, label_of, with_node, yes_option
 from dfs_core.cli.progress import PeriodicProgress, with_wait_notice
@@ -49,19 +47,13 @@ def force_majority(
     """
     from dfs_core.server.force_quorum import force_quorum
 
-    # Other nodes keep dialling this one, and each refused connection would print a warning.
-    listener_log = logging.getLogger("dfs_core.transport.listener")
-    listener_log.setLevel(logging.ERROR)
-    try:
-        forced = force_quorum(
-            (data_dir or node_data_dir()).absolute(),
-            destroyed,
-            agree=lambda plan: confirm_with_yes(_describe_plan(plan), yes=yes),
-            last_voter=last_voter,
-            progress=PeriodicProgress("chunk", "checked"),
-        )
-    finally:
-        listener_log.setLevel(logging.NOTSET)
+    forced = force_quorum(
+        (data_dir or node_data_dir()).absolute(),
+        destroyed,
+        agree=lambda plan: confirm_with_yes(_describe_plan(plan), yes=yes),
+        last_voter=last_voter,
+        progress=PeriodicProgress("chunk", "checked"),
+    )
     if as_json:
         out(json.dumps(_as_json(forced)))
     elif forced.plan is None:
@@ -163,10 +155,12 @@ async def lift(client: Client, yes: bool) -> None:
 
 async def _lost_file_warnings(client: Client) -> list[str]:
     """Return a warning for each node that knows files that the cluster has lost."""
+    status = await client.status()
+    labels = {peer.node: label_of(peer) for peer in status.peers}
     return [
-        f"unless you have stored these files again, this makes their chunks deletable: {alarm}"
-        for alarm in (await client.status()).alarms
-        if "'dfs-core recovery files" in advice_in(alarm)
+        f"{labels.get(node, short_id(node))} knows {counted(files, 'file')} that the cluster has lost. Unless you have"
+        " stored them again, this makes their chunks deletable: 'dfs-core status' shows how to get them back"
+        for node, files in status.abandoned_files.items()
     ]
 
 

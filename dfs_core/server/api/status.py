@@ -155,7 +155,7 @@ class StatusSource:
         digests: Callable[[], list[CatalogDigest]],
         coming: Callable[[], int],
         left_over: Callable[[], int],
-        abandoned_files: Callable[[], int],
+        abandoned_files: Callable[[], dict[NodeId, int]],
         awaited: int,
         witnessed: Callable[[], Sequence[NodeId]],
         awaited_voters: Callable[[], Sequence[NodeId]] = tuple,
@@ -168,7 +168,8 @@ class StatusSource:
         - `witnessed()` returns the Raft voters, if this node is a vault that votes.
         - `awaited_voters()` returns the nodes that this node must reach before it votes.
         - Each function in `alarms` returns the problems of one part of the node.
-        - `met_voters`, `digests`, `coming`, `left_over` and `abandoned_files` supply these fields of NodeReport.
+        - `abandoned_files()` returns, by node, the number of lost files that its old catalogs list.
+        - `met_voters`, `digests`, `coming` and `left_over` supply these fields of NodeReport.
         """
         self._mesh, self._members, self._clock = context.peers, context.members, context.clock
         full = context if isinstance(context, FullContext) else None
@@ -244,7 +245,7 @@ class StatusSource:
             coming=coming,
             left_over=self._left_over(),
             held=usage.held_bytes,
-            abandoned_files=self._abandoned_files(),
+            abandoned_files=self._abandoned_files().get(info.node, 0),
             moving=info.moving[-MOVES_MAX:],
             waiting=sorted({folder.waits_on[:ADDRESS_LENGTH_MAX] for folder in info.folders if folder.waits_on})[
                 :FOLDERS_MAX
@@ -327,6 +328,7 @@ class StatusSource:
             held=HeldHere(info.hold_s, usage.held_chunks, usage.held_bytes),
             room=room,
             unfinished_moves=self._unfinished(moves),
+            abandoned_files={str(node): files for node, files in self._abandoned_files().items()},
         )
 
     def _unfinished(self, moves: Sequence[RecordedMove]) -> list[UnfinishedMove]:

@@ -43,6 +43,7 @@ class AuditService:
         *,
         chunk_service: ChunkService,
         applier: Applier,
+        add_command: str,
         sealed: Callable[[], LatestSnapshot] = LatestSnapshot,
         drilled: Callable[[], Drilled] = Drilled,
         spares: Callable[[], frozenset[NodeId]] = frozenset,
@@ -52,6 +53,8 @@ class AuditService:
         - `sealed()` returns the newest catalog snapshot that the vaults know of.
         - `drilled()` returns the result of the last restore drill.
         - `spares()` returns the nodes that keep their surplus copies for now.
+
+        `add_command` is the command that the health report advises for adding a node.
         """
         self._consensus, self._catalog = context.consensus, context.catalog
         self._members, self._peers, self._clock = context.members, context.peers, context.clock
@@ -65,6 +68,7 @@ class AuditService:
             behind=FollowerLag(context).behind,
             sealed=sealed,
             drilled=drilled,
+            add_command=add_command,
         )
         notices = RepairNotices(
             context,

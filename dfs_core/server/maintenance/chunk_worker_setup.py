@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
-from pathlib import Path
 
 from dfs_core.advice import FREE_DISK, RESUME, with_advice
 from dfs_core.catalog.apply_context import ApplyResult
@@ -18,7 +17,6 @@ from dfs_core.errors import StoreError
 from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.placement import holders
-from dfs_core.paths import local_add_command
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.gc_fence import CatalogRecordSource, GcFence, VoterRecordSource
 from dfs_core.replication.chunks.inventory_checksums import Inventory
@@ -139,7 +137,6 @@ class ChunkService:
         capacity_bytes: int,
         reserve: DiskReserve | None,
         replica: LogReplica | None,
-        data_dir: Path,
     ) -> None:
         """`capacity_bytes` is the capacity that the chunk store was opened with; the layout may have changed it since.
 
@@ -152,7 +149,6 @@ class ChunkService:
             context,
             replica.consensus.why_unavailable if replica else None,
             voters_wait=self._why_voters_wait,
-            local_add=local_add_command(data_dir),
         )
         self.pending_copies = PendingCopies(context, ResyncQueue(state), self._set_resync_length)
         self.fence = GcFence(

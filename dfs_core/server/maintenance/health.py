@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from dfs_core.advice import RESTORE, START, for_local_cluster, with_advice
+from dfs_core.advice import INVITE, RESTORE, START, with_advice
 from dfs_core.encoding.admin_messages import GetHealth, HealthChanged, HealthFound, HealthReport, ShareHealth
 from dfs_core.encoding.control_messages import Drilled, Repair, VaultCover
 from dfs_core.model.health import (
@@ -52,18 +52,16 @@ class HealthBoard:
         leaderless: Callable[[], str] | None = None,
         *,
         voters_wait: Callable[[], str] = str,
-        local_add: str = "",
     ) -> None:
         """On a full node, `leaderless()` returns why there is no leader, or "" if there is one.
 
         A vault passes None, and infers a missing leader from missing reports. `voters_wait()` then returns which voters
-        wait for other nodes, or "" if none does. `local_add` is the command that adds a node if this one belongs to a
-        local cluster; the advice then names it instead of an invitation.
+        wait for other nodes, or "" if none does.
         """
         self._clock, self._events = context.clock, context.events
         self._report, self._received_at = HealthReport(), context.clock.now()
         self._shown = ""
-        self._leaderless, self._voters_wait, self._local_add = leaderless, voters_wait, local_add
+        self._leaderless, self._voters_wait = leaderless, voters_wait
 
     def receive(self, report: HealthReport) -> None:
         """Accept `report` as the latest one, unless it is older or from an earlier leader."""
@@ -79,8 +77,6 @@ class HealthBoard:
             self._report.state, self._report.reasons, silent_s, leaderless=self._why_leaderless(silent_s)
         )
         reasons = [self._events.name_nodes(reason) for reason in reasons]
-        if self._local_add:
-            reasons = [for_local_cluster(reason, self._local_add) for reason in reasons]
         return HealthFound(self._report, state, reasons, silent_s if has_report else -1.0)
 
     @answers(GetHealth)
@@ -144,6 +140,7 @@ class HealthSharer:
         sealed: Callable[[], LatestSnapshot] = LatestSnapshot,
         drilled: Callable[[], Drilled] = Drilled,
         behind: Callable[[], list[NodeId]] = list,
+        add_command: str = INVITE,
     ) -> None:
         """The callbacks supply the parts of the report that do not come from the audit.
 
@@ -151,10 +148,12 @@ class HealthSharer:
         - `sealed()` returns the newest catalog snapshot that the vaults know of.
         - `drilled()` returns the result of the last restore drill.
         - `behind()` returns the nodes that have stopped following the log.
+
+        `add_command` is the command that the advice names for adding a node.
         """
         self._node, self._members, self._peers = context.node, context.members, context.peers
         self._clock, self._consensus = context.clock, context.consensus
-        self._board, self._without_space = board, without_space
+        self._board, self._without_space, self._add_command = board, without_space, add_command
         self._sealed, self._drilled, self._behind = sealed, drilled, behind
         self._progress = RepairProgress()
         self._report = HealthReport()
@@ -190,6 +189,7 @@ class HealthSharer:
             self._without_space(),
             self._behind(),
             self._peers.rejected(),
+            self._add_command,
         )
         return HealthReport(
             state=state,

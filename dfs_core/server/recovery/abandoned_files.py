@@ -120,10 +120,14 @@ class AbandonedFiles:
             if report.abandoned_files and report is not self._dismissed.get(node) and node in full
         }
 
+    def counts_by_node(self) -> dict[NodeId, int]:
+        """Return the number of such files on each full node that has some, including this one."""
+        found = {**self._reported(), self._context.node: self.count()}
+        return {node: files for node, files in found.items() if files}
+
     def alarms(self) -> list[str]:
         """Return one alarm for each node that has such files."""
-        found = {**self._reported(), self._context.node: self.count()}
-        return [self._alarm(node, files) for node, files in found.items() if files]
+        return [self._alarm(node, files) for node, files in self.counts_by_node().items()]
 
     def _alarm(self, node: NodeId, files: int) -> str:
         folder = shell_word(str(self._data_dir)) if node == self._context.node else "DATA_DIR"

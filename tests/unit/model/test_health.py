@@ -159,6 +159,13 @@ def test_a_cluster_with_files_and_fewer_nodes_than_copies_is_not_healthy(nodes, 
     assert judged(chunks, replace(few, copies=nodes), NODES[:nodes]) == (HEALTHY, "")
 
 
+def test_the_advice_to_add_a_node_names_the_command_of_a_local_cluster():
+    layout, totals = replace(LAYOUT, members=(member(0), member(1, "out"))), Totals(stored=True)
+    for reachable in (NODES[:1], NODES[:2]):
+        _, reasons = cluster_health(totals, layout, reachable, reachable, add_command="dfs-core local add")
+        assert reasons[-1].endswith("node: 'dfs-core local add'")
+
+
 def test_long_lists_of_names_are_shortened():
     members = tuple(replace(member(0), node=NodeId(bytes([number]) * 32)) for number in range(1, 20))
     reachable = [each.node for each in members[:3]]
