@@ -5,7 +5,7 @@ import shutil
 import time
 
 from dfs_core.server.maintenance.catalog_check import COMPARE_INTERVAL_S
-from tests.support.emergencies import FILM, advised, content, eventually, follows, invitation_in
+from tests.support.emergencies import FILM, advised, await_connected, content, eventually, follows, invitation_in
 
 FORCE = "Most voters are lost, and at least one is left"
 ALL_THAT_IS_LEFT = "If the rejected directory is all that is left of the cluster"
@@ -27,19 +27,19 @@ def test_every_full_node_is_lost(site):
     eventually(new.reads)
     for name in ("second", "third"):
         site.machine(name).join(invitation_in(new.run("dfs-core invite")))
+    await_connected(vault, *site.machines[-3:])
     (new.home / "photos").mkdir()
     (new.home / "photos/newer").write_bytes(content("photos/newer"))
     new.run("dfs-core store -r photos")
     new.follow("recovery lift")
     new.await_health()
-    new.follow("health")
     assert site.machines[-1].reads() and site.machines[-1].reads("photos/newer")
 
 
 @follows("A node exits with code 15")
 @follows("A rejected node", blocks=1)
 def test_a_rejected_node_rejoins_with_the_last_copies_of_a_file(site):
-    desk, _, _, shed = site.cluster(copies=1)
+    desk, *_, shed = machines = site.cluster(copies=1)
     shed.stop()
     shed.run("cp -a node backup")
     for _ in range(2):
@@ -52,8 +52,7 @@ def test_a_rejected_node_rejoins_with_the_last_copies_of_a_file(site):
     assert "rejected" in shed.follow("status", code=13)
     assert not desk.reads()
     output = shed.follow_block("A rejected node", INVITATION=invitation_in(desk.follow("invite")))
-    eventually(desk.reads)
-    desk.await_output("dfs-core health", "HEALTHY|DEGRADED")  # the leader has counted the new node's chunks
+    await_connected(*machines)
     desk.run(advised(output, "remove"))
     desk.await_health()
     assert desk.reads() and shed.status()["name"] == "shed"
@@ -69,6 +68,7 @@ def test_files_that_only_a_node_named_as_destroyed_knows_are_recovered(site):
     cellar.crash()
     desk.start()
     shed.start()
+    await_connected(desk, shed)
     desk.await_output("dfs-core status", "no majority of the voters can be reached")
     assert desk.reads()
     assert "every file can be read" in desk.follow_block(FORCE)
@@ -77,6 +77,8 @@ def test_files_that_only_a_node_named_as_destroyed_knows_are_recovered(site):
     for is_rejoined in (False, True):
         if is_rejoined:
             attic.follow_block("A rejected node", INVITATION=invitation_in(desk.run("dfs-core invite")))
+            await_connected(desk, attic, shed)
+            attic.await_output("dfs-core status", "knows 1 file")
         shutil.rmtree(attic.home / "back", ignore_errors=True)
         listing = attic.follow_block("If a forced recovery removed the node", DIR=attic.data_dir, NODE=desk.address)
         last_line = attic.run(listing.splitlines()[-1]).splitlines()[-1]
@@ -106,9 +108,11 @@ def test_only_removed_nodes_are_left(site):
     desk, attic, cellar, shed = site.cluster(copies=4)
     attic.run("dfs-core remove shed")
     desk.stop()
+    attic.await_leader()
     attic.run("dfs-core remove desk")
     desk.run("dfs-core node", code=15)
     shed.await_output("dfs-core status", "permanently rejected")
+    shed.stop()  # waits until its process has released the data directory
     attic.crash()
     cellar.crash()
     refusal = shed.run("rm node/rejected && dfs-core recovery force-quorum --last-voter", code=2)
@@ -160,9 +164,9 @@ def test_two_histories_are_merged(site):
     desk.run(f"dfs-core store {shed.home}/back/first")
     for machine in (attic, shed):
         output = machine.follow_block("Two histories", 1, INVITATION=invitation_in(desk.follow("invite")))
-        machine.await_ready()
+        await_connected(desk, cellar, attic, machine)
         desk.run(advised(output, "remove"))
     desk.await_health()
     for machine in site.machines:
         assert all(machine.reads(key) for key in (FILM, "common", "first", "second"))
-        assert "rolled back" not in machine.run("dfs-core status")
+        eventually(lambda machine=machine: "rolled back" not in machine.attempt("dfs-core status")[1])

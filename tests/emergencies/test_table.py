@@ -3,7 +3,7 @@
 import re
 import shutil
 
-from tests.support.emergencies import FILM, eventually, follows, invitation_in
+from tests.support.emergencies import FILM, await_connected, eventually, follows, invitation_in
 
 
 @follows("A machine is unreachable")
@@ -14,8 +14,7 @@ def test_machines_fail_and_are_started_or_removed(site):
     shed.crash()
     assert desk.reads()
     cellar.crash()
-    problem, _, advice = desk.await_health("AT RISK").partition("→")
-    assert "cellar" in problem and "shed" in problem and advice.startswith(" start them")
+    desk.await_health(r"(?s)AT RISK.*(cellar, shed|shed, cellar)\s+→ start them")
     assert desk.reads()
     cellar.start()
     shed.start()
@@ -32,15 +31,16 @@ def test_machines_fail_and_are_started_or_removed(site):
 
 @follows("A machine is dead")
 def test_a_dead_machine_is_replaced(site):
-    desk, attic, _, _ = site.cluster()
+    desk, attic, cellar, shed = site.cluster()
     desk.run("dfs-core settings out_ms 15s")  # instead of ten minutes
     attic.crash()
     desk.await_health("DEGRADED")
     (new := site.machine("new")).join(invitation_in(desk.follow("invite")))
+    await_connected(desk, cellar, shed, new)
     desk.await_health()
     desk.follow("remove", NAME="attic")
-    desk.await_health()
-    assert new.reads() and "attic" not in desk.run("dfs-core status")
+    eventually(lambda: "attic" not in desk.await_health())  # the last report may be from before the removal
+    assert new.reads() and "attic" not in desk.run("dfs-core peers")
 
 
 @follows("`health` reports LOST")
@@ -58,15 +58,19 @@ def test_lost_files_are_imported_from_a_former_node(site):
 
 @follows("A node exits because its disk is failing")
 def test_a_failing_disk_is_replaced(site):
-    desk, _, _, shed = site.cluster(copies=1)
+    desk, *_, shed = machines = site.cluster(copies=1)
+    old_name = f"shed-{shed.status()['node'][:4]}"
     shed.crash()
     old_disk = shed.data_dir.rename(site.folder / "old-disk")
     for path in old_disk.glob("*.sqlite"):
         path.write_bytes(b"damaged")
     shutil.rmtree(old_disk / "identity")
     shed.join(invitation_in(desk.run("dfs-core invite")))
+    await_connected(desk, shed)  # only these, so that the next steps run as early as possible
     desk.follow_block("A data directory that cannot run", DIR=old_disk)
-    desk.follow("remove", NAME=re.search(r"(shed-\w+).* (?:down|suspect)", desk.follow("peers"))[1])
+    assert old_name in desk.follow("peers")
+    desk.follow("remove", NAME=old_name)
+    await_connected(*machines)
     desk.await_health()
     assert shed.reads()
 
@@ -86,8 +90,7 @@ def test_machines_with_new_addresses_find_each_other(site):
         settings.write_text(f'{kept}bootstrap = ["{desk.address}"]\n')
         machine.stop()
         machine.start()
-    for machine in machines:
-        eventually(lambda machine=machine: sum(peer["liveness"] == "up" for peer in machine.status()["peers"]) == 3)
+    await_connected(*machines)
     desk.await_health()
     assert all(machine.reads() for machine in machines)
 
@@ -99,7 +102,7 @@ def test_a_node_that_lacks_a_secret_fetches_it(site):
     desk.run("dfs-core rotate")
     desk.store("newer")
     eventually(lambda: shed.reads("newer"))
-    desk.await_health()
+    desk.await_copies(files=2)
     for machine in (shed, desk, attic, cellar):
         machine.stop()
     shed.run("rm -r node/secrets && mv old-secrets node/secrets")

@@ -21,6 +21,7 @@ def test_most_voters_are_lost_and_an_offline_survivor_knows_a_newer_file(site):
     """Takes some seconds, because real nodes must notice that others are gone."""
     desk, attic, cellar, shed = site.cluster()
     desk.stop()
+    attic.await_leader()
     attic.run("dfs-core settings copies 4")  # so that no chunk of the next file is on the lost voters only
     attic.store("newer")
     attic.await_output("dfs-core health --items", r"(?m)^newer .* 3$")
@@ -47,6 +48,6 @@ def test_most_voters_are_lost_and_an_offline_survivor_knows_a_newer_file(site):
     eventually(lambda: not any("knows" in alarm for each in (desk, shed) for alarm in each.status()["alarms"]))
     desk.stop()
     desk.follow("service install")
-    assert desk.status()
+    eventually(desk.status)
     desk.follow("service remove")
     assert not desk.status()

@@ -150,7 +150,20 @@ class Machine:
         return eventually(lambda: re.search(pattern, output := self.attempt(command)[1]) and output)
 
     def await_health(self, state: str = "HEALTHY") -> str:
+        self.site.executed.add("dfs-core health")
         return self.await_output("dfs-core health", state)
+
+    def await_copies(self, files: int) -> None:
+        """Wait for a HEALTHY report that includes this many files, and so is not from before the last upload."""
+        self.await_health(rf"(?s)HEALTHY.*\nchunks +[{4 * files}{4 * files + 1}]\d,")  # snapshots add a few chunks
+
+    def await_leader(self) -> None:
+        """Wait until the node reaches a leader, as the error of a command during an election advises."""
+        eventually(lambda: self.status().get("leader") in self.reached())
+
+    def reached(self) -> set[str]:
+        """Return the ids of this node and of those that it reaches."""
+        return {peer["node"] for peer in self.status().get("peers", ()) if peer["liveness"] in ("self", "up")}
 
     def start(self) -> None:
         self.run("systemctl --user start dfs")
@@ -184,6 +197,13 @@ class Machine:
 
     def has(self, path: str, key: str) -> bool:
         return (self.home / path).read_bytes() == content(key)
+
+
+def await_connected(*machines: Machine) -> None:
+    """Wait until the nodes of these machines reach each other, which the page tells users to check with `peers`."""
+    nodes = {eventually(machine.status)["node"] for machine in machines}
+    for machine in machines:
+        eventually(lambda machine=machine: nodes <= machine.reached())
 
 
 class Site:
@@ -220,9 +240,10 @@ class Site:
             self.machine(name).join(desk.run("dfs-core invite 2> /dev/null"))
         eventually(lambda: len(desk.status()["voters"]) == 3)
         self.machine("shed").join(desk.run(f"dfs-core invite --role {fourth} 2> /dev/null"))
-        eventually(lambda: sum(peer["liveness"] == "up" for peer in desk.status()["peers"]) == 3)
+        await_connected(*self.machines)
         desk.store(FILM)
-        desk.await_output("dfs-core health", r"(?s)HEALTHY.*\nchunks +[45]\d,")
+        desk.await_copies(files=1)
+        self.executed.clear()  # these commands were not part of a procedure
         return [*self.machines]
 
 

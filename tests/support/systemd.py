@@ -17,6 +17,7 @@ restart)
     $(sed -n 's/^ExecStart=//p' systemd/user/$2) > ready.$2 2> log.$2 < /dev/null &
     echo $! > pid.$2 ;;
 start)  # as if `service install` had been run with no options
+    : > ready.$2.service  # now, or a test could read the line of the last start
     dfs-core node > ready.$2.service 2>> log.$2.service < /dev/null &
     echo $! > pid.$2.service ;;
 stop)
