@@ -25,7 +25,7 @@ from dfs_core.encoding.message_base import Done
 from dfs_core.errors import PORT_IN_USE, InvalidInput, NotAllowed, PeerUnreachable, StoreError
 from dfs_core.limits import HELLO_TIMEOUT_S, JOINER_MESSAGE_BYTES_MAX, JOINER_REQUESTS_MAX, LINKS_MAX
 from dfs_core.model.ids import NodeId
-from dfs_core.model.incarnation import REFUSED, REMOVED, STILL_MEMBER, STOPPED, WAS_REMOVED
+from dfs_core.model.incarnation import REFUSED, REMOVED, STILL_MEMBER, STOPPED, WAIT, WAS_REMOVED
 from dfs_core.model.member import split_host_port
 from dfs_core.transport.data_lanes import LaneServer
 from dfs_core.transport.exchange import Exchange, Handler
@@ -41,6 +41,7 @@ from dfs_core.transport.tls import Contexts, node_of
 _log = logging.getLogger(__name__)
 _BACKLOG = 128
 _ACCEPT_PAUSE_S = 0.5  # after `accept` fails, as when file descriptors run out
+_EXPECTED_REFUSALS = (STILL_MEMBER, STOPPED, WAIT)  # normal steps of a forced recovery or a restart
 
 
 Greet = Callable[[socket.socket], Awaitable[Link | None]]
@@ -111,8 +112,7 @@ class Acceptor:
         try:
             link = await greet(accepted)
         except PeerUnreachable as error:
-            # These refusals are normal steps of a forced recovery, and need no action.
-            level = logging.INFO if STILL_MEMBER in error.reason or STOPPED in error.reason else logging.WARNING
+            level = logging.INFO if any(text in error.reason for text in _EXPECTED_REFUSALS) else logging.WARNING
             # REMOVED ends with outdated advice, which older releases need in order to recognise it.
             _log.log(level, "%s: dropped: %s", address, error.reason.replace(REMOVED, f"{REFUSED}{WAS_REMOVED}"))
             return

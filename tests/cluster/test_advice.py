@@ -342,7 +342,7 @@ async def test_a_node_that_missed_a_forced_recovery_rejoins_and_lift_warns_of_it
         db_repair.DatabaseRepairs(place / "n3").prepare(db_repair.restart_cause(restart.value))
     await own_world.start("n3")
     _, lift = await until_advice(own_world, advice.RECOVER_FILES, "status")
-    assert re.search("makes their chunks deletable: .* knows 1 file", await run_command(own_world, lift))
+    assert re.search("knows 1 file .* makes their chunks deletable", await run_command(own_world, lift))
     assert "forced recovery" not in await run_command(own_world, "dfs-core status")
 
 
