@@ -73,12 +73,14 @@ def test_files_that_only_a_node_named_as_destroyed_knows_are_recovered(site):
     assert desk.reads()
     assert "every file can be read" in desk.follow_block(FORCE)
     eventually(shed.reads)
+    shed.await_leader()
     attic.run("dfs-core node", code=15)
     for is_rejoined in (False, True):
         if is_rejoined:
             attic.follow_block("A rejected node", INVITATION=invitation_in(desk.run("dfs-core invite")))
             await_connected(desk, attic, shed)
             attic.await_output("dfs-core status", "knows 1 file")
+            attic.await_leader()
         shutil.rmtree(attic.home / "back", ignore_errors=True)
         listing = attic.follow_block("If a forced recovery removed the node", DIR=attic.data_dir, NODE=desk.address)
         last_line = attic.run(listing.splitlines()[-1]).splitlines()[-1]
@@ -153,6 +155,7 @@ def test_two_histories_are_merged(site):
     for machine in (attic, shed):
         machine.await_output("dfs-core status", "a node's disk was rolled back")
     time.sleep(3 * COMPARE_INTERVAL_S)  # an outnumbered node must not take its catalog for damaged, and replace it
+    desk.await_leader()
     assert not desk.reads("first")
     for machine in (attic, shed):
         listing = machine.follow_block("Two histories", 0, DIR=machine.data_dir, NODE=desk.address)

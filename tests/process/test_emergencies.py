@@ -38,6 +38,7 @@ def test_most_voters_are_lost_and_an_offline_survivor_knows_a_newer_file(site):
     assert not desk.reads("newer")
     desk.await_output("dfs-core status", "shed knows 1 file")
     status = shed.await_output("dfs-core status", "shed knows 1 file")
+    shed.await_leader()  # its return causes an election, during which `recovery files` cannot compare with the cluster
     listing = shed.run(advised(status, "recovery files").replace("SHEET", "sheet.txt").replace("NODE", desk.address))
     assert "catalog.given-up-1.sqlite" in listing
     shed.run(shed.run(listing.splitlines()[-1]).splitlines()[-1])
