@@ -303,6 +303,10 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
             "deleted chunks under this vault's deletion hold: `hold_s` (length of the hold in seconds; -1 if this node"
             " deletes immediately), `chunks`, `bytes`"
         ),
+        "abandoned_files": (
+            "by node id, the number of files that the cluster lost in a forced recovery or a rollback, but that an old"
+            " catalog of that node lists; `recovery lift` empties it"
+        ),
         "unfinished_moves": (
             "the newest 32 folder moves that have not ended: `source`, `target`, `started_by` (a node's or operator's"
             " name), `started_ms` and `running` (false if the move was interrupted)"
@@ -427,6 +431,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "lost_files": "for a removal, up to 100 versions that would have no reachable copy, as in `health --items`",
         "more_lost": "true if there may be more such versions",
         "lost_unknown": "why these versions could not be determined; empty if they could",
+        "removal_refused": "for a removal, why `remove` without `--force` would be refused; otherwise empty",
     },
     SettingEntry: {
         "name": "name of the setting",
