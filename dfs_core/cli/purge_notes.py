@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import contextlib
+from collections.abc import AsyncIterator, Sequence
 from typing import TYPE_CHECKING
 
 from dfs_core.cli.terminal import printable
 from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.read_scope import confirmed_reads
+from dfs_core.errors import DfsError
 from dfs_core.limits import PURGE_NAMES_MAX
 from dfs_core.util.format import shell_word
 
 if TYPE_CHECKING:
+    from dfs_core.client import Client
     from dfs_core.encoding.control_messages import KeysRemoved
 
 _SHOWN_MAX = 20
 
 
-def purge_notes(outcomes: Sequence[KeysRemoved]) -> Iterator[str]:
+async def purge_notes(client: Client, outcomes: Sequence[KeysRemoved]) -> AsyncIterator[str]:
     """Yield the lines that name what a purge deleted under other names, and what it left under the given ones."""
     earlier = [key for each in outcomes for key in each.earlier_keys if not is_folder_key(key)]
     for key in earlier[:_SHOWN_MAX]:
@@ -26,9 +30,28 @@ def purge_notes(outcomes: Sequence[KeysRemoved]) -> Iterator[str]:
         yield f"also purged the versions under more earlier names ({at_least}{len(more)})"
     kept = [(old, now) for each in outcomes for now, old in each.kept.items() if not is_folder_key(old)]
     for old, now in kept[:_SHOWN_MAX]:
-        yield (
-            f"versions stored as {printable(old)} remain, because that file was renamed to {printable(now)};"
-            f" to purge it with all its versions: dfs-core rm --purge {shell_word(now)}"
-        )
+        remain = f"versions stored as {printable(old)} remain, because that file was renamed to {printable(now)}"
+        if await _has_only_versions_of(client, now, old):
+            yield f"{remain}; to delete {printable(now)} permanently too: dfs-core rm --purge {shell_word(now)}"
+        else:
+            yield (
+                f"{remain}. Purging {printable(now)} would also delete other content, which may be that of another"
+                f" file; see 'dfs-core history {shell_word(now)}'. To keep only its current version, copy it to a new"
+                " key, purge it, and move the copy back"
+            )
     if kept[_SHOWN_MAX:]:
-        yield "versions of more renamed files remain; purge those above, then repeat this command to list the next"
+        yield "versions of more renamed files remain; they are listed once those above are purged"
+
+
+async def _has_only_versions_of(client: Client, key: str, old: str) -> bool:
+    """Return whether every version of the file `key` was stored as `old`. Returns False if that cannot be confirmed.
+
+    Any other version may belong to a file that the rename replaced, or that was stored or restored over it later.
+    """
+    with contextlib.suppress(DfsError), confirmed_reads():
+        async with contextlib.aclosing(client.history(key)) as entries:
+            async for entry in entries:
+                if not (entry.removed or entry.renamed_from or entry.key == old):
+                    return False
+        return True
+    return False

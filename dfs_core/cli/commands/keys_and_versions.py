@@ -266,7 +266,7 @@ def rm(keys: tuple[str, ...], recursive: bool, purge: bool, where: NodeSelector)
         else:
             for key in removed:
                 out(f"{done} {printable(key)}")
-        for note in purge_notes(outcomes):
+        async for note in purge_notes(client, outcomes):
             say(note)
         return exit_code_of_all(missing)
 

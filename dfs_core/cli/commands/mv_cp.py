@@ -103,11 +103,24 @@ async def _transfer(client: Client, transfer: Transfer, old: str, new: str, *, m
         await _say_changed_copies(client, before, {old: outcome.key}, move=move)
         for replaced in (await client.page_history(outcome.key, outcome.version, 1)).entries:
             if not replaced.removed:
-                command = f"dfs-core restore {shell_word(outcome.key)} --version {replaced.version}"
-                say(f"this replaced the existing {outcome.key}; to restore it: {command}")
+                undo = _undo_advice(old, outcome.key, replaced.version, move=move)
+                say(f"this replaced the existing {outcome.key}; {undo}")
         if (await client.page_keys(f"{outcome.key}/", limit=1)).entries:
             say(f"there is also a folder {outcome.key}/; to put the file into it, end the target with '/'")
     return 0
+
+
+def _undo_advice(old: str, new: str, replaced: int, *, move: bool) -> str:
+    """Return the commands that undo a move or copy of `old`, which replaced the version `replaced` of `new`.
+
+    A moved file must move back first. Otherwise it would remain only as a part of the history of `new`.
+    """
+    version = f"--version {replaced}"
+    restore = f"{version} -- {shell_word(new)}" if new.startswith("-") else f"{shell_word(new)} {version}"
+    if not move:
+        return f"to restore it: dfs-core restore {restore}"
+    separator = "-- " if old.startswith("-") or new.startswith("-") else ""
+    return f"to undo the move: dfs-core mv {separator}{shell_word(new)} {shell_word(old)} && dfs-core restore {restore}"
 
 
 async def _entries_below(client: Client, folder: str) -> dict[str, KeyEntry]:
@@ -134,12 +147,14 @@ async def _say_changed_copies(
             say(notice)
 
 
-def _say_overwritten(keys: Sequence[str]) -> None:
+def _say_overwritten(keys: Sequence[str], *, move: bool) -> None:
     for key in keys[:OVERWRITTEN_NAMED]:
         say(f"overwrote {key}")
     if keys:
         listed = f", of which the first {OVERWRITTEN_NAMED} are listed" if len(keys) > OVERWRITTEN_NAMED else ""
         say(f"overwrote {counted(len(keys), 'existing file')}{listed}; 'dfs-core history KEY' lists older versions")
+    if keys and move:
+        say("to get both files back, first move KEY back to its old name, then restore its older version")
 
 
 async def _move_unless_newer(
@@ -199,7 +214,7 @@ async def _transfer_folder(
         say(with_advice(problem, finish_advice(old, new) if is_unfinished else ""))
     else:
         out(f"{'moved' if move else 'copied'} {counted(len(done), 'file')} {folders}")
-    _say_overwritten(sorted(existing.keys() & done.values()))
+    _say_overwritten(sorted(existing.keys() & done.values()), move=move)
     if not any(map(is_node_unreachable, errors)):
         with contextlib.suppress(DfsError):  # the notices do not change the result
             await _say_changed_copies(client, before, done, move=move)

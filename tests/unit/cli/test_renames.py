@@ -128,3 +128,28 @@ async def test_a_purge_names_the_versions_that_it_leaves_and_those_under_other_n
     assert code == 0 and f"purged {new}" in said and f"under the earlier name {old}" in said
     with pytest.raises(KeyNotFound):
         await world.client.page_history(old)
+
+
+@pytest.mark.parametrize("moves", ["secret keep", "secret t, keep secret, t keep"])
+async def test_a_purge_does_not_advise_a_command_that_deletes_another_file(world, moves):
+    await world.put("secret")
+    await world.put("keep", data=b"valuable")
+    then = await now()
+    for move in moves.split(", "):
+        await world.client.move(*map(world.key, move.split()))
+    await world.run("restore", "-r", world.folder, "--at", then.isoformat(), "--delete")
+    code, said = await world.run("rm", "--purge", world.key("secret"))
+    assert code == 0 and f"Purging {world.key('keep')} would also delete other content" in said
+    assert "rm --purge" not in said and await world.client.retrieve(world.key("keep")) == b"valuable"
+
+
+async def test_the_advice_after_a_move_onto_a_file_gives_both_files_their_name_and_history_back(world):
+    secret, keep = world.key("secret"), world.key("keep")
+    await world.put("secret", "secret")
+    await world.put("keep", "keep", data=b"valuable")
+    said = (await world.run("mv", secret, keep))[1]
+    for command in said.partition("to undo the move: ")[2].split(" && "):
+        assert (await world.run(*shlex.split(command)[1:]))[0] == 0
+    assert await world.client.retrieve(secret) == b"x"
+    assert "remain" not in (await world.run("rm", "--purge", secret))[1]
+    assert [entry.size async for entry in world.client.history(keep) if not entry.removed] == [8, 8, 8]
