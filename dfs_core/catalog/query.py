@@ -27,6 +27,7 @@ from dfs_core.catalog.listing import key_range, rows_with_delimiter, select_vers
 from dfs_core.catalog.moves import Moves, not_moved
 from dfs_core.catalog.schema import (
     GIVEN_UP_BEFORE,
+    IS_FOLDER,
     LIFTED,
     LOST_BEFORE,
     PAUSED_AGAIN,
@@ -645,11 +646,14 @@ class CatalogReader:
             return [RecordedMove(source, target, NodeId(by), started_ms) for source, target, by, started_ms in rows]
 
     def with_one_copy(self, limit: int = 10) -> Sequence[str]:
-        """Return the first `limit` folders and keys that are set to a single copy."""
+        """Return the first `limit` folders and keys that are set to a single copy, and have a file."""
         with self._borrowed() as connection:
             if not counter(connection, "folder_copies"):
                 return ()
-            rows = connection.execute("SELECT path FROM folder_copies WHERE copies = 1 ORDER BY path LIMIT ?", (limit,))
+            below = f"SELECT 1 FROM current WHERE key > path || '/' AND key < path || '0' AND NOT {IS_FOLDER}"
+            has_file = f"EXISTS (SELECT 1 FROM current WHERE key = path) OR EXISTS ({below})"
+            query = f"SELECT path FROM folder_copies WHERE copies = 1 AND ({has_file}) ORDER BY path LIMIT ?"
+            rows = connection.execute(query, (limit,))
             return [path for (path,) in rows]
 
     def is_recounting(self) -> bool:
