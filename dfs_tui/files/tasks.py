@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
@@ -389,10 +389,11 @@ class FileOperations:
             self.bridge.steps.record_changes(f"restore of {names}") as changes,
             self.bridge.track_action(line, f"The restore of {names} did not complete", again) as action,
         ):
-            for key in await self._old_journals(keys, folders, past):
-                del wanted[key]
             for folder in folders:
                 wanted |= await self._folder_entries(folder, past)
+            unsafe, last = await self._leave_out(wanted, folders) if past.deleted and folders else ([], set())
+            for key in unsafe:
+                del wanted[key]
 
             async def one(client: Client, key: str) -> None:
                 replaced = await _current(client, key)
@@ -401,7 +402,9 @@ class FileOperations:
                     changes.append({key: made(stored.version, replaced)})
 
             try:
-                await run_for_each(self.bridge, action, "restored", [*wanted], one)
+                await run_for_each(self.bridge, action, "restored", [key for key in wanted if key not in last], one)
+                if markers := [key for key in wanted if key in last]:
+                    await run_for_each(self.bridge, action, "restored", markers, one)
             except NoResponse:
                 action.error_prefix = f"It is not known whether the restore of {names} completed; press R again"
                 raise
@@ -410,25 +413,33 @@ class FileOperations:
                     gone = [KeyRemoved(key) for group in changes for key in group]
                     past.keys.apply(gone, self.bridge.wall())
                     past.keys.refresh(self.bridge.wall())
-            action.outcome = f"{fmt.plural(len(keys), 'key')} restored"
-            action.message = (
-                f"Restored {names}; z undoes it" if changes else f"Nothing to restore: {names} did not change"
-            )
+            restored = [key for group in changes for key in group if not is_folder_key(key)]
+            left_out = [key for key in unsafe if not is_folder_key(key)]
+            action.outcome = f"{fmt.plural(len(restored), 'key')} restored"
+            action.message = f"Nothing to restore: {names} did not change"
+            if changes:
+                action.message = f"Restored {fmt.names_or_count(restored or folders)}; z undoes it"
+            if left_out:
+                action.outcome += f", {len(left_out):,} left out"
+                action.level = Level.WARNING
+                action.message = (
+                    f"{action.message if changes else 'Nothing was restored'}. Left out {fmt.names_or_count(left_out)}:"
+                    " old journals, lock files and files of a repository can damage what exists; to get one anyway,"
+                    " restore it alone"
+                )
 
-    async def _old_journals(self, keys: Sequence[str], folders: Sequence[str], past: PastListing) -> list[str]:
-        """Return the journals and lock files that must not come back with the deleted `folders`, and say so."""
-        from dfs_core.client.folders.journal_files import main_file_of  # imported here for a faster start
+    async def _leave_out(self, keys: Collection[str], folders: Sequence[str]) -> tuple[list[str], set[str]]:
+        """Return those of the deleted `keys` that must not come back with their `folders`, and those that come last."""
+        from dfs_core.client.folders.restore import plan_restore, removed_below  # imported here for a faster start
 
-        below = [past.keys.entries[key] for key in keys if past.deleted and key.startswith(tuple(folders))]
+        async def plan(client: Client) -> tuple[list[str], set[str]]:
+            with confirmed_reads():
+                below = [one for each in folders async for one in removed_below(client, each.removesuffix("/"))]
+                tombstones = {one.key: one for one in below if one.key in keys}
+                found = await plan_restore(client, [*tombstones.values()])
+            return sorted(tombstones.keys() - {one.key for one in found.entries}), found.last
 
-        async def find(client: Client) -> list[str]:
-            return [entry.key for entry in below if await main_file_of(client, entry)]
-
-        journals = await self.bridge.source.call(find, wait_s=PAST_TIMEOUT_S)
-        if journals:
-            why = "old journals and lock files can damage or block their main file; to get one anyway, restore it alone"
-            self.bridge.note(Level.WARNING, f"Left out {fmt.names_or_count(journals)}: {why}")
-        return journals
+        return await self.bridge.source.call(plan, wait_s=PAST_TIMEOUT_S)
 
 
 async def _keys_after(client: Client, after: str, at_s: float) -> KeyPage:

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 import sys
-import time
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 import click
 import msgspec
 
 from dfs_core.cli.missing_key_hints import (
-    empty_at_time_error,
     refuse_folders,
     report_no_keys,
     warn_if_expired,
@@ -19,27 +18,22 @@ from dfs_core.cli.missing_key_hints import (
 )
 from dfs_core.cli.options import KEY, POINT_IN_TIME, WholeNumber, at_option, json_option, node_options
 from dfs_core.cli.output import names_of, out_fields, out_json, out_table
-from dfs_core.cli.progress import Report, with_wait_notice
+from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.purge_notes import purge_notes
 from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.client.rename_text import rename_note
-from dfs_core.errors import DfsError, InvalidInput, KeyNotFound, NotFound
-from dfs_core.limits import LIST_PAGE_MAX
+from dfs_core.errors import DfsError, InvalidInput, KeyNotFound
 from dfs_core.model.ids import known_normal_form
 from dfs_core.model.object_acl import has_public_acl
-from dfs_core.util.format import counted, format_duration, format_size, format_wall, short_id
-
-_DAY_MS = 86_400_000
-_LEFT_OUT_NAMED = 20  # `restore -r` only counts the other files that it leaves out
+from dfs_core.util.format import counted, format_size, format_wall, short_id
 
 if TYPE_CHECKING:
     from datetime import datetime
 
-    from dfs_core.client import Client, FileStored, KeyDetail, KeyEntry
-    from dfs_core.client.folders.restore import LeftOut
+    from dfs_core.client import Client, KeyDetail, KeyEntry
 
 
 @click.command()
@@ -65,8 +59,9 @@ def ls(
 
     On a terminal, control characters in keys are shown as escapes. In a pipe, keys are written unchanged.
 
-    With --deleted, a deleted folder is one line, and 'ls --deleted FOLDER/' lists its files. Renamed files are not
-    deleted. 'dfs-core restore' brings a file back, and with -r a folder.
+    With --deleted, a deleted folder is one line, and 'ls --deleted FOLDER/' lists its files. That line counts all
+    its deleted files, and has the time of the latest deletion. Renamed files are not deleted. 'dfs-core restore' brings
+    a file back, and with -r a folder.
     """
     if long + null + as_json > 1:
         raise click.UsageError("-l, -0 and --json cannot be combined")
@@ -148,11 +143,6 @@ def find(text: str, null: bool, as_json: bool, where: NodeSelector) -> int:
             page = await client.page_found(text, page.after)
 
     return with_client(where, run)
-
-
-def _count_files(keys: Iterable[str]) -> int:
-    """Count the keys that are files, skipping the hidden keys that represent folders."""
-    return sum(not is_folder_key(key) for key in keys)
 
 
 def _row(entry: KeyEntry) -> tuple[str, str, str, str]:
@@ -262,7 +252,7 @@ def rm(keys: tuple[str, ...], recursive: bool, purge: bool, where: NodeSelector)
         for error in missing:
             say(str(error))
         if recursive:
-            out(f"{done} {counted(_count_files(removed), 'key')}")
+            out(f"{done} {counted(sum(not is_folder_key(key) for key in removed), 'key')}")
         else:
             for key in removed:
                 out(f"{done} {printable(key)}")
@@ -332,7 +322,7 @@ def _show_versions(titles: Sequence[str], entries: Sequence[KeyEntry], key: str,
     help="With -r: only keys removed since TIME, like 2026-12-01T18:00, or 10m, 2h or 3d (ago).",
 )
 @click.option("--delete", is_flag=True, help="With -r and --at: also remove the keys that did not exist then.")
-@click.option("--dry-run", is_flag=True, help="With -r: only list what would be restored.")
+@click.option("--dry-run", is_flag=True, help="With -r: only list what would change.")
 @json_option
 @node_options
 def restore(
@@ -348,12 +338,15 @@ def restore(
 ) -> int:
     """Make an older version of KEY current again, or undo its removal.
 
-    This creates a new version, so the replaced one stays in the history. No data is copied. 'restore -r KEY' restores
-    the keys that 'rm -r KEY' removed, unless their history has expired; existing keys are not changed. It leaves out
-    the old names of renamed files, and journals and lock files that were not removed together with their main file.
+    This creates a new version, so the replaced one stays in the history. No data is copied.
+
+    With -r, all deleted files below KEY/ come back, also those that were deleted before the last 'rm -r', unless you
+    give --since. Existing keys are not changed. It leaves out the old names of renamed files, journals and lock files
+    that were not removed together with their main file, and the files of a .git, .hg, .svn or .bzr directory or a bare
+    git repository that were not removed together with that repository.
 
     With -r and --at, every file below KEY/ gets the content that it had at that time. Keys that were added later are
-    kept, unless --delete is given.
+    kept, unless --delete is given. Renamed files and folders then move back, with their number of copies.
 
     Example: dfs-core restore -r Pictures --at 2d
     """
@@ -368,156 +361,31 @@ def restore(
 
     async def run(client: Client) -> int:
         if recursive:
+            from dfs_core.cli.commands.restore_folder import restore_folder_at, restore_removed  # `ls` starts faster
+
             prefix = key.rstrip("/")
             with confirmed_reads():
                 if at:
-                    return await _restore_folder_at(client, prefix, at, delete=delete, dry_run=dry_run, as_json=as_json)
-                return await _restore_removed(client, prefix, since, dry_run=dry_run, as_json=as_json)
+                    return await restore_folder_at(client, prefix, at, delete=delete, dry_run=dry_run, as_json=as_json)
+                return await restore_removed(client, prefix, since, dry_run=dry_run, as_json=as_json)
         outcome = await with_wait_notice(client, client.restore(key, version or 0, at=at))
         if as_json:
             out_json(outcome)
         else:
             out(f"restored {printable(key)}: {format_size(outcome.size)}, now version {outcome.version}")
+        await _warn_of_journals(client, outcome.key)
         return 0
 
     return with_client(where, run)
 
 
-class _RestoreReport(Report):
-    """Progress reporter of `restore -r`: collects the restored keys and reports failures."""
-
-    def __init__(self, as_json: bool) -> None:
-        super().__init__("restoring")
-        self.keys, self._as_json = list[str](), as_json
-
-    def restored(self, outcome: FileStored) -> None:
-        self.keys.append(outcome.key)
-        if self._as_json:
-            out_json(outcome)
-
-
-async def _restore_removed(client: Client, prefix: str, since: datetime | None, *, dry_run: bool, as_json: bool) -> int:
-    from dfs_core.client.folders.batch_listing_and_hashing import as_async  # `ls` starts faster without them
-    from dfs_core.client.folders.restore import plan_restore, removed_below, restore_all
-
-    oldest_ms = 0 if since is None else int(since.timestamp() * 1000)
-
-    removed = (entry async for entry in removed_below(client, prefix, renamed=True) if entry.stored_ms >= oldest_ms)
-    plan = await plan_restore(client, removed)
-    _say_old_names(plan.left_out)
-    _say_journals(plan.left_out)
-    if dry_run:
-        return await _print_dry_run(as_async(plan.entries), as_json=as_json)
-    if since is None:
-        await _suggest_since(as_async(plan.entries))
-    report = _RestoreReport(as_json)
-    await restore_all(as_async(plan.entries), report, lambda key: with_wait_notice(client, client.restore(key)))
-    if not report.keys and not report.errors and all(one.reason == "renamed" for one in plan.left_out):
-        lately = "" if since is None else f" in the last {format_duration(time.time() - since.timestamp())}"
-        raise NotFound(f"nothing was removed below {prefix}/{lately}, or its history has expired")
-    if not as_json:
-        out(f"restored {counted(_count_files(report.keys), 'key')} below {printable(prefix)}/")
-    return exit_code_of_all(report.errors)
-
-
-def _say_old_names(left_out: Sequence[LeftOut]) -> None:
-    if renamed := [one for one in left_out if one.reason == "renamed"]:
-        first = renamed[0]
-        say(f"left out {counted(len(renamed), 'old name')} of renamed files, such as {first.key} (now {first.related})")
-        say("to get a copy under an old name, run 'dfs-core restore KEY'; --at restores all names of an earlier time")
-
-
-def _say_journals(left_out: Sequence[LeftOut]) -> None:
-    journals = [one for one in left_out if one.reason == "journal"]
-    for one in journals[:_LEFT_OUT_NAMED]:
-        say(f"left out {one.key}: an old journal or lock file could damage or block {one.related}")
-    if len(journals) > _LEFT_OUT_NAMED:
-        say(f"left out {len(journals) - _LEFT_OUT_NAMED:,} more journals and lock files")
-    if journals:
-        say("to get such a file anyway, run 'dfs-core restore KEY'; for a consistent folder, use --at with --delete")
-
-
-async def _suggest_since(removals: AsyncIterator[KeyEntry]) -> None:
-    """Suggest --since if the keys to be restored were removed at least a day apart.
-
-    The user may want to undo only the latest removal.
-    """
-    times_ms = [entry.stored_ms async for entry in removals]
-    if times_ms and max(times_ms) - min(times_ms) >= _DAY_MS:
-        first, last = (format_wall(when).partition(" ")[0] for when in (min(times_ms), max(times_ms)))
-        say(f"restoring keys removed from {first} to {last}; '--since {last}' restores only the latest")
-
-
-async def _print_dry_run(to_restore: AsyncIterator[KeyEntry], *, as_json: bool) -> int:
-    count = 0
-    async for entry in to_restore:
-        count += not is_folder_key(entry.key)
-        if as_json:
-            out_json(entry)
-        elif not is_folder_key(entry.key):
-            done = "removed" if entry.removed else "version of"
-            out(f"{printable(entry.key)}: {done} {format_wall(entry.stored_ms)}")
-    say(f"{counted(count, 'key')} would be restored; nothing was changed")
-    return 0
-
-
-async def _restore_folder_at(
-    client: Client, prefix: str, at: datetime, *, delete: bool, dry_run: bool, as_json: bool
-) -> int:
-    """Restore the folder `prefix` to its content at the time `at`, and return the exit code."""
-    from dfs_core.client import restore_all
+async def _warn_of_journals(client: Client, key: str) -> None:
+    """Name the database journals that exist beside the restored file `key`."""
     from dfs_core.client.folders.journal_files import journals_of
 
-    await warn_if_expired(client, at)
-    below = f"{prefix}/" if prefix else ""
-    if not (await client.page_names(below, limit=1, at=at)).names:
-        raise empty_at_time_error(below)
-    newer: list[str] = []
-    renamed: dict[str, tuple[KeyEntry, KeyEntry]] = {}  # old name -> the file at `at`, and now under a newer key
-    move_sources: set[str] = set()
-
-    async def to_restore() -> AsyncIterator[KeyEntry]:
-        vacated: list[KeyEntry] = []  # these come last, when `renamed` is complete
-        async for change in client.changes(below, at, folders=True):
-            before, now = change.before, change.now
-            if before is None and now is not None:
-                newer.append(now.key)
-                if delete and change.origin:
-                    renamed[change.origin.key] = change.origin, now
-            elif before is not None and now is None and change.destination:
-                vacated.append(before)
-            elif before is not None and not (now and _is_same(before, now)):
-                yield before
-        for before in vacated:
-            if before.key in renamed:
-                move_sources.add(renamed[before.key][1].key)
-            yield before
-
-    async def restore(key: str) -> FileStored:
-        if key in renamed and renamed[key][1].key in move_sources:  # move the file back, so that its history follows
-            before, now = renamed[key]
-            moved = await client.move(now.key, key, now.version, expects=0)
-            if _is_same(before, now):
-                return moved
-        return await client.restore(key, at=at)
-
-    if dry_run:
-        await _print_dry_run(to_restore(), as_json=as_json)
-        say(f"{counted(_count_files(newer), 'newer key')} would {'be removed' if delete else 'stay'}")
-        return 0
-    report = _RestoreReport(as_json)
-    await restore_all(to_restore(), report, lambda key: with_wait_notice(client, restore(key)))
-    for journal in () if delete else journals_of(report.keys, newer):
-        say(f"{journal} is newer than its restored main file and could damage or block it; remove it, or add --delete")
-    unwanted = [key for key in newer if delete and key not in move_sources]  # a file that failed to move back stays
-    for start in range(0, len(unwanted), LIST_PAGE_MAX):
-        await with_wait_notice(client, client.remove(unwanted[start : start + LIST_PAGE_MAX]))
-    if not as_json:
-        out(f"restored {counted(_count_files(report.keys), 'key')} below {printable(below)}")
-        if newer:
-            out(f"{'removed' if delete else 'kept'} {counted(_count_files(newer), 'newer key')}")
-    return exit_code_of_all(report.errors)
-
-
-def _is_same(one: KeyEntry, other: KeyEntry) -> bool:
-    return bool(one.hash) and (one.hash, one.mode, one.mtime_ns) == (other.hash, other.mode, other.mtime_ns)
+    with contextlib.suppress(DfsError):  # the file was restored, even if this query fails
+        for journal in journals_of([key], (await client.page_names(f"{key}-")).names):
+            say(
+                f"{journal} may belong to another version of {key} and could damage or block it;"
+                " remove it, or restore its version of the same time"
+            )

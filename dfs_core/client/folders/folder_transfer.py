@@ -108,7 +108,7 @@ async def numbers_of_copies(client: Client) -> dict[str, int]:
 
 
 def copies_notices(
-    before: Mapping[str, int], after: Mapping[str, int], keys: Mapping[str, str], *, move: bool
+    before: Mapping[str, int], after: Mapping[str, int], keys: Mapping[str, str], *, move: bool, dry_run: bool = False
 ) -> list[str]:
     """Return a message for each change of the number of copies among the files that were moved or copied.
 
@@ -125,9 +125,12 @@ def copies_notices(
             continue
         path = posixpath.commonpath(files)
         where = f" in {path}/" if path else ""
-        subject = f"{path} now has" if len(files) == 1 else f"{len(files):,} files{where} now have"
-        change = f"{subject} a target of {counted(new, 'copy')} instead of {old}"
-        if new > old:
+        subject = path if len(files) == 1 else f"{len(files):,} files{where}"
+        verb = "would have" if dry_run else "now has" if len(files) == 1 else "now have"
+        change = f"{subject} {verb} a target of {counted(new, 'copy')} instead of {old}"
+        if new > old and dry_run:
+            notices.append(change)
+        elif new > old:
             notices.append(f"{change}; copies beyond the write quorum are pending, and are made in the background")
         else:
             notices.append(with_advice(change, KEEP_COPIES(path=shell_word(path) if path else "FOLDER", copies=old)))

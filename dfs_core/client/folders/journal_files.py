@@ -54,14 +54,15 @@ async def main_file_of(client: Client, removed: KeyEntry) -> str:
     That is the main file of a journal or lock file, if it exists or was deleted at another time.
     """
     for key in _possible_main_files(removed.key):
-        if versions := await _newest_versions(client, key):
+        if versions := await newest_versions(client, key):
             if versions[0].removed and await _is_deleted_together(client, removed, versions):
                 return ""
             return key
     return await _word_document(client, removed.key)
 
 
-async def _newest_versions(client: Client, key: str) -> Sequence[KeyEntry]:
+async def newest_versions(client: Client, key: str) -> Sequence[KeyEntry]:
+    """Return the newest two versions or tombstones of `key`, as far as it has any."""
     try:
         return (await client.page_history(key, limit=2)).entries
     except (NotFound, InvalidInput):  # the pattern may produce a name such as ".."
@@ -76,7 +77,7 @@ async def _is_deleted_together(client: Client, journal: KeyEntry, main: Sequence
     if earlier_ms <= 0:
         return True
     # The journal went first. If the main file was written after it, the program had finished with the journal.
-    return main[-1].version < (await _newest_versions(client, journal.key) or [journal])[-1].version
+    return main[-1].version < (await newest_versions(client, journal.key) or [journal])[-1].version
 
 
 async def _word_document(client: Client, key: str) -> str:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import NamedTuple, Protocol
 
 from dfs_core.client.client import Client
 from dfs_core.client.filename_key_mapping import folders_above, is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS, pages, run_concurrently
 from dfs_core.client.folders.journal_files import main_file_of
+from dfs_core.client.folders.repository_files import repositories_of
 from dfs_core.client.tree import Problem
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
@@ -37,6 +38,7 @@ class LeftOut(NamedTuple):
 
     The `reason` "journal" means a journal or lock file, and `related` is then the key of its main file.
     The `reason` "renamed" means the old name of a renamed file, and `related` is then its current key.
+    The `reason` "repository" means a file that a repository no longer had, and `related` is then its directory.
     """
 
     key: str
@@ -45,23 +47,33 @@ class LeftOut(NamedTuple):
 
 
 class RestorePlan(NamedTuple):
-    """The tombstones whose keys the restore of a folder brings back, and the keys that it leaves out."""
+    """The tombstones whose keys the restore of a folder brings back, and the keys that it leaves out.
+
+    The keys in `last` must be restored after the other `entries`.
+    """
 
     entries: list[KeyEntry]
     left_out: list[LeftOut]
+    last: set[str]
 
 
-async def plan_restore(client: Client, tombstones: AsyncIterator[KeyEntry]) -> RestorePlan:
+async def plan_restore(client: Client, tombstones: Sequence[KeyEntry]) -> RestorePlan:
     """Decide which of `tombstones` to restore. Call this before any is restored, since that changes the decision."""
-    plan = RestorePlan([], [])
-    async for entry in tombstones:
+    repositories = await repositories_of(client, [entry.key for entry in tombstones if not entry.renamed_to])
+    plan = RestorePlan([], [], {one.marker for one in repositories.values()})
+    for entry in tombstones:
+        repository = repositories.get(entry.key)
         if entry.renamed_to:
-            if not is_folder_key(entry.key):
-                plan.left_out.append(LeftOut(entry.key, "renamed", entry.renamed_to))
+            left_out = LeftOut(entry.key, "renamed", entry.renamed_to)
         elif main_file := await main_file_of(client, entry):
-            plan.left_out.append(LeftOut(entry.key, "journal", main_file))
+            left_out = LeftOut(entry.key, "journal", main_file)
+        elif repository and not repository.had(entry.key, entry.stored_ms):
+            left_out = LeftOut(entry.key, "repository", repository.folder)
         else:
             plan.entries.append(entry)
+            continue
+        if not is_folder_key(entry.key):
+            plan.left_out.append(left_out)
     return _without_renamed_folders(plan)
 
 

@@ -331,7 +331,7 @@ class GeneratedClient:
             if then is not None and not then.removed:
                 yield changed(then, copies=-1)
 
-    async def page_keys(self, prefix="", after="", *, removed=False, folders=False, at=None):
+    async def page_keys(self, prefix="", after="", *, removed=False, folders=False, at=None, **_):
         past = self._cluster.past
         found = self.at(at.timestamp()) if at else (past.of(key)[0] for key in sorted(past.versions))
         wanted = [entry for entry in found if entry.removed == removed and entry.key.startswith(prefix)]

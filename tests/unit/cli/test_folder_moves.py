@@ -15,6 +15,7 @@ from dfs_core.encoding.control_messages import CopyKey
 from dfs_core.encoding.folder_move_messages import EndFolderMove, PrepareFolderCopy
 from dfs_core.errors import PeerTooOld
 from dfs_core.limits import MIB
+from dfs_core.model.ids import FOLDER_PART
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.events import KeysListed
 from tests.tui.worlds import HandClock, RealSource, notes
@@ -241,3 +242,54 @@ async def test_a_copy_into_a_folder_with_more_copies_is_as_durable_as_an_upload_
     with pytest.raises(NotEnoughCopies):
         await client.move("one/c", "c")
     await client.move("one/c", "one/d")  # a rename within the folder needs no other node
+
+
+async def now():
+    await asyncio.sleep(0.003)
+    found = datetime.now().astimezone().isoformat()
+    await asyncio.sleep(0.003)
+    return found
+
+
+async def test_restoring_an_earlier_time_moves_numbers_back_and_names_those_that_it_lowers(at, world):
+    await world.put("wed/a", "wed/sub/b", "plain/c", "safe/d")
+    chosen = {"wed": 3, "wed/sub": 4, "safe": 5}
+    await world.client.set_copies(world.folder, 1)
+    for name, copies in chosen.items():
+        await world.client.set_copies(world.key(name), copies)
+    command = ("restore", "-r", world.folder, "--at", await now(), "--delete")
+    await at("mv", "-r", world.key("wed"), world.key("wedding"))
+    await at("mv", world.key("plain/c"), world.key("safe/c"))
+    await world.put("new")
+    planned, ended = await at(*command, "--dry-run"), await at(*command)
+    assert await numbers(world) == chosen
+    assert f"{world.key('new')} would be removed" in planned.err and "1 newer key would be removed" in planned.err
+    assert ended.out.endswith("renamed 3 of them back\nremoved 1 newer key\n")
+    for said, verb in ((planned.err, "would have"), (ended.err, "now has")):
+        assert f"{world.key('plain/c')} {verb} a target of 1 copy instead of 5 → " in said
+        assert said.count("a target of") == 1
+
+
+async def test_finishing_a_move_names_a_source_that_was_stored_again(at, world):
+    a, b = world.key("a"), world.key("b")
+    await world.put("a/1")
+    await world.client.prepare_folder_copy(a, b, move=True, record=True)
+    await world.client.move(f"{a}/1", f"{b}/1")
+    await world.put("a/1")
+    ended = await at("mv", "-r", a, b)
+    assert ended.code and f"{a}/1: not moved, because it was stored again after the earlier" in ended.err
+    await at("mv", "-r", a, b, "--give-up")
+
+
+async def test_a_move_that_loses_its_node_says_that_the_file_was_not_moved(at, world):
+    await world.put("a")
+    world.answers[CopyKey] = world.lose_link
+    assert f"{world.key('a')!r} was not moved; try again" in (await at("mv", world.key("a"), world.key("b"))).err
+
+
+async def test_a_folder_with_one_copy_is_reported_only_while_it_has_files(world):
+    await world.put("films/a", f"empty/{FOLDER_PART}", "empty0", "file")
+    for name in ("films", "empty", "file"):
+        await world.client.set_copies(world.key(name), 1)
+    listed = world.node.full.context.catalog.with_one_copy(1000)
+    assert [path for path in listed if path.startswith(world.key())] == [world.key("file"), world.key("films")]

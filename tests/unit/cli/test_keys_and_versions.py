@@ -14,6 +14,7 @@ from dfs_core.clock import SystemClock
 from dfs_core.encoding.control_messages import FindKeys, GetHistory, KeyEntry, KeyPage, ListKeys, VersionPage
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.files.state import KeyIndex, PastListing
+from tests.tui.app_driver import dashboard
 from tests.tui.worlds import HandClock, RealSource
 
 EVIL = "red\x1b[31m\u202etxt.exe\nnext"
@@ -171,3 +172,28 @@ async def test_the_dashboard_leaves_out_old_journals_when_it_restores_a_folder(w
     await bridge.files.load_past(past)
     await bridge.files.restore_from(deleted, [world.key()], past)
     assert await world.names() == ["db", "letter"]
+
+
+async def test_restoring_a_version_of_a_database_names_the_journal_beside_it(at, world):
+    first = await world.client.store(world.key("a.db"), b"old")
+    await world.put("a.db", "a.db-wal", "a.db-notes")
+    ended = await at("restore", first.key, "--version", str(first.version))
+    assert ended.err.count("may belong") == 1 and f"{first.key}-wal may belong to another version" in ended.err
+
+
+async def test_the_command_that_the_dashboard_shows_for_a_move_has_the_same_result(at, world):
+    """This starts a dashboard. Its `mv` merges two folders, where `dfs-core mv -r` with these slashes would nest."""
+    async with dashboard(folders=True, keys=0) as drive:
+        for key in ("0/d/a", "0/e/b"):
+            drive.cluster.hold(key, 1, "")
+            await store(world, key)
+        await drive.press("4")
+        await drive.until(lambda: len(drive.app.bridge.keys.entries) == 2)
+        bridge, lines = drive.app.bridge, []
+        begin = bridge.begin
+        bridge.begin = lambda line, *rest: lines.append(line) or begin(line, *rest)
+        drive.app.commands.begin("mv 0/d/ to 0/e/")
+        await drive.press("enter")
+        await drive.until(lambda: "0/d/a" not in drive.cluster.keys)
+        assert (await at(*shlex.split(lines[0])[1:])).code == 0
+        assert (await at("ls")).out.split() == sorted(drive.cluster.keys)
