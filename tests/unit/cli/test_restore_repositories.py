@@ -91,6 +91,7 @@ async def test_an_interrupted_restore_of_a_repository_can_be_repeated(at, world,
 
     world.answers[CopyKey] = fail_for_object
     assert (await at("restore", "-r", world.folder)).code
+    assert world.key(".git/HEAD") not in [request.target for request in world.asked(CopyKey)]
     world.calm()
     assert (await at("restore", "-r", world.folder)).code == 0 and await world.names() == names
 
