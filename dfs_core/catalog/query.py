@@ -329,6 +329,12 @@ class CatalogReader:
         """Return a key's newest version with its head, a tombstone if it was removed, or None if it has no history."""
         return self._version(f"{_WITH_HEAD} WHERE key = ? ORDER BY number DESC LIMIT 1", key)
 
+    def newest_two(self, keys: Sequence[str]) -> list[list[Version]]:
+        """Return the two newest versions or tombstones of each key with their heads, newest first."""
+        query = f"{_WITH_HEAD} WHERE key = ? ORDER BY number DESC LIMIT 2"
+        with self._borrowed() as connection:
+            return [[_as_version(row) for row in connection.execute(query, (key,))] for key in keys]
+
     def by_content(self, token: bytes) -> Version | None:
         """Return the newest version with this content token, including its head, or None. Prefers current versions."""
         return self._version(

@@ -47,6 +47,7 @@ from dfs_core.limits import (
     LARGE_HEAD_BYTES_MAX,
     LIST_PAGE_MAX,
     MESSAGE_BYTES_MAX,
+    METADATA_OPS_IN_FLIGHT,
     PURGE_NAMES_MAX,
 )
 from dfs_core.model.file_version import Version
@@ -74,6 +75,7 @@ from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.store.blocking_io import InlineRunner
 from dfs_core.transport.exchange import Exchange
+from dfs_core.util.batcher import Batcher
 
 COUNTED_CHUNKS_MAX = 20_000  # per listing; beyond this, copies are shown as unknown (-1) to keep listings fast
 
@@ -231,6 +233,7 @@ class Lookup:
 
     def __init__(self, log: LogProgress, reader: FileReader) -> None:
         self._log, self._reader = log, reader
+        self._currents_for_change = Batcher(self._find_currents_for_change, concurrency=METADATA_OPS_IN_FLIGHT)
 
     async def find(self, key: str, content_hash: str = "", version: int = 0) -> OpenVersion:
         """Find a version by `content_hash` if that is given, otherwise by `key` and `version` (0 means the current
@@ -261,11 +264,17 @@ class Lookup:
 
         Raises NoMajority if no leader confirms that this node is up to date.
         """
-        if version:  # a numbered version never changes
-            with contextlib.suppress(VersionNotFound):
-                return await self.find(key, version=version)
+        if not version:
+            return await self._currents_for_change.submit(key)
+        with contextlib.suppress(VersionNotFound):  # a numbered version never changes
+            return await self.find(key, version=version)
         await catch_up_or_fail(self._log)
         return await self._find(key, version, stale=False)
+
+    async def _find_currents_for_change(self, keys: Sequence[str]) -> list[OpenVersion | DfsError]:
+        """Catch up once and query once for all requests that arrived together, as those of a folder move do."""
+        await catch_up_or_fail(self._log)
+        return await self._open_currents(keys, stale=False)
 
     async def find_all(self, wanted: Sequence[tuple[str, int]]) -> list[OpenVersion]:
         """Find the version for each (key, version number) pair, after catching up with the log once.
@@ -277,7 +286,9 @@ class Lookup:
 
     async def find_currents(self, keys: Sequence[str]) -> list[OpenVersion | DfsError]:
         """Find the current version of each key. For a key that fails, the list contains the error instead."""
-        stale = not await self._log.catch_up()
+        return await self._open_currents(keys, stale=not await self._log.catch_up())
+
+    async def _open_currents(self, keys: Sequence[str], *, stale: bool) -> list[OpenVersion | DfsError]:
         versions = await self._reader.current_versions(keys)
         return [
             await self._open_or_error(key, version, stale=stale) for key, version in zip(keys, versions, strict=True)
@@ -585,6 +596,7 @@ class KeysApi(KeyListings):
         super().__init__(log=context.consensus, catalog=context.catalog, lookup=lookup, describer=describer)
         self._copier, self._remover, self._token = copier, remover, context.token
         self._lock_new, self._moving_file, self._levels = lock_new, moving_file, levels
+        self._newest_two = Batcher[str, list[Version]](lambda keys: self._inline.run(self._catalog.newest_two, keys))
 
     @answers(RemoveKeys)
     async def _remove_keys(self, exchange: Exchange, request: RemoveKeys) -> None:
@@ -651,9 +663,11 @@ class KeysApi(KeyListings):
         cluster = self._catalog.cluster()
         return max(cluster.log_ms - 1000 * RETRY_WINDOW_S, 0) if cluster else 0
 
-    def _with_acl_of_copy(self, source: OpenVersion, target: str) -> OpenVersion:
-        """Return `source` with the S3 ACL that its copy at `target` may have. Does blocking I/O."""
-        newest = self._catalog.history(target, 2, heads=True)
+    async def _with_acl_of_copy(self, source: OpenVersion, target: str) -> OpenVersion:
+        """Return `source` with the S3 ACL that its copy at `target` may have."""
+        newest = await self._newest_two.submit(target)
+        if not newest and not source.head.attributes:
+            return source
         last = next((version for version in newest if not version.removed), None)
         replaced: dict[str, str] = {}
         with contextlib.suppress(IntegrityError):  # it must be possible to replace a damaged version
@@ -673,7 +687,7 @@ class KeysApi(KeyListings):
             raise KeyNotFound(request.source)
         if request.version and has_public_acl(dict(opened.head.attributes)):
             await catch_up_or_fail(self._log)  # the target may just have been made private
-        opened = await self._inline.run(self._with_acl_of_copy, opened, target)
+        opened = await self._with_acl_of_copy(opened, target)
         if request.move and opened.version.key == target:
             raise InvalidInput(f"nothing to move: the source key is already called {target!r}")
         if request.move and not is_hidden(target):
