@@ -27,6 +27,7 @@ from dfs_core.catalog.listing import key_range, rows_with_delimiter, select_vers
 from dfs_core.catalog.moves import Moves, not_moved
 from dfs_core.catalog.schema import (
     GIVEN_UP_BEFORE,
+    IS_FOLDER,
     LIFTED,
     LOST_BEFORE,
     PAUSED_AGAIN,
@@ -327,6 +328,12 @@ class CatalogReader:
     def newest(self, key: str) -> Version | None:
         """Return a key's newest version with its head, a tombstone if it was removed, or None if it has no history."""
         return self._version(f"{_WITH_HEAD} WHERE key = ? ORDER BY number DESC LIMIT 1", key)
+
+    def newest_two(self, keys: Sequence[str]) -> list[list[Version]]:
+        """Return the two newest versions or tombstones of each key with their heads, newest first."""
+        query = f"{_WITH_HEAD} WHERE key = ? ORDER BY number DESC LIMIT 2"
+        with self._borrowed() as connection:
+            return [[_as_version(row) for row in connection.execute(query, (key,))] for key in keys]
 
     def by_content(self, token: bytes) -> Version | None:
         """Return the newest version with this content token, including its head, or None. Prefers current versions."""
@@ -646,11 +653,14 @@ class CatalogReader:
             return [RecordedMove(source, target, NodeId(by), started_ms) for source, target, by, started_ms in rows]
 
     def with_one_copy(self, limit: int = 10) -> Sequence[str]:
-        """Return the first `limit` folders and keys that are set to a single copy."""
+        """Return the first `limit` folders and keys that are set to a single copy, and have a file."""
         with self._borrowed() as connection:
             if not counter(connection, "folder_copies"):
                 return ()
-            rows = connection.execute("SELECT path FROM folder_copies WHERE copies = 1 ORDER BY path LIMIT ?", (limit,))
+            below = f"SELECT 1 FROM current WHERE key > path || '/' AND key < path || '0' AND NOT {IS_FOLDER}"
+            has_file = f"EXISTS (SELECT 1 FROM current WHERE key = path) OR EXISTS ({below})"
+            query = f"SELECT path FROM folder_copies WHERE copies = 1 AND ({has_file}) ORDER BY path LIMIT ?"
+            rows = connection.execute(query, (limit,))
             return [path for (path,) in rows]
 
     def is_recounting(self) -> bool:
