@@ -147,7 +147,7 @@ class SyncDaemon:
             for state in states:
                 try:
                     await asyncio.to_thread(write_state, state, self._config_dir)
-                except OSError:  # the disk may be full; try again, or the file would show an old state for ever
+                except OSError:  # the disk may be full; try again, or the file would keep showing an old state
                     self._changed.add(state.id)
                     self._state_changed.set()
 
