@@ -124,7 +124,7 @@ class Scheduler:
             if transferred in still:
                 self._after_transfer.setdefault(transferred, set()).add(key)
             else:
-                self._changes.add(key)
+                self._changes.add_transferred(key)
         return [step for step in steps if step.pair.key not in awaited and step.pair.key not in busy]
 
     def without_changing_files(self, steps: list[Step]) -> list[Step]:
@@ -236,6 +236,8 @@ class Scheduler:
 
     async def _transfer_batch(self, batch: Batch, client: Client) -> None:
         batch.on_progress = self.on_progress
+        if batch.steps[0].action is SyncAction.RETRIEVE:
+            self._changes.downloading.update(batch.keys)
         may_repeat = all(self._repeats[key] < _REPEATS_MAX for key in batch.keys)
         needs_repeat = await self._transfer(batch, client, may_repeat=may_repeat)
         for key in batch.keys:
@@ -245,9 +247,10 @@ class Scheduler:
                 self._changes.add(key)
 
     def _batch_ended(self, batch: Batch, error: BaseException | None) -> None:
+        self._changes.downloading.difference_update(batch.keys)
         for key in batch.keys:
             for other in self._after_transfer.pop(key, ()):
-                self._changes.add(other)
+                self._changes.add_transferred(other)
         self._release_removals()
         if isinstance(error, Exception):
             self._changes.add_all(error)

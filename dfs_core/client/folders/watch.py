@@ -37,6 +37,7 @@ if TYPE_CHECKING:
 POLL_UNWATCHED_S = 30.0
 _NAMES_SHOWN = 3
 _POLL_FACTOR = 10  # the polling interval is at least this many times the duration of the last comparison
+_TRANSFERRED_FACTOR = 5  # transferred files are compared after this many times the duration of the last comparison
 _KEYS_MAX = 500  # with more changes, comparing everything is faster
 DEBOUNCE_S = 0.3  # wait for related changes this long, or as long as the last partial comparison took
 DEBOUNCE_S_MAX = 30.0
@@ -63,6 +64,8 @@ class PendingChanges:
         self._wake = asyncio.Event()  # makes `next` look at `_event` and `_due` again
         self._uploading: dict[str, set[int]] = {}  # by key being uploaded: the versions that the node has announced
         self._uploaded: dict[str, int] = {}  # the versions of own uploads that the node has not announced yet
+        self._transferred_due_s = 0.0
+        self.downloading: set[str] = set()  # keys whose download is in flight beside the passes
         self.open_keys: set[str] = set()  # files that were recently written to and have not been closed
         self.unwatched = 0  # the number of directories in which changes may go unnoticed until they are polled
         self.on_change: Callable[[], None] = lambda: None  # called when `has_changes` becomes true
@@ -89,6 +92,21 @@ class PendingChanges:
         self._wake.set()
         if not had_changes:
             self.on_change()
+
+    def add_transferred(self, key: str) -> None:
+        """Have `key` compared after its transfer. Such keys are collected, so that they cost little of the time."""
+        now_s = asyncio.get_running_loop().time()
+        if self._transferred_due_s < now_s:
+            self._transferred_due_s = now_s + min(_TRANSFERRED_FACTOR * self.took_s, DEBOUNCE_S_MAX)
+        self.add_at(key, self._transferred_due_s)
+
+    def add_local(self, key: str) -> None:
+        """Record a change on disk, other than a write to a file that stays open."""
+        self.open_keys.discard(key)
+        if key in self.downloading:
+            self.add_transferred(key)
+        else:
+            self.add(key)
 
     def due_s(self, key: str) -> float | None:
         """Return the time that `add_at` has set for `key`, or None."""
@@ -350,8 +368,7 @@ async def _process_events(
                 if changes_rules(path.name):
                     await asyncio.to_thread(events.watch, path.parent)
                 if not is_partial(path.name):
-                    changes.open_keys.discard(tree.key(path))
-                    changes.add(tree.key(path))
+                    changes.add_local(tree.key(path))
             for path in written:
                 if path not in is_synced:
                     is_synced[path] = await asyncio.to_thread(tree.is_synced, path)
@@ -381,7 +398,7 @@ async def _watch_elsewhere(tree: _WatchedTree, changes: PendingChanges, noted: C
             if path == tree.folder:
                 changes.add_all()
             elif not is_partial(path.name):
-                changes.add(tree.key(path))
+                changes.add_local(tree.key(path))
 
 
 async def _watch_cluster(
