@@ -18,7 +18,7 @@ BUSY_REST = 16  # 5 s: the rest time of a file that is open for writing or keeps
 _GROWING_REST_MAX = 200  # 60 s
 _GROWING_BYTES_PER_UNIT = MIB // 4  # a small file never waits long, since uploading it too early costs little
 _BYTES_PER_UNIT = 8 * MIB  # a large file rests longer from the start, up to BUSY_REST
-_FIRST_DEADLINE = 100  # 30 s
+FIRST_DEADLINE = 100  # 30 s
 _DEADLINE_MAX = 12_000  # one hour
 _DOUBLINGS_MAX = 16
 
@@ -61,7 +61,7 @@ class ChangingFiles:
         rested_s = history.changed_s + max(history.rest(), BUSY_REST * is_open) * self._unit_s
         if history.waits_since_s is None:
             history.waits_since_s = now_s
-        deadline = min(_FIRST_DEADLINE * _doubled(history.deadlines), _DEADLINE_MAX)
+        deadline = min(FIRST_DEADLINE * _doubled(history.deadlines), _DEADLINE_MAX)
         deadline_s = history.waits_since_s + deadline * self._unit_s
         if now_s < min(rested_s, deadline_s):
             return min(rested_s, deadline_s) - now_s

@@ -207,7 +207,7 @@ class Scheduler:
         is_uploaded, is_changing = _predecessors(self._new_uploads), _predecessors(changing)
         held = {}
         for step in removals:
-            # A steady stream of new files must not delay a removal for ever.
+            # A steady stream of new files must not keep delaying a removal.
             if is_uploaded(step) or (is_changing(step) and step.pair.key not in self._held_once):
                 held[step.pair.key] = step
         folders = {folder_key(above) for key in held for above in folders_above(key)}

@@ -83,7 +83,7 @@ def test_each_ordinary_save_is_stored_within_seconds(gap_s, delay_s):
 
 async def test_a_file_that_is_being_written_waits_while_others_are_synced(machine, world, folder, monkeypatch):
     monkeypatch.setattr("dfs_core.client.folders.changing_files.BUSY_REST", 10**6)
-    monkeypatch.setattr("dfs_core.client.folders.changing_files._FIRST_DEADLINE", 10**4)
+    monkeypatch.setattr("dfs_core.client.folders.changing_files.FIRST_DEADLINE", 10**4)
     async with machine.running(is_same):
         with (folder / "one").open("ab", buffering=0) as file:
             file.write(b"more")
