@@ -32,6 +32,7 @@ from dfs_core.advice import (
     FIND_DISK,
     FREE_SPACE,
     IMPORT_CHUNKS,
+    INVITE,
     REJOIN,
     REPLACE,
     SEE_STATUS,
@@ -236,20 +237,10 @@ def _note_orphans(finding: Finding, expected: ExpectedCopies, held: Mapping[Node
     finding.orphan_chunks, finding.orphan_bytes = len(finding.orphans), sum(finding.orphans.values())
 
 
-def reachable_only_on(
-    expected: ExpectedCopies,
-    counting: Collection[NodeId],
-    held: Mapping[NodeId, Mapping[bytes, int]],
-    nodes: Collection[NodeId],
-) -> list[Address]:
-    """Return the chunks that would have no reachable copy without `nodes`."""
-    others = [node for node in sorted(held) if node not in nodes]
-    found = []
-    for (address, _), placed in zip(expected.chunks, expected.placed, strict=True):
-        kept = any(node in counting and node not in nodes and node not in held for node in placed)
-        if not kept and not any(address in held[node] for node in others):
-            found.append(Address(address))
-    return found
+def not_placed_on(expected: ExpectedCopies, nodes: Collection[NodeId]) -> list[Address]:
+    """Return the chunks that the layout places on none of `nodes`."""
+    chunks = zip(expected.chunks, expected.placed, strict=True)
+    return [Address(address) for (address, _), placed in chunks if not any(node in nodes for node in placed)]
 
 
 HEALTHY, DEGRADED, AT_RISK, LOST = "HEALTHY", "DEGRADED", "AT RISK", "LOST"
@@ -297,11 +288,12 @@ def cluster_health(
     without_space: Collection[NodeId] = (),
     behind: Collection[NodeId] = (),
     rejected: Collection[NodeId] = (),
+    add_command: str = INVITE,
 ) -> tuple[str, list[str]]:
     """Return the health state of the cluster and the reasons for it. Runs on the leader.
 
     `counting` are the nodes whose copies count, `without_space` the nodes whose disks are full, `behind` the nodes that
-    lag behind the log, and `rejected` the nodes that the leader has rejected permanently.
+    lag behind the log, and `rejected` the nodes that the leader has rejected permanently. `add_command` adds a node.
     """
     state, reasons = HEALTHY, []
     wanted, placed = layout.copies, len(layout.storing())
@@ -356,7 +348,7 @@ def cluster_health(
         reasons.append(
             with_advice(
                 f"each chunk should have {wanted} copies, but only {storing_text} chunks{besides}",
-                _too_few_nodes_advice(layout, away),
+                _too_few_nodes_advice(layout, away, add_command),
                 UNDO_DRAIN(node=draining[0].short) if draining else "",
             )
         )
@@ -376,16 +368,16 @@ def rejected_node_text(node: NodeId) -> str:
     return with_advice(fact, f"unless the current data directory still exists, {REJOIN(node=node.short)}")
 
 
-def _too_few_nodes_advice(layout: Layout, away: Sequence[Member]) -> str:
+def _too_few_nodes_advice(layout: Layout, away: Sequence[Member], add_command: str) -> str:
     """Return the advice for a cluster that has fewer storing nodes than its target number of copies.
 
     Lowering the target is suggested only if no node is out or draining, since it could otherwise delete existing
     copies.
     """
     if missed := sum(each.stores_chunks for each in away):
-        return REPLACE(it=it(missed))
+        return REPLACE(it=it(missed), add=add_command)
     placed = len(layout.storing())
-    return ADD_OR_FEWER(copies=placed) if 0 < placed == len(layout.possible_holders) else ADD()
+    return ADD_OR_FEWER(copies=placed) if 0 < placed == len(layout.possible_holders) else ADD(add=add_command)
 
 
 def _lagging_reasons(full: Collection[NodeId], behind: Collection[NodeId]) -> Iterator[str]:

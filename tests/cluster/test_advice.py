@@ -143,7 +143,7 @@ async def until_output(world: World, pattern: str, *command: str, node: Node | N
 def pattern_of(step: Advice, **names: object) -> re.Pattern[str]:
     """Return a pattern for the advice `step`. Placeholders that are not given in `names` match any word."""
     any_name = dict.fromkeys(re.findall(r"{(\w+)}", step.template), "NAME")
-    return re.compile(re.escape(step(**any_name | names)).replace("NAME", r"[^' ]+"))
+    return re.compile(re.escape(step(**any_name | step.defaults | names)).replace("NAME", r"[^' ]+"))
 
 
 async def until_advice(world: World, step: Advice, *command: str, at: Node | None = None, **names: object) -> list[str]:
@@ -342,7 +342,7 @@ async def test_a_node_that_missed_a_forced_recovery_rejoins_and_lift_warns_of_it
         db_repair.DatabaseRepairs(place / "n3").prepare(db_repair.restart_cause(restart.value))
     await own_world.start("n3")
     _, lift = await until_advice(own_world, advice.RECOVER_FILES, "status")
-    assert re.search("makes their chunks deletable: .* knows 1 file", await run_command(own_world, lift))
+    assert re.search("knows 1 file .* makes their chunks deletable", await run_command(own_world, lift))
     assert "forced recovery" not in await run_command(own_world, "dfs-core status")
 
 
