@@ -19,7 +19,7 @@ def read_sheet(words: Sequence[str]) -> RecoverySheet:
 
     Raises InvalidInput if the sheet is empty or malformed, and FileUnusable if the file cannot be read.
     """
-    from dfs_core.crypto.recovery import PREFIX, RecoverySheet
+    from dfs_core.crypto.recovery import PREFIX, RecoverySheet, has_code_prefix
 
     if not words or list(words) == ["-"]:
         if sys.stdin.isatty():
@@ -34,7 +34,7 @@ def read_sheet(words: Sequence[str]) -> RecoverySheet:
             return RecoverySheet.read(Path(words[0]).read_bytes())
         except OSError as error:
             raise FileUnusable(words[0], f"cannot be read: {error.strerror}") from error
-    if len(words) == 1 and PREFIX not in words[0].lower():
+    if len(words) == 1 and not has_code_prefix(words[0]):
         # Do not echo the argument: it may be most of a secret recovery code.
         raise FileUnusable("the sheet", f"no such file, and not a recovery code either (those begin with {PREFIX!r})")
     return RecoverySheet.parse(" ".join(words))

@@ -10,7 +10,6 @@ of a file that it deletes (`folders.ignore_file_changes`). Kept copies are thems
 
 from __future__ import annotations
 
-import codecs
 import os
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
@@ -18,8 +17,10 @@ from typing import NamedTuple
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import CONFLICT_MARK, to_nfc
 from dfs_core.client.gitignore_pattern import Pattern
+from dfs_core.client.ignore_file_syntax import anchor_dot, parse_ignore_file
 from dfs_core.client.symlink_following import open_followed
 from dfs_core.errors import FileUnusable, InvalidInput
+from dfs_core.util.typed_text import TypingMistake
 
 IGNORE_NAME = ".dfsignore"
 KEPT_PREFIX = f"{IGNORE_NAME}.kept-"
@@ -27,7 +28,6 @@ _COPY_PREFIXES = (IGNORE_NAME + CONFLICT_MARK, KEPT_PREFIX)
 _IGNORE_BYTES_MAX = 1024 * 1024
 CACHE_NAME = "CACHEDIR.TAG"
 _CACHE_SIGNATURE = b"Signature: 8a477f597d28d172789f06886806bc55"  # https://bford.info/cachedir/
-_ENCODINGS = ((codecs.BOM_UTF8, "utf-8-sig"), (codecs.BOM_UTF16_LE, "utf-16"), (codecs.BOM_UTF16_BE, "utf-16"))
 
 
 def is_ignore_file(name: str) -> bool:
@@ -119,8 +119,8 @@ class Rules(NamedTuple):
     def entering(self, folder: str, names: Collection[str]) -> Rules | None:
         """Return the rules that apply inside the directory `folder`, whose entries are `names`.
 
-        Returns None if everything in it is excluded. Raises FileUnusable if its `.dfsignore` is unreadable or too
-        large.
+        Returns None if everything in it is excluded. Raises FileUnusable if its `.dfsignore` is unreadable, is too
+        large, or has an invalid line.
         """
         left_out = self.leave_out(folder, is_folder=True)
         if not left_out and self.caches and CACHE_NAME in names:
@@ -131,7 +131,7 @@ class Rules(NamedTuple):
         paths = [os.path.join(folder, name) for name in names if IGNORE_NAME in name and is_ignore_file(name)]
         if not paths:
             return rules
-        files = {path: _Patterns(folder, _parsed(_lines(path))) for path in paths}
+        files = {path: _Patterns(folder, _read_patterns(path)) for path in paths}
         return rules._replace(patterns=(*self.patterns, _IgnoreFiles(files)))
 
     def without(self, ignore_file: str) -> Rules:
@@ -165,12 +165,12 @@ class Rules(NamedTuple):
 
 
 def _parsed(lines: Iterable[str]) -> Sequence[Pattern]:
-    found = [Pattern.parse(to_nfc(line)) for line in lines]
+    found = [Pattern.parse(anchor_dot(to_nfc(line))) for line in lines]
     return [pattern for pattern in reversed(found) if pattern is not None]
 
 
-def _lines(path: str) -> list[str]:
-    """Return the lines of a pattern file. UTF-8 and UTF-16, byte order marks and CRLF line ends are accepted."""
+def _read_patterns(path: str) -> Sequence[Pattern]:
+    """Return the patterns of an ignore file, the last one first. Raises FileUnusable if they cannot be used."""
     try:
         with os.fdopen(open_followed(path, within_root=True), "rb") as file:
             data = file.read(_IGNORE_BYTES_MAX + 1)
@@ -178,9 +178,10 @@ def _lines(path: str) -> list[str]:
         raise FileUnusable(path, error.strerror or str(error)) from error
     if len(data) > _IGNORE_BYTES_MAX:
         raise FileUnusable(path, f"is too large: it has more than {_IGNORE_BYTES_MAX:,} bytes of patterns")
-    encoding = next((name for mark, name in _ENCODINGS if data.startswith(mark)), "utf-8")
-    text = data.decode(encoding, "surrogateescape" if encoding.startswith("utf-8") else "replace")
-    return [line.removesuffix("\r") for line in text.split("\n")]
+    try:
+        return parse_ignore_file(data, os.path.dirname(path))[::-1]
+    except TypingMistake as mistake:
+        raise FileUnusable(path, f"{mistake}. Its directory is skipped until you do") from None
 
 
 def _has_cache_signature(path: str) -> bool:

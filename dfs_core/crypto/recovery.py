@@ -34,7 +34,7 @@ import re
 import struct
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import accumulate
+from itertools import accumulate, islice
 
 import msgspec
 from blake3 import blake3
@@ -61,6 +61,10 @@ _NO_LETTER = re.compile(r"[^a-z2-7]")
 _LETTERS = "abcdefghijklmnopqrstuvwxyz234567"
 _CODE_LETTERS = [-(-8 * (60 + 36 * epochs) // 5) for epochs in range(1, 16)]  # code length for 1 to 15 secret epochs
 _MISTAKES_NAMED = 3
+_COPIED_PREFIX = re.compile(r"dfs ?r ?[1li]")
+_COPIES_MAX, _COPY_CHARACTERS_MAX = 8, 8192  # these bound the search in a large file that is no sheet
+# A code has no 0, 1, 8 or 9, so these digits stand for the letters that they resemble.
+_LOOKALIKES = (str.maketrans("0189", "olbg"), str.maketrans("0189", "oibg"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,13 +111,17 @@ class RecoverySheet:
 
         Everything except letters, digits and hyphens is ignored, so the code may be wrapped, quoted, indented, or
         surrounded by other text. If there are several sheets of one cluster, the newest is returned; sheets of
-        different clusters are an error.
+        different clusters are an error. A copy by hand may have hyphens, and digits for the letters that they resemble.
         """
-        found = [sheet for start, ends in _codes(text) for sheet in [_first_valid(start, ends)] if sheet is not None]
+        copies = _hand_copies(text)
+        readings = dict.fromkeys(PREFIX + copy.translate(table) for copy in copies for table in _LOOKALIKES)
+        codes = (code for reading in (text, *readings) for code in _codes(reading))
+        found = [sheet for start, ends in codes if (sheet := _first_valid(start, ends)) is not None]
         if not found:
-            if PREFIX not in "".join(_WORD.findall(text.lower())):
+            if not copies and PREFIX not in "".join(_WORD.findall(text.lower())):
                 raise InvalidInput(f"no recovery code found: a recovery code starts with {PREFIX!r}")
-            raise InvalidInput(f"the recovery code has a typing mistake or is cut short{_mistake_in(text)}")
+            hint = _mistake_in(copies[0]) if copies else ""
+            raise InvalidInput(f"the recovery code has a typing mistake or is cut short{hint}")
         if len({sheet.cluster for sheet in found}) > 1:
             raise InvalidInput("the input contains recovery sheets of several clusters: give only one of them")
         return max(found, key=lambda sheet: sheet.secrets.current)
@@ -125,6 +133,18 @@ class RecoverySheet:
         if PREFIX not in text.lower() and (data.startswith(b"\x89PNG") or "<svg" in text[:500]):
             raise InvalidInput("this picture has the recovery code only as a QR code: scan it, and enter the text")
         return cls.parse(text)
+
+
+def has_code_prefix(text: str) -> bool:
+    """Return whether `text` contains the beginning of a recovery code, perhaps as it was copied by hand."""
+    return _COPIED_PREFIX.search(text.lower()) is not None
+
+
+def _hand_copies(text: str) -> list[str]:
+    """Return the text after each prefix of a code, however that was copied, in lower case and without hyphens."""
+    text = text.lower().replace("\\n", " ")
+    starts = [found.end() for found in islice(_COPIED_PREFIX.finditer(text), _COPIES_MAX)]
+    return [text[at : at + _COPY_CHARACTERS_MAX].replace("-", " ") for at in starts]
 
 
 def _codes(text: str) -> Iterator[tuple[str, list[int]]]:
@@ -164,29 +184,34 @@ def _first_valid(letters: str, ends: Sequence[int]) -> RecoverySheet | None:
     return None
 
 
-def _mistake_in(text: str) -> str:
+def _mistake_in(copy: str) -> str:
     """Locate the typing mistake in a hand-copied code. Return a hint to add to the error, or "" if unknown."""
-    words = _WORD.findall(text.lower().partition(PREFIX)[2])
+    words = _WORD.findall(copy)
     odd = [place for place, word in enumerate(words[:-1]) if len(word) != _GROUP]
     if odd and len(odd) * 4 < len(words):  # otherwise it was not typed in groups
         where = "; ".join(
             f"{_describe_group(place)} has {len(words[place])} letters" for place in odd[:_MISTAKES_NAMED]
         )
         return f": {where} instead of {_GROUP}"
-    letters = "".join(words)
-    wrong = [at for at, letter in enumerate(letters) if letter not in _LETTERS]
+    typed = "".join(words)
+    letters = typed.translate(_LOOKALIKES[0])
     for length in (each for each in reversed(_CODE_LETTERS) if each <= len(letters)):
         code = letters[:length]
-        within = [at for at in wrong if at < length]
-        if len(within) < 2 and (found := _corrected(code, within or range(length))):
+        if found := _corrected(code):
             at, right = found
             group = slice(at - at % _GROUP, at - at % _GROUP + _GROUP)
-            return f": {_describe_group(at // _GROUP)} should be {right[group]!r}, not {code[group]!r}"
-    if wrong:
-        named = "; ".join(f"{_describe_group(at // _GROUP)} has a {letters[at]!r}" for at in wrong[:_MISTAKES_NAMED])
+            return f": {_describe_group(at // _GROUP)} should be {right[group]!r}, not {typed[group]!r}"
+    wrong = [at for at, letter in enumerate(typed) if letter not in _LETTERS]
+    if wrong and len(letters) >= _CODE_LETTERS[0]:
+        named = "; ".join(f"{_describe_group(at // _GROUP)} has a {typed[at]!r}" for at in wrong[:_MISTAKES_NAMED])
         return f": {named}, but a code has only letters and the digits 2 to 7"
     if len(letters) in _CODE_LETTERS:
         return ". The code has the right length, so several letters must be wrong: compare each group with the sheet"
+    if longer := next((each for each in _CODE_LETTERS if each > len(letters)), None):
+        return (
+            f": it has {len(letters)} letters, {longer - len(letters)} fewer than the next possible length. Check for a"
+            f" missing group ({_GROUP} letters) or line ({_GROUP * _GROUPS_A_LINE})"
+        )
     return ""
 
 
@@ -194,13 +219,13 @@ def _describe_group(group: int) -> str:
     return f"group {group % _GROUPS_A_LINE + 1} of line {group // _GROUPS_A_LINE + 1}"
 
 
-def _corrected(code: str, places: Sequence[int]) -> tuple[int, str] | None:
-    """Try to fix `code` by replacing the letter at one of `places`, or by swapping it with the next letter.
+def _corrected(code: str) -> tuple[int, str] | None:
+    """Try to fix `code` by replacing one letter, or by swapping it with the next letter.
 
     Returns the position and the corrected code, or None if no such change gives a valid checksum. The code is handled
     as one integer for speed, since many thousands of variants are tried.
     """
-    digits = [max(0, _LETTERS.find(letter)) for letter in code]
+    digits = [_LETTERS.index(letter) for letter in code]
     spare = 5 * len(digits) % 8  # padding bits after the last byte
     whole = sum(digit << 5 * (len(digits) - 1 - at) for at, digit in enumerate(digits))
 
@@ -208,7 +233,7 @@ def _corrected(code: str, places: Sequence[int]) -> tuple[int, str] | None:
         data = (number >> spare).to_bytes(5 * len(digits) // 8)
         return data[-_CHECK_BYTES:] == blake3(data[:-_CHECK_BYTES]).digest(length=_CHECK_BYTES)
 
-    for at in places:
+    for at in range(len(code)):
         shift, digit = 5 * (len(digits) - 1 - at), digits[at]
         for other in range(len(_LETTERS)):
             if is_right(whole ^ (digit ^ other) << shift):

@@ -24,6 +24,7 @@ from xml.parsers.expat import ExpatError
 import msgspec
 
 from dfs_core.errors import ConfigError, InvalidInput, NodeFailed
+from dfs_core.local.environment_file import check_for_systemd, read_variables
 
 # Identifies installed files as ours, including those of older releases, so it must not be reworded.
 MADE_BY = "Written by 'dfs-core service install'; 'dfs-core service remove' deletes it."
@@ -243,7 +244,8 @@ class LaunchdJob:
         if isinstance(plan, FoldersPlan):
             words, variables = plan.command, {"DFS_HOME": str(plan.home)}
         else:
-            words, variables = [*plan.command, "--launchd"], _variables(plan.environment)
+            words = [*plan.command, "--launchd"]
+            variables = read_variables(plan.environment) if plan.environment else {}
         job: dict[str, object] = {
             "Label": self._label,
             "ProgramArguments": words,
@@ -383,6 +385,7 @@ def _unit(plan: ServicePlan, name: str, *, system: bool) -> list[str]:
         lines += [f"User={plan.user or _owner(plan.data_dir)}", f"RuntimeDirectory={name}", "RuntimeDirectoryMode=0700"]
         lines += [f"Environment=XDG_STATE_HOME=%t/{name}"]
     if plan.environment:
+        check_for_systemd(plan.environment)
         lines += [f"EnvironmentFile={str(plan.environment).replace('%', '%%')}"]
     lines += [
         f"ExecStart={' '.join(_quoted(word).replace('$', '$$') for word in plan.command)}",
@@ -516,15 +519,6 @@ def _owner(directory: Path) -> str:
         return pwd.getpwuid(owner).pw_name
     except KeyError:
         return str(owner)
-
-
-def _variables(path: Path | None) -> dict[str, str]:
-    """Parse a file of NAME=VALUE lines into environment variables, since launchd cannot read such a file itself."""
-    if path is None:
-        return {}
-    lines = [line.strip() for line in path.read_text().splitlines()]
-    pairs = [line.partition("=")[::2] for line in lines if "=" in line and not line.startswith("#")]
-    return {name.strip(): value.strip().strip("\"'") for name, value in pairs}
 
 
 def _number(text: str | None, default: int) -> int:

@@ -8,7 +8,7 @@ is noticed. Settings of the whole cluster are not here but in the catalog.
 from __future__ import annotations
 
 import os
-import tomllib
+import re
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, fields
@@ -18,12 +18,14 @@ from typing import Any, Literal, get_args
 from dfs_core.disk.damage_tolerant_open import read_small
 from dfs_core.disk.io_error_classification import read_or_empty
 from dfs_core.errors import ConfigError, InvalidInput
-from dfs_core.limits import ZONE_BYTES_MAX
+from dfs_core.limits import MIB, ZONE_BYTES_MAX
 from dfs_core.model.ids import as_list
 from dfs_core.model.member import check_listen, check_zone, split_host_port
 from dfs_core.model.quantities import parse_duration, parse_size
 from dfs_core.paths import expand_path
 from dfs_core.store.object_url import ObjectUrl
+from dfs_core.util.typed_text import TypingMistake, decode, encoding_of
+from dfs_core.util.typed_toml import line_numbers, parse_toml
 
 Mdns = Literal["auto", "on", "off"]
 
@@ -141,8 +143,10 @@ class NodeConfig:
         values: dict[str, tuple[object, str]] = {}
         data_dir = expand_path(data_dir)
         path = data_dir / CONFIG_NAME
-        for name, value in _read(path).items():
-            values[name] = (value, str(path))
+        content = _read_text(path)
+        lines = line_numbers(content)
+        for name, value in _parse(path, content).items():
+            values[name] = (value, f"{path}, line {lines[name,]}" if (name,) in lines else str(path))
         for name in known:
             text = os.environ.get(f"DFS_{name.upper()}")
             if text is not None:
@@ -198,7 +202,7 @@ def backup_if_config_lost(data_dir: Path) -> bytes | None:
     The backup was made at the last start. Raises ConfigError if this user may not read node.toml.
     """
     content, backup = read_config_and_backup(data_dir)
-    truncated = content != backup and backup.startswith(content) and not content.endswith(b"\n")
+    truncated = content != backup and backup.startswith(content) and not decode(content).endswith("\n")
     return backup if backup and (truncated or not content.strip(b"\0 \t\r\n")) else None
 
 
@@ -223,22 +227,30 @@ def read_config_and_backup(data_dir: Path) -> tuple[bytes, bytes]:
 def _strip_trailing_zeros(text: bytes) -> bytes:
     """Strip trailing zero bytes, which appear if the file's size was damaged.
 
-    If `text` consists only of zero bytes, it is returned unchanged.
+    If `text` consists only of zero bytes, it is returned unchanged. The last character of UTF-16 keeps its zero byte.
     """
-    return text.rstrip(b"\0") or text
+    length, unit = len(text.rstrip(b"\0")), len("\n".encode(encoding_of(text)))
+    return text[: length + -length % unit] or text
 
 
 def _read(path: Path) -> dict[str, object]:
+    return _parse(path, _read_text(path))
+
+
+def _read_text(path: Path) -> str:
     try:
-        data = backup_if_config_lost(path.parent) or _strip_trailing_zeros(read_small(path))
-        return tomllib.loads(data.decode("utf-8-sig"))  # skips the byte order mark of some editors
+        return decode(backup_if_config_lost(path.parent) or _strip_trailing_zeros(read_small(path)))
     except (FileNotFoundError, NotADirectoryError):
-        return {}
+        return ""
     except OSError as error:
         raise ConfigError(f"{path}: {error.strerror or error}") from error
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
-        why = str(error).replace("Cannot overwrite a value", "a setting appears twice: delete one of its lines")
-        raise ConfigError(f"{path}: {why}") from error
+
+
+def _parse(path: Path, text: str) -> dict[str, object]:
+    try:
+        return parse_toml(text)
+    except TypingMistake as mistake:
+        raise ConfigError(f"{path}, {mistake}") from None
 
 
 def _typed(name: str, value: object, source: str) -> object:
@@ -247,8 +259,12 @@ def _typed(name: str, value: object, source: str) -> object:
         if isinstance(items, list | tuple) and all(isinstance(item, str) for item in items):
             return tuple(item.strip() for item in items if item.strip())
         raise ConfigError(f"{source}: {name} must be a list of HOST:PORT")
+    if isinstance(value, bool) and name in ("mdns", "map_port", "s3_stale_reads"):
+        raise ConfigError(f"""{source}: write {name} = "{"on" if value else "off"}", with the quotes""")
     if not isinstance(value, str):
-        raise ConfigError(f"{source}: {name} must be a string, not {value!r}")
+        raise ConfigError(f"{source}: {name} must be text in quotes, not {value!r}")
+    if name == "capacity" and re.fullmatch("[0-9]{1,7}", value) and 0 < int(value) < MIB:
+        raise ConfigError(f"{source}: a capacity of {value} is {int(value):,} bytes: add a unit, as in '{value}G'")
     return value
 
 

@@ -16,6 +16,7 @@ import configparser
 import os
 import re
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import timedelta
 from importlib.metadata import PackageNotFoundError, version
@@ -24,6 +25,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from dfs_core.errors import ConfigError, InvalidInput
+from dfs_core.util.typed_text import TypingMistake, check_plain_text, decode
 
 if TYPE_CHECKING:
     from obstore.store import ClientConfig, ObjectStore
@@ -205,9 +207,18 @@ def _credentials(environment: Mapping[str, str]) -> dict[str, str]:
         profile = environment.get("AWS_PROFILE") or "default"
         file = configparser.RawConfigParser()
         try:
-            file.read(path, encoding="utf-8")
-        except (configparser.Error, UnicodeDecodeError):  # the error would quote the line, which may hold a secret
-            raise ConfigError(f"{path} is not a valid AWS credentials file") from None
+            with suppress(OSError):
+                text = decode(Path(path).read_bytes())
+                check_plain_text(text)
+                file.read_string(text)
+        except TypingMistake as mistake:
+            raise ConfigError(f"{path} is not a valid AWS credentials file: {mistake}") from None
+        except configparser.Error as error:  # the error would quote the line, which may hold a secret
+            line = getattr(error, "lineno", None) or getattr(error, "errors", [(1,)])[0][0]
+            raise ConfigError(
+                f"{path} is not a valid AWS credentials file: line {line}: write each [profile] once, and below it"
+                " each setting once as name = value"
+            ) from None
         found = {name: file.get(profile, f"aws_{name}", fallback="") for name in names}
         if not (found["access_key_id"] and found["secret_access_key"]):
             return {}

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import PurePath
 from typing import Any
 
 from dfs_core.util.format import shell_word
+from dfs_core.util.typed_text import TypingMistake
+from dfs_core.util.typed_toml import TomlPath, line_numbers, parse_toml
 from dfs_tui.files.folder_listing import FOLDER_COLUMNS
 from dfs_tui.files.render import KEY_COLUMNS
 from dfs_tui.keymap import (
@@ -148,28 +149,6 @@ class Settings:
         return tuple(by_name[name] for name in wanted) if wanted else tuple(columns)
 
 
-TomlPath = tuple[str | int, ...]
-
-
-def line_numbers(text: str) -> dict[TomlPath, int]:
-    """Return the line number of each TOML table and value by its path, such as ("commands", 0, "run").
-
-    Only entries that start a line below their table's header are found; inline tables are not searched.
-    """
-    found: dict[TomlPath, int] = {}
-    tables: Counter[str] = Counter()
-    table: TomlPath = ()
-    for number, line in enumerate(text.splitlines(), 1):
-        name = re.split("[]=#]", line.lstrip(" \t["))[0].strip(" \t\"'")
-        if line.lstrip().startswith("["):
-            table = (name, tables[name]) if line.lstrip().startswith("[[") else (name,)
-            tables[name] += 1
-            found[table] = number
-        elif "=" in line:
-            found.setdefault((*table, name), number)
-    return found
-
-
 class _Reader:
     """Validates the values of a TOML document and collects the errors with their line numbers."""
 
@@ -217,14 +196,10 @@ class _Reader:
 
 def parse_settings(text: str) -> Settings:
     """Parse the TOML text of a settings file. Errors are returned in `Settings.mistakes`, not raised."""
-    import tomllib  # imported here, because most users have no settings file
-
     try:
-        given = tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
-        why, _, place = str(error).partition(" (at ")
-        line = place.removeprefix("line ").partition(",")[0] if place.startswith("line ") else text.count("\n") + 1
-        return Settings(mistakes=(f"line {line}: {why}; the whole settings file is ignored",))
+        given = parse_toml(text)
+    except TypingMistake as mistake:
+        return Settings(mistakes=(f"{mistake}; the whole settings file is ignored",))
     reader = _Reader(text)
     names = ("view", "mouse", "pictures", "clusters", "columns", "keys", "commands")
     tables = dict(reader.known_entries(given, (), names, "setting"))
@@ -239,7 +214,9 @@ def parse_settings(text: str) -> Settings:
             reader.add_error((name,), f"there is no {what} {value!r}; choose from {', '.join(filter(None, choices))}")
     places: dict[str, str] = {}
     for name, place in reader.known_entries(tables.get("clusters", {}), ("clusters",), None, ""):
-        if reader.check_type(place, ("clusters", name), "") and place.strip():
+        if (name == "mouse" and isinstance(place, bool)) or (name in _CHOICES and place in _CHOICES[name][1]):
+            reader.add_error(("clusters", name), f"{name} is a setting, not a cluster: move it above the first [table]")
+        elif reader.check_type(place, ("clusters", name), "") and place.strip():
             places[name] = place
         elif isinstance(place, str):
             reader.add_error(

@@ -7,6 +7,7 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
+from dfs_core.util.typed_text import decode
 from dfs_tui.cluster.local_fs import expand_home
 
 BYTES_MAX = 1 << 20
@@ -49,12 +50,12 @@ def _resolve_path(variable: str, name: str, default_dir: Callable[[], Path]) -> 
 def read(path: Path) -> str | None:
     """Return the text of the file, or None if it does not exist.
 
-    Raises OSError if it cannot be read, and ValueError if it is too large or not UTF-8.
+    Raises OSError if it cannot be read, and ValueError if it is too large.
     """
     try:
         if path.stat().st_size > BYTES_MAX:
             raise ValueError("the file is too large")
-        return path.read_text(encoding="utf-8-sig")  # some editors write a byte order mark
+        return decode(path.read_bytes())
     except (FileNotFoundError, NotADirectoryError):
         return None
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, TextIO
+from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
@@ -11,15 +11,15 @@ from dfs_core.cli.options import json_option, node_options, with_node
 from dfs_core.cli.output import out_fields, out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, with_client
+from dfs_core.cli.secret_input import read_secret
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client.change_preview_text import describe_access
-from dfs_core.errors import DfsError, InvalidInput
+from dfs_core.errors import DfsError
 from dfs_core.util.format import format_wall
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
 
-_SECRET_FILE_MAX = 4096
 _SAFE_SECRET_LENGTH = 16
 
 
@@ -38,9 +38,7 @@ def access() -> None:
 @click.option("--bucket", default="", help="Restrict access to this bucket (a top-level folder).")
 @click.option("--prefix", default="", help="Restrict access to this prefix within --bucket, like 'laptop/'.")
 @click.option("--key-id", default="", help="Import the access key with this id from another S3 service.")
-@click.option(
-    "--secret-file", type=click.File(encoding="utf-8"), help="File with the secret of --key-id; '-' for standard input."
-)
+@click.option("--secret-file", type=click.File("rb"), help="File with the secret of --key-id; '-' for standard input.")
 @json_option
 @node_options
 def create(
@@ -50,7 +48,7 @@ def create(
     bucket: str,
     prefix: str,
     key_id: str,
-    secret_file: TextIO | None,
+    secret_file: BinaryIO | None,
     as_json: bool,
     where: NodeSelector,
 ) -> int:
@@ -63,12 +61,7 @@ def create(
         raise click.UsageError("--prefix needs --bucket")
     if bool(key_id) != bool(secret_file):
         raise click.UsageError("--key-id and --secret-file must be used together")
-    try:
-        secret = secret_file.read(_SECRET_FILE_MAX).strip() if secret_file else ""
-    except UnicodeDecodeError:
-        raise InvalidInput("the secret file is not UTF-8 text") from None
-    if secret_file and not secret:
-        raise InvalidInput("the secret file is empty")
+    secret = read_secret(secret_file) if secret_file else ""
 
     async def run(client: Client) -> int:
         request = client.create_access(

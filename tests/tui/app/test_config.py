@@ -28,7 +28,8 @@ def test_the_printed_settings_are_the_defaults():
 @pytest.mark.parametrize(
     ("text", "line", "said"),
     [
-        ("mouse = true\nview = nodes", 2, "Invalid value"),
+        ("mouse = true\nview = nodes", 2, "must be in quotes"),
+        ("[clusters]\nview = 'nodes'", 2, "is a setting, not a cluster"),
         ("mouse = 1", 1, "true or false"),
         ("\n# x\nview = 'nods'", 3, "no view 'nods'"),
         ("pictures = 'png'", 1, "no image protocol 'png'"),

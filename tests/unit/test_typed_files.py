@@ -1,0 +1,200 @@
+"""Files that people type work in every ordinary spelling, or are refused with the line and the cause."""
+
+import io
+
+import pytest
+
+from dfs_core.cli.recovery_sheet_input import read_sheet
+from dfs_core.cli.secret_input import read_secret
+from dfs_core.client.excludes import Excluded
+from dfs_core.client.tree import Found, Problem, Root, Walked, walk
+from dfs_core.crypto.recovery import PREFIX, RecoverySheet
+from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.errors import ConfigError, InvalidInput
+from dfs_core.local.environment_file import check_for_systemd, read_variables
+from dfs_core.model.ids import ClusterId
+from dfs_core.server.config import CONFIG_BACKUP, NodeConfig, read_config_and_backup
+from dfs_tui.app import preference_files
+from dfs_tui.app.config import parse_settings
+
+
+def uploads(folder, ignore_file: bytes, *names: str, excludes=()):
+    """Return the names that a walk finds, other than the ignore file, and the messages of its problems."""
+    for name in names:
+        (folder / name).parent.mkdir(exist_ok=True)
+        (folder / name).touch()
+    (folder / ".dfsignore").write_bytes(ignore_file)
+    items = list(walk(Root(str(folder), "t", True), Walked(excluded=Excluded(excludes))))
+    found = {item.key.removeprefix("t/") for item in items if isinstance(item, Found)}
+    return found - {".dfsignore"}, [str(item.error) for item in items if isinstance(item, Problem)]
+
+
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32", "cp1252"])
+def test_every_reader_accepts_what_editors_save(tmp_path, monkeypatch, encoding, end):
+    def saved(text: str) -> bytes:
+        return text.replace("\n", end).encode(encoding)
+
+    assert uploads(tmp_path, saved("# für\nbüro\n*.tmp\n"), "büro", "baro", "a.tmp") == ({"baro"}, [])
+    assert read_secret(io.BytesIO(saved("abc/+=\n"))) == "abc/+="
+    monkeypatch.delenv("DFS_NAME", raising=False)
+    file = tmp_path / "node.toml"
+    file.write_bytes(saved("# für\nname = 'nas'\n"))
+    assert NodeConfig.load(tmp_path).name == "nas"
+    assert read_config_and_backup(tmp_path)[0] == file.read_bytes(), "a node writes these bytes back"
+    (tmp_path / "identity").mkdir()
+    (tmp_path / CONFIG_BACKUP).write_bytes(file.read_bytes())
+    file.write_bytes(saved("# für\n"))
+    assert NodeConfig.load(tmp_path).name == "", "a deleted line is not taken for damage"
+    file.write_bytes(saved("# für\nview = 'nodes'\n"))
+    assert parse_settings(preference_files.read(file)).view == "nodes"
+    file.write_bytes(saved("# für\nA=b\nC=d\n"))
+    assert read_variables(file) == {"A": "b", "C": "d"}
+
+
+@pytest.mark.parametrize(
+    ("line", "name"),
+    [
+        *((line, "private") for line in ("./private", "  private", "private\t", "private\xa0", "private # mine")),
+        *((line, "private") for line in ("(?d)private", '"private"', "\u200bprivate", "\ufeffprivate", ".\\private")),
+        *((line, "a/b") for line in ("a\\b", "a\\", "a//b", "a/./b", "a\\*", "\\a\\b")),
+        *((name, name) for name in ("[2020] Taxes", " indented", "a # b", "kept #1", "Icon\r")),
+        ("kept \\#x", "kept #x"),
+        ("kept\\ ", "kept "),
+        ("Icon[\r]", "Icon\r"),
+        ("\\*", "*"),
+        ("*\n  !kept # mine\n! ./Icon", "private"),
+    ],
+)
+def test_an_ignore_line_excludes_what_it_evidently_names(tmp_path, line, name):
+    text = f"  # a [comment\r\n{line}\r\n"
+    assert uploads(tmp_path, text.encode(), name, "kept", "Icon") == ({"kept", "Icon"}, [])
+
+
+@pytest.mark.parametrize(
+    ("line", "cause"),
+    [
+        ("priv[ate", "unclosed"),
+        ("private #mine", "comment"),
+        ("(?i)private", "both cases"),
+        ("*.{jpg,png}", "each line"),
+        ("*.jpg, *.png", "several patterns"),
+        ("../private", "'..'"),
+        ("~/Documents/private", "full path"),
+        ("C:\\Users\\private", "full path"),
+        ("HERE/private", "full path"),
+        ("./", "no name"),
+        ("личное", "UTF-8"),
+        ("pri\0\0", "zero bytes"),
+    ],
+)
+def test_an_unclear_ignore_line_keeps_its_directory_from_being_uploaded(tmp_path, line, cause):
+    found, (problem,) = uploads(tmp_path, f"a\n{line}\n".replace("HERE", str(tmp_path)).encode("cp1251"), "private")
+    assert not found
+    assert ".dfsignore: line 2: " in problem
+    assert cause in problem
+
+
+def test_an_exclude_option_may_begin_with_a_dot(tmp_path):
+    assert uploads(tmp_path, b"", "private", "a/private", excludes=("./private",)) == ({"a/private"}, [])
+
+
+@pytest.mark.parametrize(
+    ("line", "cause"),
+    [
+        ("name = nas", "must be in quotes"),
+        ("listen = 127.0.0.1:7420", "must be in quotes"),
+        ("metrics = 41430", "in quotes"),
+        ("map_port = true", 'map_port = "on"'),
+        ("name = True", "lower case"),
+        ("name = “nas”", "typographic"),
+        ('name = "nas”', "typographic"),
+        ('name =\xa0"nas"', "no-break space"),
+        ('name = "nas', "closing quote"),
+        ("name = 'nas", "closing quote"),
+        ("name =", "value is missing"),
+        ("name: nas", 'name = "value"'),
+        ('name = "nas";', "after the closing quote"),
+        ('s3_certificate = "C:\\Users"', "backslash"),
+        ("bootstrap = [nas:7420]", "a list is malformed"),
+        ('name = "k\udcfcche"', "UTF-8"),
+        ('capacity = "500"', "add a unit"),
+        ('nmae = "nas"', "unknown setting"),
+        ('durability = "fast"', "'durable' or 'relaxed'"),
+    ],
+)
+def test_a_mistake_in_node_toml_is_explained(tmp_path, line, cause):
+    (tmp_path / "node.toml").write_bytes(f'# mine\n{line}\nhold = "1d"\n'.encode(errors="surrogateescape"))
+    with pytest.raises(ConfigError, match=rf"node\.toml, line 2: .*{cause}"):
+        NodeConfig.load(tmp_path)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        '"s3cr=t"',
+        "“s3cr=t”",
+        "export AWS_SECRET_ACCESS_KEY='s3cr=t'",
+        "[default]\naws_access_key_id = ID\naws_secret_access_key = s3cr=t\n",
+    ],
+)
+def test_a_secret_is_read_without_its_quotes_and_name(text):
+    assert read_secret(io.BytesIO(text.encode())) == "s3cr=t"
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [("ID\ns3cret", "only the secret"), ("\ns3cret\u200b", "zero width space"), ("\nSECRET_KEY=s3cret # a", "comment")],
+)
+def test_an_unclear_secret_is_refused_without_showing_it(text, cause):
+    with pytest.raises(InvalidInput, match=f"line 2: .*{cause}") as caught:
+        read_secret(io.BytesIO(text.encode()))
+    assert "s3cret" not in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    ("text", "value", "problem_for_systemd"),
+    [
+        ("A = b c ", "b c", ""),
+        ("; note\nA=#b#c", "#b#c", ""),
+        ('A="b # \\"c\\""', 'b # "c"', ""),
+        ("A='b\nc'", "b\nc", ""),
+        ("A=b\\\nc", "bc", ""),
+        ("\nexport A=b", "b", "line 2: .*export"),
+        ("A=b # note", "b", "line 1: .*comment"),
+        ('A="b" # note', "b", "line 1: .*comment"),
+        ("\ufeffA=b", "b", "byte order mark"),
+    ],
+)
+def test_an_environment_file_is_read_for_launchd_and_checked_for_systemd(tmp_path, text, value, problem_for_systemd):
+    (file := tmp_path / "variables").write_text(f"{text}\nZ=\n")
+    assert read_variables(file) == {"A": value, "Z": ""}
+    if problem_for_systemd:
+        with pytest.raises(ConfigError, match=problem_for_systemd):
+            check_for_systemd(file)
+    else:
+        check_for_systemd(file)
+
+
+@pytest.mark.parametrize("line", ["A: s3cret", "set A=s3cret", 'A="s3cret', "A=“s3cret”", "A=s3cret\xa0"])
+def test_an_invalid_variable_is_refused_without_showing_it(tmp_path, line):
+    (file := tmp_path / "variables").write_text(f"Z=z\n{line}\n")
+    with pytest.raises(ConfigError, match="variables, line 2: ") as caught:
+        read_variables(file)
+    assert "s3cret" not in str(caught.value)
+
+
+SHEET = RecoverySheet(ClusterId(bytes(range(16))), ClusterSecrets({1: bytes(range(100, 132))}, 1))
+GROUPS = SHEET.text().partition(PREFIX)[2].split()
+
+
+@pytest.mark.parametrize("prefix", ["dfsr1-", "dfsrl-", "DFSR1–", "dfsr1 "])
+@pytest.mark.parametrize(("letters", "typed"), [(" ", "-"), ("olbg", "0189"), ("i", "1")])
+def test_a_recovery_code_may_have_hyphens_and_lookalike_digits(prefix, letters, typed):
+    assert set(letters) <= set(" ".join(GROUPS))
+    assert read_sheet([prefix + " ".join(GROUPS).translate(str.maketrans(letters, typed))]) == SHEET
+
+
+def test_the_error_for_a_short_recovery_code_says_how_much_is_missing():
+    with pytest.raises(InvalidInput, match="40 fewer"):
+        read_sheet([PREFIX, *GROUPS[:8], *GROUPS[16:]])
