@@ -237,3 +237,17 @@ async def test_an_ignore_file_that_is_open_for_writing_exposes_nothing(world, fo
             file.write(".env\nmore\n")
         await watcher.until("store k/.dfsignore")
     assert await world.names() == ["k/.dfsignore"]
+
+
+async def test_an_invalid_line_stops_uploads_and_deletes_nothing_until_it_is_corrected(world, tmp_path):
+    machine = Machine(world, tmp_path / "a")
+    fill(machine.path, "old")
+    await machine.sync()
+    fill(machine.path, "private", "new")
+    write(machine / ".dfsignore", "priv[ate\n")
+    for names in ((".dfsignore",), ("private",), ()):
+        await machine.sync(*names)
+        assert set(await in_store(world)) == {"old"}
+    write(machine / ".dfsignore", "./private\n")
+    await machine.sync()
+    assert set(await in_store(world)) == {".dfsignore", "old", "new"}
