@@ -31,6 +31,8 @@ from dfs_core.client import confined_disk as disk
 from dfs_core.client.atomic_file_swap import exchange, seems_unchanged
 from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.filename_key_mapping import to_nfc
+from dfs_core.client.local_attributes import keep_local_attributes
+from dfs_core.client.sqlite_files import require_replaceable
 from dfs_core.client.symlink_following import open_followed, stat_followed, target_of
 from dfs_core.client.tree import Found, has_mtime
 from dfs_core.disk.fsync import fsync_file, fsync_files, fsync_path, split_path, start_writeback
@@ -484,8 +486,11 @@ class FinalName:
         """
         if self._alternatives is None:
             self.replaced = disk.lexists(self.path)
+            if self.replaced:
+                keep_local_attributes(self.path, source, of_any_owner=self.replaces is not None)
             if not self.replaced or self.replaces is None:
                 return _rename_over(source, self.path)
+            require_replaceable(self.path, self.replaces)
             if not is_untouched(self.path, self.replaces):
                 raise FileThere(str(self.path), "it was modified during the download")
             if not exchange(source, self.path):
@@ -718,6 +723,7 @@ def reuse_local_file(same: SameContent, target: Path, entry: KeyEntry, afterward
         return False
     with contextlib.suppress(OSError, FileUnusable, IntegrityError):
         if same.moves:
+            require_replaceable(same.path, same.file_stat)
             if not rename_no_replace(same.path, target):
                 return False
             set_metadata(target, mode=entry.mode, mtime_ns=entry.mtime_ns)

@@ -56,6 +56,9 @@ class PackedStat(bytes):
             )
         )
 
+    def with_times(self, mtime_ns: int, ctime_ns: int) -> PackedStat:
+        return PackedStat(_PACKED_STAT.pack(*_PACKED_STAT.unpack(self)[:4], min(mtime_ns, TIME_MAX_NS), ctime_ns))
+
     @property
     def st_mode(self) -> int:
         return int(_PACKED_STAT.unpack(self)[0])

@@ -41,6 +41,7 @@ from dfs_core.client.sync_service.config import (
     load_folders,
     with_request,
 )
+from dfs_core.client.sync_service.move import move as move_in_list
 from dfs_core.client.sync_service.state import FolderState, current_state, question_digests
 from dfs_core.client.sync_service.status_text import STOPPED, details, summary
 from dfs_core.errors import InvalidInput
@@ -233,7 +234,8 @@ def resume(names: tuple[str, ...], delete: bool, bring_back: bool) -> int:
         if (delete or bring_back) and not questions:
             raise InvalidInput(f"{one.path} has nothing to confirm; 'dfs-core folder list' shows its status")
         if delete and not any(question.wish for question in questions):
-            raise InvalidInput(f"{one.path} is missing; to stop syncing it, use 'dfs-core folder remove'")
+            raise InvalidInput(f"{one.path} is missing; if it was moved, use 'dfs-core folder move'. To stop syncing it, use"
+            " 'dfs-core folder remove'")
         if bring_back and one.direction == "down" and any(question.wish for question in questions):
             raise InvalidInput(f"{one.path} is download-only; restore the files with 'dfs-core restore -r {one.key}'")
         action = "remove" if delete else "keep" if bring_back else "run"
@@ -242,6 +244,23 @@ def resume(names: tuple[str, ...], delete: bool, bring_back: bool) -> int:
     for one in _change(names, change):
         effect = "; the missing files are being " + ("deleted everywhere" if delete else "copied back")
         out(f"{printable(tilde(one.path))} is being compared{effect if delete or bring_back else ''}")
+    return _keep_running()
+
+
+@folder.command()
+@click.argument("name", metavar="FOLDER", type=SYNCED)
+@click.argument("path", metavar="NEW_PATH", type=PATH)
+def move(name: str, path: Path) -> int:
+    """Continue syncing FOLDER at NEW_PATH, after you have moved or renamed its directory.
+
+    The folder keeps its options. Files that were changed or deleted on any machine in the meantime are synced as usual.
+
+    Example: dfs-core folder move Documents ~/Papers
+    """
+    with edit_folders() as folders:
+        index = find(folders, name)
+        move_in_list(folders, index, path, is_certain=True)
+    out(f"{printable(tilde(folders[index].path))} is now synced with {printable(folders[index].key)}/")
     return _keep_running()
 
 

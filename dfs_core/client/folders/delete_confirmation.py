@@ -23,6 +23,11 @@ class DeleteConfirmation:
         self._digests = frozenset(digests)
         self._confirmed_keys = set[str]()  # the confirmed keys, filled in when `covers` sees a matching digest
 
+    @property
+    def has_matched(self) -> bool:
+        """Whether `covers` has been given a set that the user confirmed."""
+        return bool(self._confirmed_keys)
+
     def covers(self, keys: Collection[str]) -> bool:
         """Return whether the user has confirmed the deletion of all these keys.
 

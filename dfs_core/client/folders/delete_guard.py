@@ -7,7 +7,8 @@ for two signs of such an accident:
   Nothing on that file system is synced, in either direction.
 - None or hardly any of the files that both sides had are left. The removals then wait for confirmation, while the other
   steps are carried out. A deleted directory counts as one deletion, however many files it held, as long as something
-  else is left next to it. Renamed files do not count, nor do a few old files that were replaced by as many new ones.
+  else is left next to it. Renamed files do not count, nor do a few old files that were replaced by as many new ones, nor
+  the last one or two files of a folder, nor deletions that a user has confirmed on another machine.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from __future__ import annotations
 import contextlib
 import os
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from datetime import datetime
 from pathlib import Path
 from typing import NamedTuple
@@ -34,6 +35,7 @@ from dfs_core.errors import DfsError, Unconfirmed
 from dfs_core.util.format import counted, shell_line
 
 _NAMES_SHOWN = 3
+_FEW_FILES = 2  # deleting this many synced files is an ordinary deletion, even if no file is left
 _COARSE_NS = 2 * 10**9  # the coarsest mtime resolution of any file system (FAT)
 
 
@@ -130,7 +132,11 @@ class GuardResult(NamedTuple):
 class DeleteGuard:
     """Checks the planned steps of a sync for mass deletions and missing disks before any step is carried out."""
 
-    def __init__(self, root: Root, sync_base: SyncBase, options: SyncOptions) -> None:
+    def __init__(
+        self, root: Root, sync_base: SyncBase, options: SyncOptions, confirmed_elsewhere: Collection[str] = ()
+    ) -> None:
+        """`confirmed_elsewhere` are the keys whose deletion a user has confirmed on another machine."""
+        self._confirmed_elsewhere = confirmed_elsewhere
         self._folder, self._key, self._sync_base = Path(os.path.realpath(root.path)), root.key, sync_base
         self._confirmed, self._max_delete = options.confirmed, options.confirmed or options.max_delete
         self._confirmation = options.confirmation
@@ -225,6 +231,24 @@ class DeleteGuard:
         gone = net_removals(steps, action)
         if self._max_delete is not None:
             return gone if len(gone) > self._max_delete else []
+        return self._suspicious(steps, gone, overlap)
+
+    def confirms_mass_removal(self, steps: Sequence[Step], overlap: Overlap | None) -> bool:
+        """Return whether `steps`, which `check` has allowed, remove so many keys that the user had to confirm it."""
+        if self._max_delete is None and not self._confirmation.has_matched:
+            return False
+        return bool(self._suspicious(steps, net_removals(steps, SyncAction.REMOVE), overlap)) or (
+            self._confirmation.has_matched and any(step.action is SyncAction.REMOVE for step in steps)
+        )
+
+    def _suspicious(self, steps: Sequence[Step], gone: list[Step], overlap: Overlap | None) -> list[Step]:
+        """Return those of the `net_removals` of `steps` that look like an accident."""
+        gone = [step for step in gone if step.pair.key not in self._confirmed_elsewhere]
+        if not gone:
+            return []
+        action = gone[0].action
+        if len(gone) <= _FEW_FILES and all(step.base and step.base.shared for step in gone):
+            return [step for step in gone if step.base is not None and step.base.was_unconfirmed]
         if len(gone) < MASS_DELETION_MIN:
             if action is SyncAction.DELETE and all(step.base is None for step in gone):
                 return []  # these files were probably never stored, so they will be kept anyway

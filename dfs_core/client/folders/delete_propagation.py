@@ -23,6 +23,7 @@ from dfs_core.client.folders.safe_replace import conflict_name, is_dispensable, 
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.local_writer import BAD_NAME_ERRNOS, is_untouched, random_partial_name, rename_no_replace
+from dfs_core.client.sqlite_files import require_replaceable
 from dfs_core.client.tree import Problem
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import DfsError, FileUnusable, NotFound, Refused, VersionChanged
@@ -204,6 +205,7 @@ def unlink_unchanged(path: Path, before: os.stat_result) -> bool:
     """
     if not is_untouched(path, before):
         return False
+    require_replaceable(path, before)
     taken = path.with_name(random_partial_name(path.name))
     disk.replace(path, taken)
     if seems_unchanged(taken, before):

@@ -78,7 +78,7 @@ if TYPE_CHECKING:
 def _temporary_permissions(permissions: int) -> int:
     """Return the temporary permissions of a directory during a download: full access for the owner, and no setgid bit.
 
-    The setgid bit is cleared so that new subdirectories do not inherit it.
+    A stored setgid bit is set last, so that new subdirectories do not inherit it.
     """
     return permissions & ~stat.S_ISGID | stat.S_IRWXU
 
@@ -135,10 +135,12 @@ class DirectoryMaker:
         permissions = stat.S_IMODE(FOLDER_MODE if stored_mode is None else stored_mode)
         if path != self._root and disk.is_link(path):
             raise InvalidInput(f"{path} is a symlink, and dfs does not write through symlinks; move it away")
+        is_new = True
         try:
             disk.mkdir(path, _temporary_permissions(permissions))
         except FileExistsError:
             if disk.is_dir(path):
+                is_new = False
                 if stored_mode is None or path == self._root or not self._may_change(path, permissions):
                     return
             elif self._replace and path != self._root and disk.file_type(path) == stat.S_IFREG:
@@ -148,9 +150,12 @@ class DirectoryMaker:
                 raise FileThere(str(path), "the download needs to create a directory with this name") from None
         if stored_mode is None:  # no stored permissions: the user's umask applies
             return
+        # A setgid bit on this disk gives new files the directory's group, so it stays, as it does with mkdir.
+        setgid = disk.lstat(path).st_mode & stat.S_ISGID
+        temporary, permissions = _temporary_permissions(permissions) | setgid, permissions | (setgid if is_new else 0)
         with where_supported():
-            disk.chmod(path, _temporary_permissions(permissions))
-        if permissions != _temporary_permissions(permissions):
+            disk.chmod(path, temporary)
+        if permissions != temporary:
             self._unfinished[path] = permissions
 
     def _may_change(self, path: Path, permissions: int) -> bool:
@@ -162,6 +167,7 @@ class DirectoryMaker:
         return self._set_modes or stat.S_IMODE(disk.lstat(path).st_mode) in (
             permissions,
             _temporary_permissions(permissions),
+            permissions | stat.S_IRWXU,
         )
 
     def finish(self) -> None:

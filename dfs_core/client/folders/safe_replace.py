@@ -39,6 +39,7 @@ from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.local_writer import numbered, rename_no_replace, set_metadata, substitute_name, where_supported
+from dfs_core.client.sqlite_files import require_replaceable
 from dfs_core.client.symlink_following import mark_from_cluster, stat_followed
 from dfs_core.client.tree import Found, Problem, Walked, is_folder, stat_path
 from dfs_core.encoding.control_messages import KeyEntry
@@ -83,7 +84,7 @@ async def prepare_overwrites(run: SyncRun, steps: list[Step]) -> list[Step]:
                 replaced[entry.key] = file_stat
                 following.append(step._replace(action=SyncAction.RETRIEVE))
                 return
-            copy = await _make_conflict_copy(run, pair, found)
+            copy = await make_conflict_copy(run, pair, found)
             if copy is not None and run.is_two_way:
                 following.append(copy._replace(base=step.base))  # for its mode
             following.append(Step(Pair(entry.key, None, entry), SyncAction.RETRIEVE))
@@ -139,7 +140,7 @@ def prepare_uploads(run: SyncRun, steps: Sequence[Step]) -> list[Step]:
     return prepared
 
 
-async def _make_conflict_copy(run: SyncRun, pair: Pair, found: Found) -> Step | None:
+async def make_conflict_copy(run: SyncRun, pair: Pair, found: Found) -> Step | None:
     """Rename a local file to a conflict copy, and return the step that uploads the copy.
 
     Returns None in a dry run, or if the copy cannot be examined.
@@ -176,7 +177,7 @@ async def resolve_name_clashes(run: SyncRun, steps: list[Step]) -> list[Step]:
             ):  # the cluster has both: use the name `retrieve -r` would
                 await asyncio.to_thread(rename_no_replace, path, path.with_name(substitute_name(path.name)))
             elif (
-                copy := await _make_conflict_copy(run, local_step.pair, local_step.pair.found)
+                copy := await make_conflict_copy(run, local_step.pair, local_step.pair.found)
             ) is not None and run.is_two_way:
                 copies.append(copy)
             run.needs_repeat = True  # the next comparison finds the file under its new name
@@ -279,6 +280,7 @@ def rename_to_conflict_copy(path: Path) -> Path:
 
     Raises FileUnusable if the rename fails. Does blocking I/O.
     """
+    require_replaceable(path, disk.lstat(path))
     for copy in numbered(path.with_name(conflict_name(path.name))):
         try:
             if rename_no_replace(path, copy):

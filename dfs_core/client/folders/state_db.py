@@ -96,6 +96,15 @@ class StateFile:
         except sqlite3.Error as error:
             self._handle_error(error)
 
+    def copy_to(self, other: StateFile) -> None:
+        """Replace the content of `other` by that of this database."""
+        try:
+            with self._lock, other._lock:
+                if self._database is not None and other._database is not None:
+                    self._database.backup(other._database)
+        except sqlite3.Error as error:
+            other._handle_error(error)
+
     def close(self) -> None:
         """Close the file. Idempotent."""
         with self._lock:
@@ -478,6 +487,10 @@ class SyncBase:
         """Replace all records of `revert_guard`."""
         rows = ((key.encode(), *record) for key, record in records.items())
         self._state_file.write(("DELETE FROM reverted", [()]), ("INSERT INTO reverted VALUES (?, ?, ?)", rows))
+
+    def copy_to(self, other: SyncBase) -> None:
+        """Replace the content of `other` by that of this sync base."""
+        self._state_file.copy_to(other._state_file)
 
     def clear_shared(self) -> None:
         """Forget which files both sides had, and clear the recorded mounts and pending uploads.

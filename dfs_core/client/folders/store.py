@@ -52,7 +52,7 @@ from dfs_core.client.tree import (
     needs_entry,
     walk,
 )
-from dfs_core.client.upload import FileSource, new_upload_id, open_file_blocking, open_found
+from dfs_core.client.upload import FileSource, new_upload_id, open_file_blocking, open_found_blocking
 from dfs_core.encoding.control_messages import FileStored, KeyEntry, SmallFile
 from dfs_core.errors import (
     DfsError,
@@ -216,13 +216,14 @@ def leaving_base(
 class UploadCandidate(NamedTuple):
     """A local file that may need uploading, its stored version, and how certain it is that the two match.
 
-    `mode` is the mode to store, or None for that of the file.
+    `mode` is the mode to store, or None for that of the file. `opener` opens a file that needs special treatment.
     """
 
     found: Found
     entry: KeyEntry | None
     same: ContentMatch = ContentMatch.NO
     mode: int | None = None
+    opener: Callable[[Found], FileSource] | None = None
 
 
 class ChangeScanner:
@@ -362,9 +363,10 @@ class FolderUploader:
 
         It must be a small regular file. If it may be unchanged, the hash of its stored version must already be known.
         """
-        found, entry, same, _ = candidate
+        found, entry, same, _, opener = candidate
         return (
             stat.S_ISREG(found.facts.st_mode)
+            and opener is None
             and found.facts.st_size <= self._batched_file_bytes_max
             and (same is ContentMatch.NO or (entry is not None and bool(entry.hash)))
         )
@@ -379,7 +381,7 @@ class FolderUploader:
 
     async def _store(self, candidate: UploadCandidate) -> None:
         """Upload one file, unless reading it shows that it is unchanged."""
-        found, entry, same, mode = candidate
+        found, entry, same, mode, opener = candidate
         large = found.facts.st_size > LARGE_BYTES
         try:
             async with self._turn(found.facts.st_size), self._large_file_slots if large else contextlib.nullcontext():
@@ -388,7 +390,7 @@ class FolderUploader:
                 elif same is ContentMatch.LIKELY and entry is not None and await self._has_stored_content(found, entry):
                     self._skip_unchanged(found, entry)
                 else:
-                    await self._store_file(found, self._expected(entry), mode)
+                    await self._store_file(found, self._expected(entry), mode, opener or open_found_blocking)
         except PER_FILE_ERRORS as error:
             ignores = self._policy.vanished is VanishedPolicy.IGNORE and isinstance(error, FileUnusable)
             if ignores and await asyncio.to_thread(_was_deleted, found):
@@ -483,14 +485,14 @@ class FolderUploader:
         except FileChanged:  # the upload will report this, unless the file has stopped changing by then
             return False
 
-    async def _store_file(self, found: Found, expects: int, mode: int | None) -> None:
+    async def _store_file(self, found: Found, expects: int, mode: int | None, opener: Callable[[Found], FileSource]) -> None:
         """Upload one file. Retry if it changes while being read, or if the connection to the node is lost."""
         changes, waits = 1, self._node_waits_for_peers
         lost: list[PeerUnreachable] = []
         while True:
             moved = ProgressDelta(self._watcher.moved)
             try:
-                source = await open_found(found)
+                source = await asyncio.to_thread(opener, found)
                 source.mode = source.mode if mode is None else mode
                 outcome = await self._client.store_source(
                     source, found.key, min_copies=self._min_copies, progress=moved, expects=expects

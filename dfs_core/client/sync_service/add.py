@@ -17,10 +17,13 @@ from dfs_core.client.filename_key_mapping import key_part
 from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.folders.state_db import SyncBase
 from dfs_core.client.sync_service.config import SyncedFolder, check_new, edit_folders, load_folders, now_ms
+from dfs_core.client.sync_service.move import move, moved_to
 from dfs_core.client.tree import has_files
 from dfs_core.errors import FileUnusable, InvalidInput
-from dfs_core.model.ids import check_key
+from dfs_core.model.ids import check_key, normal_forms
+from dfs_core.util.format import shell_line
 
+_OPTIONS = ("direction", "delete", "excludes", "includes", "exclude_caches", "links", "outside_links")
 _FIRST_SYNC_NOTES = {
     "both": "each side gets the other's files; where a file differs, both versions are kept",
     "up": "local files are uploaded and replace stored ones that differ; other stored files stay",
@@ -53,7 +56,11 @@ async def examine(client: Client, requested: SyncedFolder, config_dir: Path | No
     """
     path, key = Path(requested.path), check_key(requested.key.rstrip("/"))
     exists_locally = await asyncio.to_thread(_check_folder, requested)
-    await asyncio.to_thread(lambda: check_new(load_folders(config_dir), requested.path, key))
+    folders = await asyncio.to_thread(load_folders, config_dir)
+    moved = await asyncio.to_thread(moved_to, folders, path)
+    if moved is not None and moved.key in normal_forms(key):
+        return _continuation_of(moved, requested)
+    await asyncio.to_thread(check_new, folders, requested.path, key)
     key, is_stored = await find_folder(client, key)
     cluster = (await with_reconnect(client.status)).cluster
     found = msgspec.structs.replace(
@@ -61,7 +68,11 @@ async def examine(client: Client, requested: SyncedFolder, config_dir: Path | No
     )
     warning = note = ""
     has_local_files = await asyncio.to_thread(has_files, path)
-    if not is_stored:
+    if moved is not None:
+        command = shell_line(("dfs-core", "folder", "move", moved.key, str(path)))
+        warning = f"{path} has the files of {moved.path}, which is missing. To keep it in sync with {moved.key}/"
+        warning += f" instead of starting {key}/, run: {command}"
+    elif not is_stored:
         if other := await _other_case(client, key):
             warning = f"the cluster has no {key}/, but it has {other}/, which differs only in case"
         elif not exists_locally:
@@ -76,6 +87,16 @@ async def examine(client: Client, requested: SyncedFolder, config_dir: Path | No
             " folders inside it, such as Documents"
         )
     return CheckedFolder(found, warning, note)
+
+
+def _continuation_of(moved: SyncedFolder, requested: SyncedFolder) -> CheckedFolder:
+    """Return the folder `moved` with its new path. Raises InvalidInput if `requested` has other options."""
+    default = new_synced_folder(Path(requested.path), requested.key)
+    if any(getattr(requested, name) not in (getattr(moved, name), getattr(default, name)) for name in _OPTIONS):
+        command = shell_line(("dfs-core", "folder", "move", moved.key, requested.path))
+        raise InvalidInput(f"{moved.path} was moved here, but is synced with other options. To keep them, run: {command}")
+    note = f"{moved.path} was moved to {requested.path}; the sync continues there with the same options"
+    return CheckedFolder(msgspec.structs.replace(moved, path=requested.path), note=note)
 
 
 def _check_folder(requested: SyncedFolder) -> bool:
@@ -121,6 +142,10 @@ def add(folder: SyncedFolder, config_dir: Path | None = None) -> None:
     created. Does blocking I/O.
     """
     with edit_folders(config_dir) as folders:
+        for index, one in enumerate(folders):
+            if one.id == folder.id and one.path != folder.path:  # `examine` has found that it was moved
+                move(folders, index, Path(folder.path), is_certain=False)
+                return
         check_new(folders, folder.path, folder.key)
         try:
             Path(folder.path).mkdir(parents=True, exist_ok=True)

@@ -236,6 +236,11 @@ def check_new(folders: list[SyncedFolder], path: str, key: str) -> None:
                 f"{one.path} is inside {path} and is already synced with {one.key}/; 'dfs-core folder remove {shown}'"
                 " stops syncing it and keeps all files"
             )
+        if one.key == key and not old.is_dir():
+            raise InvalidInput(
+                f"{key}/ is synced with {one.path}, which is missing. If it was moved here, run 'dfs-core folder move"
+                f" {shell_word(key)} {shell_word(path)}'; to start again, first run 'dfs-core folder remove {shown}'"
+            )
         if one.key == key or one.key.startswith(f"{key}/") or key.startswith(f"{one.key}/"):
             raise InvalidInput(
                 f"{one.path} is already synced with {one.key}/: give the new folder a key of its own, such as"

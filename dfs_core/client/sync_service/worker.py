@@ -47,6 +47,7 @@ from dfs_core.errors import (
     PeerError,
     Unconfirmed,
 )
+from dfs_core.util.format import shell_word
 
 UNAVAILABLE_RETRY_S = (1.0, 2.0, 5.0, 10.0, 30.0)  # retry delays while a node, a majority or a disk is unavailable
 ERROR_RETRY_S = (1.0, 30.0, 60.0, 300.0, 900.0)  # retry delays after any other error
@@ -163,7 +164,10 @@ class FolderWorker:
         if self._pending_request().act == "keep":
             await asyncio.to_thread(path.mkdir, parents=True, exist_ok=True)
             return True
-        text = "is missing: connect its disk, or bring the folder back with all its files from the cluster"
+        text = (
+            "is missing: connect its disk, or bring the folder back with all its files from the cluster. If you have"
+            f" moved it, run 'dfs-core folder move {shell_word(self._folder.key)} NEW_PATH'"
+        )
         question = Question(self._folder.path, text)
         self._set(state="waits", questions=(question,), problem="")
         return False

@@ -1,0 +1,132 @@
+"""Recognise SQLite databases and their journals, and find out whether a program has one open.
+
+Nothing here takes a lock or writes to a file, so a program that uses the database never notices it. All functions that
+take a path do blocking I/O, and follow no symlink.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import stat
+import struct
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+from dfs_core.client import confined_disk as disk
+from dfs_core.errors import FileUnusable
+
+HEADER = b"SQLite format 3\0"
+WAL, JOURNAL, SHARED_MEMORY = "-wal", "-journal", "-shm"
+JOURNALS = (WAL, JOURNAL)
+SIDE_FILES = (*JOURNALS, SHARED_MEMORY)
+JOURNAL_MAGIC = bytes.fromhex("d9d505f920a163d7")
+_MAGIC = {WAL: bytes.fromhex("377f06"), JOURNAL: JOURNAL_MAGIC}
+_PAGE_BYTES_MIN = 512
+_LOCK_BYTE, _LOCK_BYTES = 0x40000000, 512  # SQLite locks these bytes, and the first one before it writes to the file
+
+
+def side_file(path: Path, suffix: str) -> Path:
+    return path.with_name(path.name + suffix)
+
+
+def database_key(key: str) -> str:
+    """Return the key of the database to which `key` would belong as a side file, or "" if its name rules that out."""
+    main = key.rpartition("-")[0] if key.endswith(SIDE_FILES) else ""
+    return "" if main.rpartition("/")[2] in ("", os.curdir, os.pardir) else main
+
+
+def has_database_size(size: int) -> bool:
+    """Return whether a file of this size can be a database. Few other files have such a size."""
+    return size > 0 and size % _PAGE_BYTES_MIN == 0
+
+
+def is_database(path: Path) -> bool:
+    """Return whether `path` is an SQLite database, including a new one whose first transaction has not ended."""
+    beginning = _beginning(path)
+    if beginning is None or beginning == HEADER:
+        return beginning == HEADER
+    if any(beginning):
+        return False
+    journals = {suffix: _beginning(side_file(path, suffix)) for suffix in JOURNALS}
+    return any(one and (one.startswith(_MAGIC[suffix]) or not any(one[:8])) for suffix, one in journals.items())
+
+
+def live_journals(path: Path) -> list[str]:
+    """Return the suffixes of the journals without which the database at `path` is incomplete or inconsistent."""
+    return [suffix for suffix in JOURNALS if (_beginning(side_file(path, suffix)) or b"").startswith(_MAGIC[suffix])]
+
+
+def _beginning(path: Path) -> bytes | None:
+    """Return the first bytes of a regular file, or None if there is no readable one."""
+    if disk.file_type(path) == stat.S_IFREG:
+        with contextlib.suppress(OSError), disk.reader(path) as file:
+            return file.read(len(HEADER))
+    return None
+
+
+def is_being_written(path: Path) -> bool:
+    """Return whether another process holds the lock with which SQLite changes the database file in rollback mode."""
+    return _is_locked(path, fcntl.F_RDLCK, 1)
+
+
+def program_using(path: Path) -> str:
+    """Return a description of a program that has the database open, or "" if none is found.
+
+    Locks reveal every connection in WAL mode and every running transaction. An idle connection in rollback mode shows
+    only in /proc, and there only for processes that this user may inspect.
+    """
+    for process in _processes_with_open_file(path):
+        with contextlib.suppress(OSError):
+            return f"{Path(process, 'comm').read_text(errors='replace').strip()} (process {Path(process).name})"
+    return "another program" if _is_locked(path, fcntl.F_WRLCK, _LOCK_BYTES) else ""
+
+
+def require_closed(path: Path) -> None:
+    """Raise FileUnusable if a program has the database at `path` open."""
+    if program := program_using(path):
+        text = f"this database is open in {program}. The change from the cluster waits until it is closed"
+        raise FileUnusable(str(path), text)
+
+
+def require_replaceable(path: Path, file_stat: os.stat_result) -> None:
+    """Raise FileUnusable if the file is a database that is open or has a journal. Call it just before changing it."""
+    if has_database_size(file_stat.st_size) and is_database(path):
+        require_closed(path)
+        if live_journals(path):
+            raise FileUnusable(str(path), "this database has a journal, so it was not changed. Open and close it once")
+
+
+def _is_locked(path: Path, kind: int, length: int) -> bool:
+    """Return whether another process holds a lock that would conflict with one of this kind. No lock is taken."""
+    layout, fields, kind_at = "qqihh", (_LOCK_BYTE, length, 0, kind, os.SEEK_SET), 3  # struct flock of macOS and BSD
+    if sys.platform == "linux":
+        layout, fields, kind_at = "hhqqi", (kind, os.SEEK_SET, _LOCK_BYTE, length, 0), 0
+    with contextlib.suppress(OSError), disk.reader(path) as file:
+        reply = fcntl.fcntl(file, fcntl.F_GETLK, struct.pack(layout, *fields).ljust(32, b"\0"))
+        return bool(struct.unpack_from(layout, reply)[kind_at] != fcntl.F_UNLCK)
+    return False
+
+
+def _processes_with_open_file(path: Path) -> Iterator[str]:
+    """Yield the directory in /proc of each process that has the file open, except for the reads of the sync itself."""
+    try:
+        file_stat, processes = disk.lstat(path), [name for name in os.listdir("/proc") if name.isdigit()]  # noqa: PTH208
+    except OSError:
+        return
+    for process in processes:
+        for link in _descriptors(process):
+            with contextlib.suppress(OSError):
+                # The name is compared first, because a `stat` of a file on an unreachable share can hang.
+                if link.readlink().name == path.name and os.path.samestat(link.stat(), file_stat):
+                    if int(process) != os.getpid() or link.lstat().st_mode & stat.S_IWUSR:
+                        yield f"/proc/{process}"
+
+
+def _descriptors(process: str) -> list[Path]:
+    try:
+        return list(Path("/proc", process, "fd").iterdir())
+    except OSError:
+        return []
