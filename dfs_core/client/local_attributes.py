@@ -1,4 +1,4 @@
-"""Carry over to a downloaded file the attributes of the file that it replaces, as far as the cluster does not store them.
+"""Give a downloaded file those attributes of the file that it replaces which the cluster does not store.
 
 These are the owner, the group, the extended attributes and the ACL. An attribute that this user may not set is skipped.
 """

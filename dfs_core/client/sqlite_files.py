@@ -43,14 +43,14 @@ def has_database_size(size: int) -> bool:
     return size > 0 and size % _PAGE_BYTES_MIN == 0
 
 
-def is_database(path: Path) -> bool:
+def is_database(path: Path | str) -> bool:
     """Return whether `path` is an SQLite database, including a new one whose first transaction has not ended."""
     beginning = _beginning(path)
     if beginning is None or beginning == HEADER:
         return beginning == HEADER
     if any(beginning):
         return False
-    journals = {suffix: _beginning(side_file(path, suffix)) for suffix in JOURNALS}
+    journals = {suffix: _beginning(f"{path}{suffix}") for suffix in JOURNALS}
     return any(one and (one.startswith(_MAGIC[suffix]) or not any(one[:8])) for suffix, one in journals.items())
 
 
@@ -59,7 +59,7 @@ def live_journals(path: Path) -> list[str]:
     return [suffix for suffix in JOURNALS if (_beginning(side_file(path, suffix)) or b"").startswith(_MAGIC[suffix])]
 
 
-def _beginning(path: Path) -> bytes | None:
+def _beginning(path: Path | str) -> bytes | None:
     """Return the first bytes of a regular file, or None if there is no readable one."""
     if disk.file_type(path) == stat.S_IFREG:
         with contextlib.suppress(OSError), disk.reader(path) as file:
@@ -120,9 +120,9 @@ def _processes_with_open_file(path: Path) -> Iterator[str]:
         for link in _descriptors(process):
             with contextlib.suppress(OSError):
                 # The name is compared first, because a `stat` of a file on an unreachable share can hang.
-                if link.readlink().name == path.name and os.path.samestat(link.stat(), file_stat):
-                    if int(process) != os.getpid() or link.lstat().st_mode & stat.S_IWUSR:
-                        yield f"/proc/{process}"
+                is_same = link.readlink().name == path.name and os.path.samestat(link.stat(), file_stat)
+                if is_same and (int(process) != os.getpid() or link.lstat().st_mode & stat.S_IWUSR):
+                    yield f"/proc/{process}"
 
 
 def _descriptors(process: str) -> list[Path]:

@@ -144,7 +144,7 @@ def hash_copy(copy: Path) -> str:
 
 
 def recover(copy: Path, name: str) -> None:
-    """Apply the journals to the database at the private path `copy`. Raises FileUnusable, with `name`, if that fails."""
+    """Apply the journals to the database at the private path `copy`. Raises FileUnusable for `name` on errors."""
     if not any(side_file(copy, suffix).exists() for suffix in JOURNALS):
         return
     if _names_super_journal(side_file(copy, JOURNAL)):  # SQLite would read and delete that file, wherever it is

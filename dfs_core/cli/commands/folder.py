@@ -234,8 +234,10 @@ def resume(names: tuple[str, ...], delete: bool, bring_back: bool) -> int:
         if (delete or bring_back) and not questions:
             raise InvalidInput(f"{one.path} has nothing to confirm; 'dfs-core folder list' shows its status")
         if delete and not any(question.wish for question in questions):
-            raise InvalidInput(f"{one.path} is missing; if it was moved, use 'dfs-core folder move'. To stop syncing it, use"
-            " 'dfs-core folder remove'")
+            raise InvalidInput(
+                f"{one.path} is missing; if it was moved, use 'dfs-core folder move'. To stop syncing it, use"
+                " 'dfs-core folder remove'"
+            )
         if bring_back and one.direction == "down" and any(question.wish for question in questions):
             raise InvalidInput(f"{one.path} is download-only; restore the files with 'dfs-core restore -r {one.key}'")
         action = "remove" if delete else "keep" if bring_back else "run"

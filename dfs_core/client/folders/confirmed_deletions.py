@@ -17,7 +17,7 @@ from blake3 import blake3
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS
-from dfs_core.client.folders.plan import Step
+from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.errors import NotEnoughCopies
 from dfs_core.model.ids import UPLOADS
 
@@ -30,19 +30,23 @@ def _name(key: str) -> bytes:
     return blake3(key.encode()).digest(8)
 
 
-async def record_confirmation(client: Client, removals: Sequence[Step]) -> None:
-    """Record that the user has confirmed these REMOVE steps. Call it before they are carried out."""
-    items = [_ITEM.pack(_name(key), entry.version) for (key, _, entry), _, _ in removals if entry is not None]
+async def record_confirmation(client: Client, steps: Sequence[Step]) -> None:
+    """Record that the user has confirmed the REMOVE steps among `steps`. Call it before they are carried out."""
+    removals = [step.pair.entry for step in steps if step.action is SyncAction.REMOVE]
+    items = [_ITEM.pack(_name(entry.key), entry.version) for entry in removals if entry is not None]
     with contextlib.suppress(*PER_FILE_ERRORS, NotEnoughCopies):  # a full cluster must still allow deletions
         for start in range(0, len(items), _ITEMS_MAX):
             key = f"{_PREFIX}{secrets.token_hex(16)}/versions"
             await client.store(key, b"".join(items[start : start + _ITEMS_MAX]))
 
 
-async def confirmed_elsewhere(client: Client, deletions: Sequence[Step]) -> set[str]:
-    """Return the keys of those DELETE steps that a user has confirmed on another machine."""
+async def confirmed_elsewhere(client: Client, steps: Sequence[Step]) -> set[str]:
+    """Return the keys of the DELETE steps among `steps` that a user has confirmed on another machine."""
+    deletions = [step for step in steps if step.action is SyncAction.DELETE]
     wanted = {_name(key): (key, base.version) for (key, _, _), _, base in deletions if base and base.version > 0}
-    found = set()
+    found: set[str] = set()
+    if not wanted:
+        return found
     with contextlib.suppress(*PER_FILE_ERRORS):
         async for record in client.keys(_PREFIX):
             if record.size % _ITEM.size or record.size > _ITEMS_MAX * _ITEM.size:

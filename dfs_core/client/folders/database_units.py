@@ -16,9 +16,9 @@ import os
 import stat
 import time
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import cast
 
@@ -43,7 +43,15 @@ from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.folders.tree_diff import IgnoredKeys
 from dfs_core.client.local_attributes import keep_local_attributes
 from dfs_core.client.local_writer import FinalName, PartialFile, SupportedNames
-from dfs_core.client.sqlite_snapshot import hash_copy, private_path, recover, snapshot, snapshot_hash, stamps
+from dfs_core.client.sqlite_snapshot import (
+    hash_copy,
+    open_consistent,
+    private_path,
+    recover,
+    snapshot,
+    snapshot_hash,
+    stamps,
+)
 from dfs_core.client.tree import Found, PackedStat, Walked
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileThere, InvalidInput, KeyNotFound
@@ -98,22 +106,33 @@ class DatabaseUnits:
                 if unit is not None and ("" in group or not await asyncio.to_thread(is_excluded, key)):
                     planned += await self._steps_for(unit, group.get(""))
                     self._units[key] = unit
+                    self._run.upload_openers[key] = open_consistent
             if not is_ordinary:
                 replaced.update(step.pair.key for step in group.values())
         return [*(step for step in steps if step.pair.key not in replaced), *planned]
 
+    @disk.batch()
     def _locate(self, groups: dict[str, dict[str, Step]]) -> dict[str, Path]:
         """Return the local path of each group that may be a database. Does blocking I/O."""
-        paths = {}
-        for key, group in groups.items():
-            found = group[""].pair.found if "" in group else None
+        run, paths = self._run, {}
+
+        @cache
+        def has_journals(folder: str) -> bool:
             with contextlib.suppress(InvalidInput, OSError):
-                path = Path(found.path) if found else self._run.path(key, replaces_link=True)
-                if disk.lexists(path):
-                    if sqlite.is_database(path):
+                names = disk.listdir(run.folder if folder == run.root.key else run.path(folder))
+                return any(name.endswith(sqlite.JOURNALS) for name in names)
+            return False
+
+        for key, group in groups.items():
+            found, is_alone = group[""].pair.found if "" in group else None, group.keys() == {""}
+            if found is not None:
+                if sqlite.is_database(found.path):
+                    paths[key] = Path(found.path)
+            elif not is_alone or has_journals(key.rpartition("/")[0]):
+                with contextlib.suppress(InvalidInput, OSError):
+                    path = run.path(key, replaces_link=True)
+                    if sqlite.is_database(path) if disk.lexists(path) else not is_alone or sqlite.live_journals(path):
                         paths[key] = path
-                elif group.keys() != {""} or sqlite.live_journals(path):
-                    paths[key] = path
         return paths
 
     async def _examine(self, key: str, path: Path, group: dict[str, Step]) -> _Unit | None:
@@ -277,7 +296,7 @@ def _may_belong_to_database(step: Step) -> bool:
     key, found, entry = step.pair
     if key.endswith(sqlite.SIDE_FILES):
         return bool(sqlite.database_key(key))
-    if step.is_folder:
+    if step.is_folder or step.action is SyncAction.AGREE:
         return False
     if found is not None:
         return stat.S_ISREG(found.facts.st_mode) and sqlite.has_database_size(found.facts.st_size)

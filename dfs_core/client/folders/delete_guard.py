@@ -7,8 +7,8 @@ for two signs of such an accident:
   Nothing on that file system is synced, in either direction.
 - None or hardly any of the files that both sides had are left. The removals then wait for confirmation, while the other
   steps are carried out. A deleted directory counts as one deletion, however many files it held, as long as something
-  else is left next to it. Renamed files do not count, nor do a few old files that were replaced by as many new ones, nor
-  the last one or two files of a folder, nor deletions that a user has confirmed on another machine.
+  else is left next to it. Renamed files do not count, nor do a few old files that were replaced by as many new ones,
+  nor the last one or two files of a folder, nor deletions that a user has confirmed on another machine.
 """
 
 from __future__ import annotations
@@ -235,11 +235,10 @@ class DeleteGuard:
 
     def confirms_mass_removal(self, steps: Sequence[Step], overlap: Overlap | None) -> bool:
         """Return whether `steps`, which `check` has allowed, remove so many keys that the user had to confirm it."""
-        if self._max_delete is None and not self._confirmation.has_matched:
-            return False
-        return bool(self._suspicious(steps, net_removals(steps, SyncAction.REMOVE), overlap)) or (
-            self._confirmation.has_matched and any(step.action is SyncAction.REMOVE for step in steps)
-        )
+        if self._confirmation.has_matched:
+            return True
+        is_allowed = self._max_delete is not None
+        return is_allowed and bool(self._suspicious(steps, net_removals(steps, SyncAction.REMOVE), overlap))
 
     def _suspicious(self, steps: Sequence[Step], gone: list[Step], overlap: Overlap | None) -> list[Step]:
         """Return those of the `net_removals` of `steps` that look like an accident."""

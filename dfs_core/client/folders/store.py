@@ -485,7 +485,9 @@ class FolderUploader:
         except FileChanged:  # the upload will report this, unless the file has stopped changing by then
             return False
 
-    async def _store_file(self, found: Found, expects: int, mode: int | None, opener: Callable[[Found], FileSource]) -> None:
+    async def _store_file(
+        self, found: Found, expects: int, mode: int | None, opener: Callable[[Found], FileSource]
+    ) -> None:
         """Upload one file. Retry if it changes while being read, or if the connection to the node is lost."""
         changes, waits = 1, self._node_waits_for_peers
         lost: list[PeerUnreachable] = []

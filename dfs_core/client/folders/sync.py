@@ -24,6 +24,8 @@ from dfs_core.client.download import Retrieved
 from dfs_core.client.filename_key_mapping import file_name, folder_key, folders_above, is_below, is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import BATCHING_RELEASE, as_async, release_of
 from dfs_core.client.folders.comparison_policy import Direction
+from dfs_core.client.folders.confirmed_deletions import confirmed_elsewhere, record_confirmation
+from dfs_core.client.folders.database_units import DatabaseUnits
 from dfs_core.client.folders.delete_guard import DeleteGuard, first_removal_time
 from dfs_core.client.folders.delete_propagation import delete_files, remove_empty, remove_keys
 from dfs_core.client.folders.name_mapping import find_folder
@@ -211,6 +213,8 @@ class _SyncPass:
         run = self._run
         started = monotonic()
         steps = await run.planner.steps(only, changed)
+        databases = DatabaseUnits(run)
+        steps = await databases.plan(steps)
         self.took_s = monotonic() - started
         if steps and await self._update_lost_versions(steps):
             run.needs_repeat = True
@@ -231,6 +235,7 @@ class _SyncPass:
         self.confirmation_error = revert_guard.question or self.confirmation_error
         try:
             await asyncio.to_thread(self._make_writable, steps)
+            steps = await databases.prepare(steps)
             await self._carry_out(steps)
         finally:
             await asyncio.to_thread(self._readonly_dirs.restore)
@@ -267,7 +272,11 @@ class _SyncPass:
         run, options = self._run, self._run.options
         guard = DeleteGuard(run.root, self._sync_base, options)
         overlap = run.planner.overlap if whole else None
-        steps, skipped, guard_error, self._mounts, gone = await asyncio.to_thread(guard.check, steps, overlap)
+        result = await asyncio.to_thread(guard.check, steps, overlap)
+        if keys := await confirmed_elsewhere(run.client, result.unconfirmed_steps):
+            guard = DeleteGuard(run.root, self._sync_base, options, keys)
+            result = await asyncio.to_thread(guard.check, steps, overlap)
+        steps, skipped, guard_error, self._mounts, gone = result
         if whole:
             run.may_be_wrong_disk = any(step.action is SyncAction.REMOVE for step in gone)
         # Keep the entries for unmounted disks: a file that was deleted elsewhere must still be deleted there later.
@@ -277,6 +286,8 @@ class _SyncPass:
         for error in skipped:
             run.failed(Problem(error.path, error))
         if guard_error is None:
+            if not run.dry_run and await asyncio.to_thread(guard.confirms_mass_removal, steps, overlap):
+                await record_confirmation(run.client, steps)
             return steps
         if lost := [step for step in gone if step.action is SyncAction.DELETE]:
             guard_error = guard.mass_deletion_error(gone, await first_removal_time(run.client, run.root.key, lost))
@@ -375,7 +386,12 @@ class _SyncPass:
                 sent = [found for found, _ in files if not is_folder_key(found.key)]
                 await asyncio.to_thread(self._sync_base.record_uploads, sent)
             await FolderUploader(run.client, self, run.options.policy).run(
-                as_async(UploadCandidate(*one, mode=run.upload_modes.get(one[0].key)) for one in files)
+                as_async(
+                    UploadCandidate(
+                        found, entry, mode=run.upload_modes.get(found.key), opener=run.upload_openers.get(found.key)
+                    )
+                    for found, entry in files
+                )
             )
 
     # -- callbacks of uploads and downloads

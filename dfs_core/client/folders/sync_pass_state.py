@@ -25,6 +25,7 @@ from dfs_core.client.folders.plan import Planner, SyncOptions
 from dfs_core.client.folders.retrieve import LocalFiles
 from dfs_core.client.folders.state_db import StatCache, SyncBase, SyncBaseEntry
 from dfs_core.client.tree import Found, Problem, Root, path_below
+from dfs_core.client.upload import FileSource
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
 from dfs_core.errors import FileThere, FileUnusable, VersionChanged
 from dfs_core.model.file_version import stored_mode
@@ -89,6 +90,7 @@ class SyncRun:
         self._download_modes: dict[str, int] = {}
         self.local_files = LocalFiles({}, {}, key_of=self.planner.key_on_disk, modes=self._download_modes)
         self.upload_modes: dict[str, int] = {}  # by key, the modes to store that differ from those on disk
+        self.upload_openers: dict[str, Callable[[Found], FileSource]] = {}  # by key: `UploadCandidate.opener`
         self.last_version = -1  # `NodeStatus.last_version` after the comparison
         self.sync_base, self._may_repeat = sync_base, may_repeat
         self._unsent_modes: dict[str, int] = {}  # results of `mode_to_record`

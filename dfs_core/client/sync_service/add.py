@@ -94,7 +94,9 @@ def _continuation_of(moved: SyncedFolder, requested: SyncedFolder) -> CheckedFol
     default = new_synced_folder(Path(requested.path), requested.key)
     if any(getattr(requested, name) not in (getattr(moved, name), getattr(default, name)) for name in _OPTIONS):
         command = shell_line(("dfs-core", "folder", "move", moved.key, requested.path))
-        raise InvalidInput(f"{moved.path} was moved here, but is synced with other options. To keep them, run: {command}")
+        raise InvalidInput(
+            f"{moved.path} was moved here, but is synced with other options. To keep them, run: {command}"
+        )
     note = f"{moved.path} was moved to {requested.path}; the sync continues there with the same options"
     return CheckedFolder(msgspec.structs.replace(moved, path=requested.path), note=note)
 

@@ -1,0 +1,263 @@
+"""SQLite databases in synced folders, written by real processes: no committed row is lost, and each copy opens."""
+
+import contextlib
+import sqlite3
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from dfs_core.client import Root, store_roots
+from dfs_core.client.excludes import Excluded
+from dfs_core.client.folders.comparison_policy import Direction, sync_policy
+from dfs_core.client.folders.plan import SyncOptions
+from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.client.sqlite_files import JOURNAL_MAGIC
+
+from .conftest import Watcher, fill, on_disk, write
+
+PROGRAM = """
+import sqlite3, sys
+database = sqlite3.connect(sys.argv[1], isolation_level=None, timeout=0)
+for line in sys.stdin:
+    database.execute(line).fetchall()
+    print(flush=True)
+database.close()
+"""
+# With a cache of one page, the transaction reaches the disk before its commit.
+UNFINISHED = ("PRAGMA cache_size = 1", "BEGIN", "DELETE FROM n", *["INSERT INTO n VALUES (zeroblob(9000))"] * 9)
+both_modes = pytest.mark.parametrize("mode", ["wal", "delete"])
+
+
+class Program:
+    """A process that keeps a database open. It fails if it ever has to wait for a lock."""
+
+    def __init__(self, path: Path, mode: str) -> None:
+        command = [sys.executable, "-IS", "-c", PROGRAM, path]
+        self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        self.run("PRAGMA synchronous = OFF", f"PRAGMA journal_mode = {mode}", "CREATE TABLE IF NOT EXISTS n (row)")
+
+    def run(self, *statements):
+        for statement in statements:
+            print(statement, file=self._process.stdin, flush=True)
+            assert self._process.stdout.readline()
+        return self
+
+    def add(self, row):
+        return self.run(f"INSERT INTO n VALUES ('{row}')")
+
+    def close(self):
+        if self._process.returncode is None:
+            self._process.communicate()
+
+    def crash(self):
+        self._process.kill()
+        self.close()
+
+
+@pytest.fixture
+def start():
+    """`start(folder, mode)` runs a program on the folder's database "db"."""
+    with contextlib.ExitStack() as stack:
+
+        def start(folder, mode="wal"):
+            program = Program(folder / "db", mode)
+            stack.callback(program.close)
+            return program
+
+        yield start
+
+
+@pytest.fixture
+def a(tmp_path):
+    fill(tmp_path / "a", "other")
+    return tmp_path / "a"
+
+
+@pytest.fixture
+def b(tmp_path):
+    return tmp_path / "b"
+
+
+@pytest.fixture
+def sync(world):
+    """`await sync(a, b)` syncs these folders in turn, and returns the results of the last one."""
+
+    async def sync(*folders, direction=Direction.BOTH, on_plan=lambda steps: None, only=(), **options):
+        for folder in folders:
+            chosen = SyncOptions(sync_policy(direction, delete=True), **options)
+            one = Synchroniser(world.client, folder, world.key("k"), chosen, Watcher())
+            one.on_plan = on_plan
+            await one.run([world.key(f"k/{name}") for name in only])
+        return one.watcher
+
+    return sync
+
+
+def rows(path):
+    with contextlib.closing(sqlite3.connect(path)) as database:
+        assert database.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
+        return "".join(row for (row,) in database.execute("SELECT row FROM n"))
+
+
+def databases(folder):
+    """The rows of each file except "other", so that a journal makes this fail."""
+    return sorted(rows(folder / name) for name in on_disk(folder) if name != "other")
+
+
+@both_modes
+async def test_an_open_database_arrives_as_one_file_with_its_committed_rows(sync, start, a, b, mode):
+    program = start(a, mode).add(1)
+    await sync(a, b)
+    assert databases(b) == ["1"]
+    program.add(2).run(*UNFINISHED)
+    before = on_disk(a)
+    await sync(a, only=["db-wal" if mode == "wal" else "db-journal"])
+    await sync(b)
+    assert (databases(b), on_disk(a)) == (["12"], before)
+    for folder in (b, a):
+        again = await sync(folder)
+        assert (again.acts, again.problems) == ([], [])
+    program.run("ROLLBACK").add(3).close()
+    await sync(a, b)
+    assert databases(a) == databases(b) == ["123"]
+
+
+@both_modes
+@pytest.mark.parametrize("edits", [False, True])
+async def test_an_open_database_is_not_replaced_until_it_is_closed(sync, start, a, b, mode, edits):
+    program = start(a, mode).add(1)
+    await sync(a, b)
+    start(b, mode).add("b").close()
+    waiting = await sync(b, a)
+    assert (waiting.acts, ["is open in" in one.text for one in waiting.problems]) == ([], [True])
+    if edits:
+        program.add("a")
+        assert (await sync(a)).acts == []
+    program.close()
+    await sync(a, b)
+    assert databases(a) == databases(b) == (["1a", "1b"] if edits else ["1b"])
+
+
+@both_modes
+@pytest.mark.parametrize("edits", [False, True])
+async def test_an_open_database_is_not_deleted_until_it_is_closed(sync, start, a, b, mode, edits):
+    program = start(a, mode).add(1)
+    await sync(a, b)
+    (b / "db").unlink()
+    assert (await sync(b, a)).acts == []
+    if edits:
+        program.add(2)
+    program.crash()
+    await sync(a, b)
+    assert databases(b) == (["12"] if edits else [])
+    assert edits or databases(a) == []
+
+
+@pytest.mark.parametrize("change", ["edit", "delete", "conflict"])
+async def test_a_database_that_is_opened_during_the_sync_stays(sync, start, a, b, change):
+    start(a).add(1).close()
+    await sync(a, b)
+    (b / "db").unlink() if change == "delete" else start(b).add("b").close()
+    if change == "conflict":
+        start(a).add("a").close()
+    await sync(b)
+    assert (await sync(a, on_plan=lambda steps: start(a))).acts == []
+
+
+async def test_locks_reveal_a_program_that_cannot_be_inspected(sync, start, a, b, monkeypatch):
+    monkeypatch.setattr("dfs_core.client.sqlite_files._descriptors", lambda process: [])
+    start(a).add(1)
+    await sync(a, b)
+    (b / "db").unlink()
+    assert ["another program" in one.text for one in (await sync(b, a)).problems] == [True]
+
+
+@both_modes
+@pytest.mark.parametrize("edits", [False, True])
+async def test_the_journal_of_a_crashed_program_stays_with_its_rows(sync, start, a, b, mode, edits):
+    program = start(a, mode).add(1)
+    await sync(a, b)
+    start(b, mode).add("b").close()
+    (program.add("a") if edits else program).run(*UNFINISHED).crash()
+    before = on_disk(a)
+    await sync(b)
+    await sync(a, dry_run=True)
+    assert on_disk(a) == before
+    await sync(a, b)
+    assert databases(a) == databases(b) == (["1a", "1b"] if edits else ["1b"])
+
+
+async def test_a_renamed_database_keeps_the_rows_in_its_journal(sync, start, a, b):
+    start(a).add(1).close()
+    await sync(a, b)
+    start(a).add(2).crash()
+    for suffix in ("", "-wal", "-shm"):
+        (a / f"db{suffix}").rename(a / f"new{suffix}")
+    await sync(a, b)
+    assert databases(b) == ["12"]
+
+
+@both_modes
+async def test_stored_journals_are_applied_and_go_with_the_next_upload(world, sync, start, a, b, mode):
+    """`store -r` and release 0.8.0 store journals as files."""
+    start(a, mode).add(1).run(*UNFINISHED).crash()
+    await store_roots(world.client, Root(str(a), world.key("k"), folder=True), Watcher())
+    await sync(b)
+    assert databases(b) == ["1"]
+    assert [(await sync(folder)).acts for folder in (b, a, b)] == [[], [], []]
+    start(b, mode).add(2).close()
+    await sync(b, a)
+    assert databases(a) == ["12"]
+    assert [one.key async for one in world.client.keys(world.key("k/db"))] == [world.key("k/db")]
+
+
+async def test_the_removal_of_a_stored_journal_commits_its_transaction(world, sync, start, a, b):
+    program = start(a, "delete").add(1).run("BEGIN", "INSERT INTO n VALUES ('2')", *UNFINISHED)
+    journal = (a / "db-journal").read_bytes()
+    program.run("DELETE FROM n", "INSERT INTO n VALUES ('2')", "COMMIT").close()
+    await world.client.store(world.key("k/db-journal"), journal)
+    await world.client.store(world.key("k/db"), (a / "db").read_bytes())
+    await sync(b)
+    assert databases(b) == ["1"]
+    await world.client.remove(world.key("k/db-journal"))
+    await sync(b)
+    assert databases(b) == ["2"]
+
+
+async def test_a_journal_makes_sync_delete_no_other_file(sync, start, a, tmp_path):
+    """SQLite deletes the super-journal that a journal names."""
+    outside = write(tmp_path / "outside-mj123456789", b"text")
+    start(a, "delete").add(1).run(*UNFINISHED).crash()
+    name = bytes(outside)
+    with (a / "db-journal").open("ab") as journal:
+        journal.write(bytes(4) + name + len(name).to_bytes(4) + sum(name).to_bytes(4) + JOURNAL_MAGIC)
+    assert (len((await sync(a)).problems), outside.exists()) == (1, True)
+
+
+async def test_a_journal_without_its_database_does_not_damage_one_that_arrives(sync, start, a, b):
+    start(a).add("a").close()
+    await sync(b, a)
+    b.mkdir(exist_ok=True)
+    start(b).add("b").crash()
+    (b / "db").unlink()
+    await sync(b)
+    assert rows(b / "db") == "a"
+
+
+async def test_journals_are_excluded_with_their_database_and_namesakes_are_ordinary(sync, start, a, b):
+    start(a).add(1)
+    fill(a, "travel", "travel-journal", "lonely-wal")
+    await sync(a, excluded=Excluded(("db",)))
+    await sync(b)
+    assert sorted(on_disk(b)) == ["lonely-wal", "other", "travel", "travel-journal"]
+
+
+async def test_one_way_syncs_treat_a_database_as_a_unit(sync, start, a, b):
+    start(a).add(1)
+    await sync(a, direction=Direction.UP)
+    await sync(b, direction=Direction.DOWN)
+    start(b).add("b").crash()
+    await sync(b, direction=Direction.DOWN)
+    assert databases(b) == ["1", "1b"]
