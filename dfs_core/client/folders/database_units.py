@@ -88,9 +88,14 @@ class DatabaseUnits:
     async def plan(self, steps: list[Step]) -> list[Step]:
         """Replace the steps of each database and its side files by the steps for the unit. Changes no file."""
         groups: defaultdict[str, dict[str, Step]] = defaultdict(dict)
+        spellings = self._run.planner.stored_spellings()
         for step in filter(_may_belong_to_database, steps):
-            key = sqlite.database_key(step.pair.key) or step.pair.key
-            groups[key][step.pair.key.removeprefix(key)] = step
+            own, found, _ = step.pair
+            key = sqlite.database_key(own) or own
+            suffix = own.removeprefix(key)
+            if suffix and found is not None:  # the database may have another name in the cluster
+                key = spellings.get(found.key.removesuffix(suffix), key)
+            groups[key][suffix] = step
         if not groups:
             return steps
         for step in steps:

@@ -428,6 +428,11 @@ class SyncBase:
         """
         return SyncBaseCursor(self._state_file.read(f"{_ROWS} {_BELOW}", *_range(key)), self.lost)
 
+    def has(self, key: str, *, or_below: bool = False) -> bool:
+        """Return whether there is an entry for `key`, or with `or_below` for `key` or any key below it."""
+        where, arguments = (_BELOW, _range(key)) if or_below else ("WHERE key = ?", (key.encode(),))
+        return bool(list(self._state_file.read(f"SELECT 1 FROM agreed {where} LIMIT 1", *arguments)))
+
     def has_files_below(self, folder: str) -> bool:
         """Return whether any file below the key prefix `folder` was on this disk at an earlier sync."""
         query = "SELECT 1 FROM agreed WHERE key > ? AND key < ? AND version AND mode & ? != ? LIMIT 1"

@@ -189,6 +189,23 @@ async def test_the_journal_of_a_crashed_program_stays_with_its_rows(sync, start,
     assert databases(a) == databases(b) == (["1a", "1b"] if edits else ["1b"])
 
 
+@pytest.mark.parametrize("named", ["", "-wal"])
+@pytest.mark.parametrize("name", ["db", "e\u0301"])
+async def test_an_event_for_any_file_of_a_database_uploads_its_rows(world, sync, start, a, b, name, named):
+    """The stored name may be spelled differently."""
+    start(a).add(1).close()
+    await sync(a, b)
+    start(a).add(2).crash()
+    if name != "db":
+        await world.client.move(world.key("k/db"), world.key("k/\u00e9"))
+        for suffix in ("", "-wal", "-shm"):
+            (a / f"db{suffix}").rename(a / f"{name}{suffix}")
+    await sync(a, only=[name + named])
+    await sync(b)
+    assert "12" in databases(b)
+    assert not [one async for one in world.client.keys(world.key("k/")) if one.key.endswith(("-wal", "\u0301"))]
+
+
 async def test_a_renamed_database_keeps_the_rows_in_its_journal(sync, start, a, b):
     start(a).add(1).close()
     await sync(a, b)
