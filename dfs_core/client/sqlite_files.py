@@ -80,7 +80,7 @@ def program_using(path: Path) -> str:
     """
     for process in _processes_with_open_file(path):
         with contextlib.suppress(OSError):
-            return f"{Path(process, 'comm').read_text(errors='replace').strip()} (process {Path(process).name})"
+            return f"{Path('/proc', process, 'comm').read_text(errors='replace').strip()} (process {process})"
     return "another program" if _is_locked(path, fcntl.F_WRLCK, _LOCK_BYTES) else ""
 
 
@@ -111,22 +111,23 @@ def _is_locked(path: Path, kind: int, length: int) -> bool:
 
 
 def _processes_with_open_file(path: Path) -> Iterator[str]:
-    """Yield the directory in /proc of each process that has the file open, except for the reads of the sync itself."""
+    """Yield the id of each process that has the file open, except for the reads of the sync itself."""
     try:
-        file_stat, processes = disk.lstat(path), [name for name in os.listdir("/proc") if name.isdigit()]  # noqa: PTH208
+        file_stat, ending = disk.lstat(path), f"/{path.name}"
     except OSError:
         return
-    for process in processes:
-        for link in _descriptors(process):
+    for process in filter(str.isdigit, _names_in("/proc")):
+        for number in _names_in(f"/proc/{process}/fd"):
+            link = f"/proc/{process}/fd/{number}"
             with contextlib.suppress(OSError):
                 # The name is compared first, because a `stat` of a file on an unreachable share can hang.
-                is_same = link.readlink().name == path.name and os.path.samestat(link.stat(), file_stat)
-                if is_same and (int(process) != os.getpid() or link.lstat().st_mode & stat.S_IWUSR):
-                    yield f"/proc/{process}"
+                is_same = os.readlink(link).endswith(ending) and os.path.samestat(Path(link).stat(), file_stat)  # noqa: PTH115 - faster
+                if is_same and (int(process) != os.getpid() or Path(link).lstat().st_mode & stat.S_IWUSR):
+                    yield process
 
 
-def _descriptors(process: str) -> list[Path]:
+def _names_in(directory: str) -> list[str]:
     try:
-        return list(Path("/proc", process, "fd").iterdir())
+        return os.listdir(directory)  # noqa: PTH208 - faster
     except OSError:
         return []

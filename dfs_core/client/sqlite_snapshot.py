@@ -96,10 +96,10 @@ def _copy_consistently(path: Path, copy: Path) -> bool:
             _copy(path, copy)
             _copy(wal, side_file(copy, WAL))
             return len(header) == _WAL_HEADER_BYTES and header == _wal_header(wal)
-        if not journals and is_being_written(path):  # its program keeps the journal in memory
-            return False
         before, names = stamps(path), ["", *journals]
         hashes = [_copy(side_file(path, suffix), side_file(copy, suffix)) for suffix in names]
+        if not journals and is_being_written(path):  # its program keeps the journal in memory
+            return False
         # File times are coarse, so the files are read again.
         return hashes == [_hash(side_file(path, suffix)) for suffix in names] and (
             (before, journals) == (stamps(path), live_journals(path))

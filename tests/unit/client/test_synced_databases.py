@@ -167,7 +167,7 @@ async def test_a_database_that_is_opened_during_the_sync_stays(sync, start, a, b
 
 
 async def test_locks_reveal_a_program_that_cannot_be_inspected(sync, start, a, b, monkeypatch):
-    monkeypatch.setattr("dfs_core.client.sqlite_files._descriptors", lambda process: [])
+    monkeypatch.setattr("dfs_core.client.sqlite_files._names_in", lambda directory: [])
     start(a).add(1)
     await sync(a, b)
     (b / "db").unlink()
@@ -231,7 +231,7 @@ async def test_stored_journals_are_applied_and_go_with_the_next_upload(world, sy
 
 
 async def test_the_removal_of_a_stored_journal_commits_its_transaction(world, sync, start, a, b):
-    program = start(a, "delete").add(1).run("BEGIN", "INSERT INTO n VALUES ('2')", *UNFINISHED)
+    program = start(a, "delete").add(1).run(*UNFINISHED)
     journal = (a / "db-journal").read_bytes()
     program.run("DELETE FROM n", "INSERT INTO n VALUES ('2')", "COMMIT").close()
     await world.client.store(world.key("k/db-journal"), journal)
