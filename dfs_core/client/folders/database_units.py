@@ -54,7 +54,7 @@ from dfs_core.client.sqlite_snapshot import (
 )
 from dfs_core.client.tree import Found, PackedStat, Walked
 from dfs_core.encoding.control_messages import KeyEntry
-from dfs_core.errors import FileThere, InvalidInput, KeyNotFound
+from dfs_core.errors import FileThere, FileUnusable, InvalidInput, KeyNotFound
 from dfs_core.limits import CLIENT_BLOCK_BYTES
 
 _CHANGES_DISK = (SyncAction.RETRIEVE, SyncAction.CONFLICT, SyncAction.DELETE)
@@ -84,6 +84,7 @@ class DatabaseUnits:
     def __init__(self, run: SyncRun) -> None:
         self._run = run
         self._units: dict[str, _Unit] = {}
+        self.open_keys: list[str] = []  # the databases whose steps wait until a program closes them
 
     async def plan(self, steps: list[Step]) -> list[Step]:
         """Replace the steps of each database and its side files by the steps for the unit. Changes no file."""
@@ -245,7 +246,11 @@ class DatabaseUnits:
         if has_content and run.is_two_way and not unit.journals and not unit.stored_journals:
             return [step]  # only the attributes change
         if found is not None:
-            await asyncio.to_thread(sqlite.require_closed, unit.path)
+            try:
+                await asyncio.to_thread(sqlite.require_closed, unit.path)
+            except FileUnusable:
+                self.open_keys.append(unit.key)
+                raise
         if run.dry_run:
             return [step._replace(action=SyncAction.RETRIEVE) if not unit.is_edited and entry else step]
         await asyncio.to_thread(_take_in_journals if found else _set_journals_aside, unit)

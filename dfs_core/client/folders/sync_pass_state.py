@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import copy
 import os
 import stat
 import time
@@ -85,6 +86,7 @@ class SyncRun:
         self.marks_shared = options.policy.shared_only  # whether to record that both sides have a file
         self._new_planner = partial(Planner, client, root, options, sync_base, stat_cache)
         self.planner = self._new_planner(self.failed)
+        self.on_failure: Callable[[Problem], None] = lambda problem: None  # gets what the watcher's `failed` gets
         self.needs_repeat = False  # files changed during this pass, so the comparison must be repeated
         self.may_be_wrong_disk = False  # nearly all files are missing, as if this were another disk: see `save`
         self.reported: set[str] = set()  # the errors of this pass and of earlier ones in the same run
@@ -105,6 +107,18 @@ class SyncRun:
         self._preserved: dict[str, SyncBaseEntry] = {}
         self.tried_downloads: list[str] = []  # keys without a local file whose download has succeeded or failed
         self._downloaded: list[tuple[KeyEntry, Path]] = []
+
+    def continuation(self, client: Client, sync_base: SyncBase, *, may_repeat: bool) -> SyncRun:
+        """Return the state for transfers that this pass has planned, but that run after it has saved its results.
+
+        It shares the plan, and saves only the results of these transfers.
+        """
+        self.planner.obsolete_keys, self.planner.excluded, self.planner.directory_modes.adopted = [], {}, {}
+        run = copy.copy(self)
+        run.client, run.sync_base, run._may_repeat, run.needs_repeat = client, sync_base, may_repeat, False
+        run.obsolete_keys, run.tried_downloads, run._downloaded, run._synced, run._preserved = [], [], [], {}, {}
+        run.reported = set()
+        return run
 
     def restart_planner(self, failed: Callable[[Problem], None]) -> Planner:
         """Discard the results of the comparison, and return a new `planner` that reports its errors to `failed`."""
@@ -141,6 +155,7 @@ class SyncRun:
             self.needs_repeat = True
         elif problem.text not in self.reported:
             self.reported.add(problem.text)
+            self.on_failure(problem)
             self.watcher.failed(problem)
 
     @contextlib.contextmanager

@@ -14,6 +14,7 @@ from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.sqlite_files import JOURNAL_MAGIC
+from tests.support.sync_machines import Machine
 
 from .conftest import Watcher, fill, on_disk, write
 
@@ -164,6 +165,25 @@ async def test_a_database_that_is_opened_during_the_sync_stays(sync, start, a, b
         start(a).add("a").close()
     await sync(b)
     assert (await sync(a, on_plan=lambda steps: start(a))).acts == []
+
+
+async def test_the_sync_service_continues_when_a_reader_closes_the_database(world, sync, start, a, b, monkeypatch):
+    """Closing a file that was only read causes no event."""
+    monkeypatch.setattr("dfs_core.client.folders.scheduler.POLL_S", 0.05)
+    start(a).add(1).close()
+    await sync(a, b)
+    start(b).add("b").close()
+    await sync(b)
+    machine = Machine(world, a.with_name("machine"))
+    machine.add(a)
+    with (a / "db").open("rb") as file:
+        reader = subprocess.Popen(["cat"], stdin=subprocess.PIPE, pass_fds=[file.fileno()])
+    with reader:
+        async with machine.running(lambda state: state.problems) as state:
+            assert "open in cat" in state.problems[0]
+            reader.communicate()
+            await machine.until(lambda state: state.recent and not state.problems)
+    assert databases(a) == ["1b"]
 
 
 async def test_locks_reveal_a_program_that_cannot_be_inspected(sync, start, a, b, monkeypatch):
