@@ -77,8 +77,9 @@ async def test_a_dated_file_that_is_replaced_each_night_needs_no_confirmation(wo
     write(folder / "monday", "1")
     await synchronise(world, folder, direction, delete=True)
     (folder / "monday").unlink()
-    with pytest.raises(Unconfirmed):  # the next one is still being written
-        await synchronise(world, folder, direction, delete=True)
+    if direction is UP:  # without a record that both sides had the file, the directory may be mistyped
+        with pytest.raises(Unconfirmed):  # the next one is still being written
+            await synchronise(world, folder, direction, delete=True)
     for last, name in (("monday", "tuesday"), ("tuesday", "wednesday")):
         (folder / last).unlink(missing_ok=True)
         write(folder / name, name)
@@ -127,7 +128,7 @@ async def test_a_mass_deletion_needs_confirmation_unlike_a_deleted_or_renamed_fo
     for name in sorted(on_disk(leads))[2:]:  # as on a new disk to which a backup has just begun to return
         (leads / name).unlink()
     if direction is DOWN:
-        await synchronise(world, leads, UP, delete=True, confirmed=99)
+        await world.client.remove([world.key(f"k/{name}") for name in sorted(on_disk(follows))[2:]])
         with pytest.raises(Unconfirmed, match=r"29 files that are gone from .*k/ in the cluster"):
             await synchronise(world, follows, DOWN, delete=True)
         return
@@ -184,13 +185,12 @@ async def test_a_folder_whose_disk_is_missing_or_replaced_is_left_alone(world, f
 
 
 async def test_a_partial_sync_does_not_remove_the_last_files(world, folder):
-    write(folder / "a", "a")
-    write(folder / "b", "b")
+    fill(folder, "a", "b/1", "b/2", "b/3")
     one = Synchroniser(world.client, folder, world.key("k"), sync_options(BOTH, delete=True), Watcher())
     await one.run()
     (folder / "a").unlink()
     await one.run([world.key("k/a")])
-    assert (await in_store(world)).keys() == {"b"}
-    (folder / "b").unlink()
+    assert (await in_store(world)).keys() == {"b/1", "b/2", "b/3"}
+    shutil.rmtree(folder / "b")
     with pytest.raises(Unconfirmed):
         await one.run([world.key("k/b")])

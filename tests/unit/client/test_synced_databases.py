@@ -177,7 +177,7 @@ async def test_the_sync_service_continues_when_a_reader_closes_the_database(worl
     machine = Machine(world, a.with_name("machine"))
     machine.add(a)
     with (a / "db").open("rb") as file:
-        reader = subprocess.Popen(["cat"], stdin=subprocess.PIPE, pass_fds=[file.fileno()])
+        reader = subprocess.Popen(["cat"], stdin=subprocess.PIPE, pass_fds=[file.fileno()])  # noqa: ASYNC220
     with reader:
         async with machine.running(lambda state: state.problems) as state:
             assert "open in cat" in state.problems[0]
