@@ -26,6 +26,7 @@ from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.folders.tree_diff import IgnoredKeys
 from dfs_core.client.local_writer import rename_no_replace
+from dfs_core.client.sqlite_files import database_key, is_database
 from dfs_core.client.tree import Found, Problem, Root, Walked, has_files, walk
 from dfs_core.errors import FileUnusable
 
@@ -174,7 +175,9 @@ class _LocalTree:
         for _ in self._walk(old, excluded):
             pass
         for path in excluded if disk.is_dir(target) else ():
-            moved = target + path[len(source) :]
+            moved, main = target + path[len(source) :], database_key(path)
+            if main and main not in excluded and is_database(main):  # it is open or was changed, and needs its journal
+                continue
             if not is_ignore_file(os.path.basename(path)) and self._is_excluded(path, moved):
                 with contextlib.suppress(OSError):  # the file stays where it is
                     _move(path, moved, source)

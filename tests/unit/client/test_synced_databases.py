@@ -291,6 +291,16 @@ async def test_journals_are_excluded_with_their_database_and_namesakes_are_ordin
     assert sorted(on_disk(b)) == ["lonely-wal", "other", "travel", "travel-journal"]
 
 
+async def test_an_excluded_journal_stays_with_its_open_database_when_the_directory_is_renamed(sync, start, a, b):
+    fill(a, "old/1", "old/2")
+    program = start(a / "old").add(1)
+    await sync(a, b, excluded=Excluded(("db-*",)))
+    (b / "old").rename(b / "new")
+    await sync(b, a, excluded=Excluded(("db-*",)))
+    program.add(2).crash()
+    assert (rows(a / "old/db"), rows(a / "new/db")) == ("12", "1")
+
+
 async def test_one_way_syncs_treat_a_database_as_a_unit(sync, start, a, b):
     start(a).add(1)
     await sync(a, direction=Direction.UP)
