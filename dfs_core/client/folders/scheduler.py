@@ -125,7 +125,7 @@ class Scheduler:
             if transferred in still:
                 self._after_transfer.setdefault(transferred, set()).add(key)
             else:
-                self._changes.add(key)
+                self._changes.add_transferred(key)
         return [step for step in steps if step.pair.key not in awaited and step.pair.key not in busy]
 
     def poll(self, keys: Collection[str]) -> None:
@@ -213,7 +213,7 @@ class Scheduler:
         is_uploaded, is_changing = _predecessors(self._new_uploads), _predecessors(changing)
         held = {}
         for step in removals:
-            # A steady stream of new files must not delay a removal for ever.
+            # A steady stream of new files must not keep delaying a removal.
             if is_uploaded(step) or (is_changing(step) and step.pair.key not in self._held_once):
                 held[step.pair.key] = step
         folders = {folder_key(above) for key in held for above in folders_above(key)}
@@ -242,6 +242,8 @@ class Scheduler:
 
     async def _transfer_batch(self, batch: Batch, client: Client) -> None:
         batch.on_progress = self.on_progress
+        if batch.steps[0].action is SyncAction.RETRIEVE:
+            self._changes.downloading.update(batch.keys)
         may_repeat = all(self._repeats[key] < _REPEATS_MAX for key in batch.keys)
         needs_repeat = await self._transfer(batch, client, may_repeat=may_repeat)
         for key in batch.keys:
@@ -251,9 +253,10 @@ class Scheduler:
                 self._changes.add(key)
 
     def _batch_ended(self, batch: Batch, error: BaseException | None) -> None:
+        self._changes.downloading.difference_update(batch.keys)
         for key in batch.keys:
             for other in self._after_transfer.pop(key, ()):
-                self._changes.add(other)
+                self._changes.add_transferred(other)
         self._release_removals()
         if isinstance(error, Exception):
             self._changes.add_all(error)
