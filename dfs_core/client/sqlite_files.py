@@ -23,6 +23,7 @@ WAL, JOURNAL, SHARED_MEMORY = "-wal", "-journal", "-shm"
 JOURNALS = (WAL, JOURNAL)
 SIDE_FILES = (*JOURNALS, SHARED_MEMORY)
 JOURNAL_MAGIC = bytes.fromhex("d9d505f920a163d7")
+PROC = "/proc"
 _MAGIC = {WAL: bytes.fromhex("377f06"), JOURNAL: JOURNAL_MAGIC}
 _PAGE_BYTES_MIN = 512
 _LOCK_BYTE, _LOCK_BYTES = 0x40000000, 512  # SQLite locks these bytes, and the first one before it writes to the file
@@ -80,7 +81,7 @@ def program_using(path: Path) -> str:
     """
     for process in _processes_with_open_file(path):
         with contextlib.suppress(OSError):
-            return f"{Path('/proc', process, 'comm').read_text(errors='replace').strip()} (process {process})"
+            return f"{Path(PROC, process, 'comm').read_text(errors='replace').strip()} (process {process})"
     return "another program" if _is_locked(path, fcntl.F_WRLCK, _LOCK_BYTES) else ""
 
 
@@ -116,9 +117,9 @@ def _processes_with_open_file(path: Path) -> Iterator[str]:
         file_stat, ending = disk.lstat(path), f"/{path.name}"
     except OSError:
         return
-    for process in filter(str.isdigit, _names_in("/proc")):
-        for number in _names_in(f"/proc/{process}/fd"):
-            link = f"/proc/{process}/fd/{number}"
+    for process in filter(str.isdigit, _names_in(PROC)):
+        for number in _names_in(f"{PROC}/{process}/fd"):
+            link = f"{PROC}/{process}/fd/{number}"
             with contextlib.suppress(OSError):
                 # The name is compared first, because a `stat` of a file on an unreachable share can hang.
                 is_same = os.readlink(link).endswith(ending) and os.path.samestat(Path(link).stat(), file_stat)  # noqa: PTH115 - faster

@@ -127,36 +127,46 @@ async def test_only_deletions_made_while_a_folder_was_listed_are_propagated(mach
         assert (folder / "a").exists() and "k/b" in await world.names()
 
 
+def fill_three(folder, name):
+    """The fewest files whose deletion needs a confirmation."""
+    for number in range(3):
+        (folder / f"{name}{number}").write_text(name * (number + 1))
+
+
+def empty(folder):
+    for path in list(folder.iterdir()):
+        path.unlink()
+
+
 async def test_an_answer_is_given_once_whatever_happens_to_the_state_and_the_clock(machine, world, folder, monkeypatch):
     machine.add(folder)
-    (folder / "a").write_text("a")
+    fill_three(folder, "a")
     async with machine.running(is_same):
         for name, at_ms in (("b", 2_000), ("c", 1_000)):
             monkeypatch.setattr("dfs_core.client.sync_service.config.now_ms", lambda at_ms=at_ms: at_ms)
-            for path in folder.iterdir():
-                path.unlink()
+            empty(folder)
             await machine.until(lambda state: state.state == "waits")
             machine.wish("remove")
             await machine.until(is_same)
             assert await world.names() == []
-            (folder / name).write_text(name)
-            await machine.until(lambda state: state.files == 1)
-    (folder / "c").unlink()
+            fill_three(folder, name)
+            await machine.until(lambda state: state.files == 3)
+    empty(folder)
     (machine.place / "tree.state").write_text("")
     async with machine.running():
         await machine.until(lambda state: state.state == "waits")
-    assert await world.names() == ["k/c"]
+    assert await world.names() == ["k/c0", "k/c1", "k/c2"]
 
 
 async def test_requesting_a_comparison_confirms_no_deletion(machine, world, folder):
     machine.add(folder)
-    (folder / "a").write_text("a")
+    fill_three(folder, "a")
     async with machine.running(is_same):
-        (folder / "a").unlink()
+        empty(folder)
         before = await machine.until(lambda state: state.state == "waits")
         machine.wish("run")
         await machine.until(lambda state: state.wish_ms > before.wish_ms and state.state != "working")
-        assert await world.names() == ["k/a"]
+        assert await world.names() == ["k/a0", "k/a1", "k/a2"]
 
 
 @pytest.mark.parametrize("act", ["remove", "keep"])

@@ -187,7 +187,7 @@ async def test_the_sync_service_continues_when_a_reader_closes_the_database(worl
 
 
 async def test_locks_reveal_a_program_that_cannot_be_inspected(sync, start, a, b, monkeypatch):
-    monkeypatch.setattr("dfs_core.client.sqlite_files._names_in", lambda directory: [])
+    monkeypatch.setattr("dfs_core.client.sqlite_files.PROC", str(b))
     start(a).add(1)
     await sync(a, b)
     (b / "db").unlink()
