@@ -5,6 +5,7 @@ An event only says where to look. The step for a key can also depend on other ke
 - the same name in another spelling, such as its substitute (`name_mapping`);
 - a parent that is no directory on one side, or was none at the last sync;
 - the ignore files above it, and everything below a changed ignore file;
+- the other files of its SQLite database (`database_units`);
 - its other names (`linked_files`), and the other end of a rename;
 - all other files, if so many are gone that the delete guard must count the remaining ones.
 
@@ -32,6 +33,7 @@ from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.folders.tree_overlap import MASS_DELETION_MIN
 from dfs_core.client.local_writer import substitute_name
+from dfs_core.client.sqlite_files import JOURNALS, database_key
 from dfs_core.client.tree import Problem
 from dfs_core.model.ids import normal_forms
 
@@ -157,7 +159,18 @@ class _KeyWidener:
             return at
 
         found = set(map(widen, keys))
+        found |= set(map(widen, [other for key in found for other in self._database_files(key)]))
         return found | set(map(widen, self._links.other_names(self._root, partial(is_at_or_below, others=found))))
+
+    def _database_files(self, key: str) -> list[str]:
+        """Return the key of the database whose side file `key` may be, or else those of its journals on disk."""
+        if main := database_key(key):
+            return [main] if is_below(main, self._root.key) else []
+        if not is_below(key, self._root.key):
+            return []
+        *folders, name = map(file_name, key.removeprefix(f"{self._root.key}/").split("/"))
+        names = self._list(self._run.folder.joinpath(*folders))[0]
+        return [key + suffix for suffix in JOURNALS if name + suffix in names]
 
     def _may_enter(self, key: str, path: Path) -> bool:
         """Return whether `key` is a directory on disk, and was no file at the last sync."""

@@ -344,6 +344,10 @@ class Planner:
             if pair.found is not None and self.key_on_disk(pair.key) != pair.found.key:  # the disk has both forms
                 self._local_keys[pair.key] = pair.found.key
 
+    def stored_spellings(self) -> dict[str, str]:
+        """Return the stored keys that are spelled differently on disk, by their spelling on disk."""
+        return {on_disk: stored for stored, on_disk in self._local_keys.items()}
+
     def key_on_disk(self, key: str) -> str:
         """Return the stored key `key` with its parts spelled as the names on disk, where the two differ."""
         for above in (key, *folders_above(key)) if self._local_keys else ():

@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from dfs_core.client.folders.watch import PendingChanges
 
 PASS_BYTES = 2 * MIB  # a pass itself transfers this much, which takes two seconds at 8 Mbit/s
+POLL_S = 15.0
 _TINY_BYTES = 16 * KIB  # such files do not count, since comparing them again would cost more than their transfer
 _REPEATS_MAX = 2  # how often a transfer is repeated because its file changed, before that is reported as a failure
 _TRANSFERS = (SyncAction.STORE, SyncAction.RETRIEVE)
@@ -126,6 +127,11 @@ class Scheduler:
             else:
                 self._changes.add_transferred(key)
         return [step for step in steps if step.pair.key not in awaited and step.pair.key not in busy]
+
+    def poll(self, keys: Collection[str]) -> None:
+        """Compare `keys` again soon. They wait for a program to close a file, which does not always cause an event."""
+        for key in keys:
+            self._changes.add_at(key, asyncio.get_running_loop().time() + POLL_S)
 
     def without_changing_files(self, steps: list[Step]) -> list[Step]:
         """Turn the steps of local files that are still changing into KEEP, and schedule their next comparison."""
