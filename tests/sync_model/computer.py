@@ -8,6 +8,7 @@ import resource
 from collections.abc import Callable, Iterator
 from contextvars import copy_context
 from pathlib import Path
+from random import Random
 from typing import Any, ClassVar
 from unittest.mock import patch
 
@@ -18,7 +19,7 @@ from dfs_core.client.sync_service.config import load_folders
 from dfs_core.client.sync_service.state import FolderState, read_state
 from dfs_core.disk import mounts
 from tests.support.sync_machines import Machine
-from tests.sync_model.loop import SURROUNDINGS
+from tests.sync_model.loop import HOST
 from tests.world import World
 
 REFUSED_CHARACTER = ":"
@@ -29,11 +30,11 @@ class Computer:
 
     active: ClassVar["Computer | None"] = None  # the computer whose blocking call is running
 
-    def __init__(self, world: World, home: Path, *, umask: int, is_exfat: bool, **options: Any) -> None:
+    def __init__(self, world: World, home: Path, random: Random, *, umask: int, is_exfat: bool, **options: Any) -> None:
         self.name, self.home, self.folder = home.name, home, home / "tree"
         self.umask, self.is_exfat, self.options = 0 if is_exfat else umask, is_exfat, options
         self.is_full = self.loses_events = False
-        self.is_mounted = True
+        self.is_mounted, self.random = True, random
         self.service = Machine(world, home / "list")
         self._entry = self.service.add(self.folder, **options)
         self.folder.chmod(0o777 if is_exfat else 0o755)
@@ -44,7 +45,7 @@ class Computer:
         return f"{self.name}: {'exFAT' if self.is_exfat else f'umask {self.umask:03o}'}, {self.options}"
 
     @contextlib.contextmanager
-    def _surroundings(self) -> Iterator[None]:
+    def blocking_call(self) -> Iterator[None]:
         """Run a blocking call on this computer. On a full disk, the kernel refuses each write, also those of SQLite."""
         Computer.active, umask = self, os.umask(self.umask)
         os.environ["DFS_HOME"] = str(self.home)
@@ -65,7 +66,7 @@ class Computer:
                 await asyncio.Event().wait()
 
         context = copy_context()
-        context.run(SURROUNDINGS.set, self._surroundings)
+        context.run(HOST.set, self)
         self._running = asyncio.create_task(run(), context=context)
 
     async def stop(self) -> None:

@@ -14,15 +14,21 @@ import time
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from random import Random
-from typing import Any
+from typing import Any, Protocol
 from unittest.mock import patch
 
 from dfs_core.client.folders import sync
 
-# Returns the context manager in which each blocking call of the current task runs. It is None for the node.
-SURROUNDINGS: ContextVar[Callable[[], contextlib.AbstractContextManager[object]] | None] = ContextVar(
-    "surroundings", default=None
-)
+
+class Host(Protocol):
+    """The computer on which a task runs."""
+
+    random: Random  # its own, so that the order in which the node sends an event to the computers does not matter
+
+    def blocking_call(self) -> contextlib.AbstractContextManager[None]: ...
+
+
+HOST: ContextVar[Host | None] = ContextVar("host", default=None)  # None for the node and the users
 _TICK_S = 2**-20  # all times are multiples of this, so that rounding does not depend on when a seed began
 _CALL_S = (0.0, 0.0, 0.001, 0.004)  # durations of a blocking call
 
@@ -52,7 +58,6 @@ class SkippingLoop(asyncio.SelectorEventLoop):
 
     def __init__(self) -> None:
         super().__init__(_Selector(self._jump))
-        self.random = Random(0)
         self._now = 0.0
         self._countdown: tuple[int, asyncio.Future[None]] | None = None
 
@@ -66,11 +71,11 @@ class SkippingLoop(asyncio.SelectorEventLoop):
         return super().call_at(-(-when // _TICK_S) * _TICK_S, callback, *args, context=context)
 
     def run_in_executor(self, executor, func, *args):
-        future, surroundings = self.create_future(), SURROUNDINGS.get()
+        future, host = self.create_future(), HOST.get()
 
         def run() -> None:
             try:
-                with surroundings() if surroundings else contextlib.nullcontext():
+                with host.blocking_call() if host else contextlib.nullcontext():
                     result = func(*args)
             except Exception as error:  # noqa: BLE001 - raised in the task that awaits the future
                 if not future.cancelled():
@@ -79,11 +84,11 @@ class SkippingLoop(asyncio.SelectorEventLoop):
                 if not future.cancelled():
                     future.set_result(result)
 
-        if surroundings and (delay_s := self.random.choice(_CALL_S)):
+        if host and (delay_s := host.random.choice(_CALL_S)):
             self.call_later(delay_s, run)
         else:
             self.call_soon(run)
-        if surroundings and self._countdown:
+        if host and self._countdown:
             left, reached = self._countdown
             self._countdown = (left - 1, reached) if left else None
             if not left and not reached.done():

@@ -37,7 +37,6 @@ class Month:
     def __init__(self, world: World, place: Path, seed: int) -> None:
         self._world, self._random, self._ledger = world, Random(seed), Ledger()
         self._loop: SkippingLoop = asyncio.get_running_loop()
-        self._loop.random = Random(seed)
         self._habits = {habit for habit in HABITS if self._random.random() < 0.4}
         self._sentinel = Sentinel(place / "outside")
         names = "ABC" if self._random.random() < 0.25 else "AB"
@@ -63,7 +62,7 @@ class Month:
         if self._random.random() < 0.5:
             options["outside_links"] = True
         umask = self._random.choice((0o022, 0o022, 0o002, 0o077))
-        return Computer(self._world, home, umask=umask, is_exfat=is_exfat, **options)
+        return Computer(self._world, home, Random(self._random.random()), umask=umask, is_exfat=is_exfat, **options)
 
     async def live(self) -> None:
         """Run all days. Raises AssertionError with the diary and all files if a law is broken."""
