@@ -308,7 +308,6 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
             "by node id, the number of files that the cluster lost in a forced recovery or a rollback, but that an old"
             " catalog of that node lists; `recovery lift` empties it"
         ),
-        "last_version": "the highest version number that the cluster has assigned; -1 if unknown",
         "unfinished_moves": (
             "the newest 32 folder moves that have not ended: `source`, `target`, `started_by` (a node's or operator's"
             " name), `started_ms` and `running` (false if the move was interrupted)"

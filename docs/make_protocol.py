@@ -19,6 +19,7 @@ from dfs_core.encoding import (
     folder_move_messages,
     peer_messages,
     space_messages,
+    sync_checkpoint_messages,
     trash_messages,
 )
 from dfs_core.encoding.message_base import Done, Failed, protocol_of
@@ -36,6 +37,7 @@ SECTIONS: dict[str, tuple[type[msgspec.Struct], ...]] = {
     "Space": declared_in(space_messages),
     "Folder moves": declared_in(folder_move_messages),
     "Deleted files": declared_in(trash_messages),
+    "Sync checkpoints": declared_in(sync_checkpoint_messages),
 }
 ROLES = ("full", "vault", "operator", "local", "joiner", "recovery")
 

@@ -555,8 +555,12 @@ class CatalogReader:
             hidden=hidden_keys,
             hidden_bytes=hidden_bytes,
             lost=_lost_versions(known),
-            last_version=known.get("version", 0),
         )
+
+    def last_version(self) -> int:
+        """Return the highest version number that the cluster has assigned."""
+        with self._borrowed() as connection:
+            return counter(connection, "version")
 
     def has_files(self) -> bool:
         """Return whether the catalog has any current key, or any older version that is not empty."""
@@ -942,7 +946,6 @@ class Counts:
     hidden: int = 0  # keys that are not files: folder entries, and parts of multipart uploads
     hidden_bytes: int = 0
     lost: tuple[VersionsLost, ...] = ()
-    last_version: int = 0  # the highest version number that was assigned
 
     @property
     def files(self) -> int:

@@ -996,6 +996,15 @@ class Client(HistoryCalls, AdministrationCalls):
 
         await self._call(EndFolderMove(source, target, give_up), Done)
 
+    async def sync_checkpoint(self, base_id: bytes, *, advance: bool = False) -> int:
+        """Return the version number that this node keeps for a sync base, or 0. A sync uses it to detect a rollback.
+
+        With `advance`, it is first set to the cluster's last version number. Raises PeerTooOld before release 0.9.0.
+        """
+        from dfs_core.encoding.sync_checkpoint_messages import GetSyncCheckpoint, SyncCheckpointFound
+
+        return (await self._call(GetSyncCheckpoint(base_id, advance), SyncCheckpointFound)).version
+
     async def _copy(self, request: CopyKey) -> FileStored:
         check_str_fields(request)
         return await upload.derive(await self._open_link(), request, self)

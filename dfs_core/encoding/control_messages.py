@@ -694,7 +694,6 @@ class NodeStatus(Message, frozen=True, tag="node_status"):
     unfinished_moves: list[UnfinishedMove] = msgspec.field(default_factory=list)  # the newest first
     # By node id: the number of files that the cluster has lost, but that an old catalog of that node lists.
     abandoned_files: dict[str, int] = msgspec.field(default_factory=dict)
-    last_version: int = -1  # the highest version number that the cluster has assigned; -1 if unknown
 
 
 class GetStatus(ClientRequest, frozen=True, tag="get_status"):

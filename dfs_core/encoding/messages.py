@@ -19,6 +19,7 @@ from dfs_core.encoding import (
     folder_move_messages,
     peer_messages,
     space_messages,
+    sync_checkpoint_messages,
     trash_messages,
 )
 from dfs_core.encoding.message_base import NODES, Done, Failed, Message
@@ -48,6 +49,7 @@ ALL_MESSAGES: tuple[type[msgspec.Struct], ...] = (
     *declared_in(space_messages),
     *declared_in(folder_move_messages),
     *declared_in(trash_messages),
+    *declared_in(sync_checkpoint_messages),
 )
 
 

@@ -16,6 +16,7 @@ from dfs_core.server.api.object_lock import ObjectLockApi
 from dfs_core.server.api.s3 import AccessApi, S3Api
 from dfs_core.server.api.settings import SettingsApi
 from dfs_core.server.api.status import StatusApi, redirect_to_full_node
+from dfs_core.server.api.sync_checkpoints import SyncCheckpointsApi
 from dfs_core.server.api.target_copies import FolderCopiesApi
 from dfs_core.server.db_repair import CatalogRenewal
 from dfs_core.server.full_node_parts import FullParts
@@ -89,6 +90,7 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
     )
     return [
         folder_moves,
+        SyncCheckpointsApi(context.catalog, parts.local.state),
         FilesApi(
             context,
             writer=writer,

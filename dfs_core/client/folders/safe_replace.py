@@ -252,8 +252,8 @@ async def is_dispensable(
     """
     assert pair.found is not None
     unchanged = await is_unchanged(pair, base, content)
-    # If the node does not report its last version, or the key went back, the cluster may have lost the file instead.
-    is_superseded = unchanged and base is not None and 0 < base.version <= run.last_version
+    # If the node keeps no checkpoints, or the key went back, the cluster may have lost the file instead.
+    is_superseded = unchanged and base is not None and base.version > 0 and run.has_checked_versions
     is_superseded &= base is not None and (pair.entry is None or pair.entry.version >= base.version)
     if is_superseded and not await run.has_unreadable_content():
         return True

@@ -36,6 +36,7 @@ from dfs_core.client.folders.change_detection import SETTLE_S, UNKNOWN_NS, Known
 from dfs_core.client.tree import FOLDER_MODE, STAT_CACHE_NAME, STATE_DIR, SYNC_BASE_NAME, Found, mtime_of
 from dfs_core.disk.mounts import devices_without_ctime
 from dfs_core.encoding.control_messages import KeyEntry
+from dfs_core.encoding.sync_checkpoint_messages import BASE_ID_BYTES
 from dfs_core.errors import DfsError, FileUnusable
 from dfs_core.model.file_version import VersionsLost, stored_mode
 from dfs_core.paths import home
@@ -369,6 +370,7 @@ CREATE TABLE IF NOT EXISTS stored (
     key BLOB PRIMARY KEY, number INTEGER, hash TEXT, stored_mtime_ns INTEGER, stored_mode INTEGER
 ) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS reverted (key BLOB PRIMARY KEY, noticed_s INTEGER, held INTEGER) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS identity (id BLOB);
 CREATE TABLE IF NOT EXISTS mounts (path BLOB PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS sent (key BLOB PRIMARY KEY, size INTEGER, mtime_ns INTEGER, mode INTEGER) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS agreed (
@@ -506,9 +508,22 @@ class SyncBase:
         rows = self._state_file.read(query, min(keys).encode(), max(keys).encode()) if keys else ()
         return {key.decode(): version for key, version in rows}
 
-    def forget_versions_after(self, number: int) -> None:
-        """Turn the entries with a version above `number` into entries that prove nothing about the cluster."""
-        self._state_file.write(("UPDATE agreed SET version = 0 WHERE abs(version) > ?", [(number,)]))
+    def base_id(self) -> bytes:
+        """Return the random id under which a node keeps this base's checkpoint, or b"" if the database is unusable."""
+        if not list(self._state_file.read("SELECT id FROM identity")):
+            add = "INSERT INTO identity SELECT ? WHERE NOT EXISTS (SELECT 1 FROM identity)"
+            self._state_file.write((add, [(os.urandom(BASE_ID_BYTES),)]))
+        return b"".join(one for (one,) in self._state_file.read("SELECT id FROM identity"))
+
+    def entries_after(self, number: int) -> dict[str, SyncBaseEntry]:
+        """Return the entries with a version above `number`, except those that are known to be lost."""
+        rows = self._state_file.read(f"{_ROWS} WHERE abs(version) > ?", number)
+        return {key: row for key, row in SyncBaseCursor(rows, self.lost).finish().items() if row.version > 0}
+
+    def forget_versions(self, versions: Mapping[str, int]) -> None:
+        """Turn the entries with these keys and versions into entries that prove nothing about the cluster."""
+        rows = ((key.encode(), version) for key, version in versions.items())
+        self._state_file.write(("UPDATE agreed SET version = 0 WHERE key = ? AND abs(version) = ?", rows))
 
     def reverted(self) -> dict[str, tuple[int, bool]]:
         """Return the records of `revert_guard`: by key, when the file went back, and whether its step is held back."""

@@ -41,6 +41,7 @@ from dfs_core.client.folders.safe_replace import prepare_overwrites, prepare_upl
 from dfs_core.client.folders.scheduler import Scheduler
 from dfs_core.client.folders.state_db import StatCache, SyncBase
 from dfs_core.client.folders.store import FolderUploader, UploadCandidate
+from dfs_core.client.folders.sync_checkpoint import advance_checkpoint, missing_versions, read_checkpoint
 from dfs_core.client.folders.sync_pass_state import SyncRun, SyncWatcher
 from dfs_core.client.folders.transfer_queue import Batch, transfer_size
 from dfs_core.client.folders.tree_diff import is_at_or_below
@@ -229,7 +230,7 @@ class _SyncPass:
             self._sync_base.check_usable(run.root.path)
         if self._scheduler is not None:
             steps = await self._scheduler.without_transfers_in_flight(run, steps)
-        if steps and await self._update_lost_versions(steps):
+        if await self._update_lost_versions(steps):
             run.needs_repeat = True
             return run.planner.comparison
         if (
@@ -260,6 +261,8 @@ class _SyncPass:
             if not run.dry_run:
                 await asyncio.to_thread(self._sync_base.write_mounts, self._mounts)
                 await asyncio.to_thread(run.save)
+        if run.has_checked_versions and not run.dry_run:
+            await advance_checkpoint(run.client, await asyncio.to_thread(self._sync_base.base_id))
         if self._scheduler is not None:
             self._scheduler.start(run, self._later)
         if run.planner.comparison.stale:
@@ -284,16 +287,22 @@ class _SyncPass:
 
         A node that was restored from a backup records them only once it has a leader, which the listing waits for.
         """
-        run, before = self._run, self._sync_base.lost
-        status = await with_reconnect(run.client.status)
-        self._sync_base.lost, run.last_version = status.versions_lost, status.last_version
-        if run.dry_run or run.planner.comparison.stale:
+        run, sync_base, before = self._run, self._sync_base, self._sync_base.lost
+        if run.planner.comparison.stale:
             return False
-        if any(step.base is not None and 0 <= run.last_version < step.base.version for step in steps):
-            # The cluster was rolled back without noticing it, and will assign these numbers again.
-            await asyncio.to_thread(self._sync_base.forget_versions_after, run.last_version)
+        checkpoint = await read_checkpoint(run.client, sync_base)
+        later = {} if checkpoint is None else await asyncio.to_thread(sync_base.entries_after, checkpoint)
+        if not steps and not later:
+            return False
+        sync_base.lost = (await with_reconnect(run.client.status)).versions_lost
+        if not run.dry_run and list(before[:-1]) != sync_base.lost[:-1]:  # the last range moves with each new version
             return True
-        return list(before[:-1]) != self._sync_base.lost[:-1]  # the last range moves with each new version
+        missing = await missing_versions(run.client, run.root.key, later)
+        run.has_checked_versions = checkpoint is not None and not missing
+        if missing and not run.dry_run:
+            await asyncio.to_thread(sync_base.forget_versions, missing)
+            return True
+        return False
 
     async def _apply_guard(self, steps: list[Step], *, whole: bool) -> list[Step]:
         """Check the steps for mass deletions, and return those that need no confirmation from the user.

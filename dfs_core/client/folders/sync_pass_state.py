@@ -96,7 +96,7 @@ class SyncRun:
         self._download_modes: dict[str, int] = {}
         self.local_files = LocalFiles({}, {}, key_of=self.planner.key_on_disk, modes=self._download_modes)
         self.upload_modes: dict[str, int] = {}  # by key, the modes to store that differ from those on disk
-        self.last_version = -1  # `NodeStatus.last_version` after the comparison
+        self.has_checked_versions = False  # the cluster has had all versions in the sync base (`sync_checkpoint`)
         self.sync_base, self._may_repeat = sync_base, may_repeat
         self._unsent_modes: dict[str, int] = {}  # results of `mode_to_record`
         self._began_ns = time.time_ns()

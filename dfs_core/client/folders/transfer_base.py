@@ -21,6 +21,7 @@ from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, is_fold
 from dfs_core.client.folders.base_entries import downloaded_entry, read_entry, uploaded_version
 from dfs_core.client.folders.directory_modes import created_directories
 from dfs_core.client.folders.state_db import SyncBase, SyncBaseEntry, delete_unused_bases
+from dfs_core.client.folders.sync_checkpoint import advance_checkpoint
 from dfs_core.client.tree import Found, Problem
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
 from dfs_core.errors import FileThere
@@ -50,6 +51,8 @@ async def recording_base(
         yield recorder
     finally:
         await recorder.finish()
+    for base_id in recorder.new_bases:
+        await advance_checkpoint(client, base_id)
 
 
 class _Batch:
@@ -84,6 +87,7 @@ class _Recorder:
         self._skips_unread, self._began_ns = skips_unread, time.time_ns()
         self._batches: dict[tuple[str, str], _Batch] = {}
         self._counts: dict[tuple[str, str], int] = {}
+        self.new_bases: list[bytes] = []  # the ids of the sync bases that have only entries from this transfer
         self._saving: asyncio.Task[None] | None = None
 
     def __getattr__(self, name: str) -> Any:
@@ -151,6 +155,8 @@ class _Recorder:
         for (directory, prefix), batch in batches.items():
             sync_base = SyncBase(self._cluster, Path(directory), prefix, for_transfer=True)
             with contextlib.closing(sync_base), disk.confined_to(directory):
+                if not sync_base.has(prefix, or_below=True):
+                    self.new_bases.append(sync_base.base_id())
                 sync_base.add(batch.entries(sync_base, prefix, self._began_ns))
                 entries_max = self._counts[directory, prefix] + SPARE_ENTRIES_MAX
                 if last and sync_base.is_unused and sync_base.entry_count() > entries_max:

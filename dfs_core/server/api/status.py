@@ -396,7 +396,6 @@ def _file_counts(counts: Counts | None) -> dict[str, Any]:
         "versions": counts.versions - counts.hidden if counts else 0,
         "logical_bytes": counts.logical_bytes - counts.hidden_bytes if counts else 0,
         "versions_lost": list(counts.lost) if counts else [],
-        "last_version": counts.last_version if counts else -1,
     }
 
 

@@ -7,22 +7,23 @@ import shutil
 import sqlite3
 from unittest.mock import patch
 
-import msgspec
 import pytest
 
-from dfs_core.client import retrieve_folder
-from dfs_core.client.folders import transfer_base
+from dfs_core.client import Client, retrieve_folder
+from dfs_core.client.folders import sync_checkpoint, transfer_base
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
 from dfs_core.client.folders.file_list_upload import store_named
 from dfs_core.client.folders.state_db import SyncBase
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.disk import mounts
-from dfs_core.encoding.control_messages import NodeStatus, RetrieveFile, RetrieveFiles, StoreFile, StoreFiles
+from dfs_core.encoding.control_messages import RetrieveFile, RetrieveFiles, StoreFile, StoreFiles
+from dfs_core.encoding.sync_checkpoint_messages import GetSyncCheckpoint
 from dfs_core.errors import Unconfirmed
+from dfs_core.replication.log.number_skip import NumberSkip
 from tests.support.sync_machines import Machine, soon
 
 from .conftest import Watcher, damage, fill, on_disk, refusing, write
-from .test_folder_sync import BOTH, DOWN, UP, in_store, put, sent, store_all, sync_options, synchronise
+from .test_folder_sync import BOTH, DOWN, UP, in_store, put, sent, store_all, sync_options, synchronise, synchronise_key
 
 
 @pytest.fixture
@@ -71,15 +72,45 @@ async def test_unchanged_files_follow_the_cluster_without_a_history(world, folde
     assert on_disk(folder) == {"changed": b"newer", "edited": b"EDITED", "other": b"other"}
 
 
-@pytest.mark.parametrize("last_version", [-1, 0], ids=["a node of 0.8.0", "an unnoticed rollback"])
-async def test_a_cluster_that_may_have_lost_a_file_does_not_delete_it(world, folder, last_version):
+async def test_a_node_without_checkpoints_deletes_no_file_that_it_may_have_lost(world, folder, monkeypatch):
     fill(folder, "lost", "replaced", "other")
     await both(world, folder)
     await purge(world, "lost", "replaced")
     await put(world, "replaced", b"older")
-    world.changes[NodeStatus] = lambda status: msgspec.structs.replace(status, last_version=last_version)
+    monkeypatch.setattr(GetSyncCheckpoint, "protocol", 1000)
     await synchronise(world, folder, BOTH, delete=True)
     assert set(on_disk(folder).values()) == {b"lost", b"replaced", b"older", b"other"}
+
+
+@pytest.mark.parametrize("lookups_max", [0, 100], ids=["listed", "looked up"])
+async def test_an_unnoticed_rollback_loses_no_file(own_world, folder, other, monkeypatch, lookups_max):
+    monkeypatch.setattr(sync_checkpoint, "SINGLE_LOOKUPS_MAX", lookups_max)
+    monkeypatch.setattr(NumberSkip, "entry", lambda _: b"")  # as after a disk image: the version numbers do not jump
+    data_dir, key = own_world.place / "n1", own_world.key("k")
+
+    async def sync():
+        async with Client.connect(own_world.control) as client:
+            assert (await synchronise_key(client, folder, BOTH, key, delete=True)).problems == []
+            assert (await client.status()).versions_lost == []
+
+    fill(folder, "edited", "purged", "same", "same too")
+    await sync()
+    async with own_world.stopped():
+        shutil.copytree(data_dir, other / "image")
+    write(folder / "edited", "EDITED")
+    fill(folder, "only copy")
+    await sync()
+    async with own_world.stopped():
+        shutil.rmtree(data_dir)
+        shutil.copytree(other / "image", data_dir)
+    async with Client.connect(own_world.control) as client:
+        for _ in range(5):  # the lost numbers are assigned again, and leave no trace
+            await client.store(f"{key}-temporary", b"x")
+        await client.remove([f"{key}-temporary", f"{key}/purged"], purge=True)
+        await client.store(f"{key}/edited", b"edited elsewhere")
+        await sync()
+        assert await client.retrieve(f"{key}/only copy") == b"only copy"
+    assert set(on_disk(folder).values()) == {b"EDITED", b"edited elsewhere", b"only copy", b"same", b"same too"}
 
 
 async def test_a_touch_or_chmod_neither_beats_an_edit_nor_undoes_a_deletion(world, folder, other):

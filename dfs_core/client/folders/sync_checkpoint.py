@@ -1,0 +1,70 @@
+"""Tell a file that the cluster lost in an unnoticed rollback from one that a user has purged, or that has expired.
+
+A node cannot notice that its whole disk was restored from an image, and then assigns version numbers a second time. So
+after a sync, the node saves the cluster's last version number as the *checkpoint* of the sync base. A rollback takes
+that checkpoint back too. The cluster has therefore had every version of the sync base up to the checkpoint. A later one
+is looked up, and counts as lost if the cluster does not have it now. Its file is then new to the sync, and is kept.
+
+Without a checkpoint, as on another node, all versions are looked up. That can bring back a file whose history is gone,
+but never loses one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+from dfs_core.client.client import Client
+from dfs_core.client.connection import with_reconnect
+from dfs_core.client.folders.batch_listing_and_hashing import as_async, pages, run_concurrently
+from dfs_core.client.folders.state_db import SyncBase, SyncBaseEntry
+from dfs_core.encoding.control_messages import KeyEntry
+from dfs_core.errors import DfsError, KeyNotFound, PeerTooOld
+from dfs_core.limits import METADATA_OPS_IN_FLIGHT
+
+SINGLE_LOOKUPS_MAX = 100  # for more versions, the folder is listed first
+
+
+async def read_checkpoint(client: Client, sync_base: SyncBase) -> int | None:
+    """Return the checkpoint of `sync_base`, or None if the node is too old or the sync base is unusable."""
+    if base_id := await asyncio.to_thread(sync_base.base_id):
+        with contextlib.suppress(PeerTooOld):
+            return await with_reconnect(lambda: client.sync_checkpoint(base_id))
+    return None
+
+
+async def advance_checkpoint(client: Client, base_id: bytes) -> None:
+    """Record that the cluster has had all versions of a sync base. If that fails, the next sync looks them up."""
+    if base_id:
+        with contextlib.suppress(DfsError):
+            await client.sync_checkpoint(base_id, advance=True)
+
+
+async def missing_versions(client: Client, prefix: str, rows: dict[str, SyncBaseEntry]) -> dict[str, int]:
+    """Return, by key, the version numbers of those `rows` below `prefix` that the cluster does not have."""
+    missing = {key: row.version for key, row in rows.items()}
+    if len(rows) > SINGLE_LOOKUPS_MAX:
+        async for page in pages(client, f"{prefix}/"):
+            for entry in page.entries:
+                row = rows.get(entry.key)
+                if row is not None and _is_version(row, entry):
+                    del missing[entry.key]
+
+    async def look_up(key: str) -> None:
+        row = rows[key]
+        with contextlib.suppress(KeyNotFound):
+            page = await with_reconnect(lambda: client.page_history(key, row.version + 1, 1, hashes=True))
+            if any(_is_version(row, entry) for entry in page.entries):
+                del missing[key]
+
+    await run_concurrently(as_async(list(missing)), look_up, METADATA_OPS_IN_FLIGHT)
+    return missing
+
+
+def _is_version(row: SyncBaseEntry, entry: KeyEntry) -> bool:
+    """Return whether `entry` is the version that `row` records, and not another one with the same number."""
+    if entry.removed or entry.version != row.version:
+        return False
+    if row.hash and entry.hash:
+        return row.hash == entry.hash
+    return entry.mtime_ns == row.stored_mtime_ns if row.is_complete else entry.size in (0, row.size)

@@ -1,0 +1,26 @@
+"""The request with which a sync finds out whether its node was rolled back (`client/folders/sync_checkpoint.py`)."""
+
+from __future__ import annotations
+
+from dfs_core.encoding.message_base import ClientRequest, Message
+
+BASE_ID_BYTES = 16
+
+
+class SyncCheckpointFound(Message, frozen=True, tag="sync_checkpoint_found"):
+    """The cluster's last version number when the checkpoint was last advanced, or 0 if this node has no record of it."""
+
+    version: int
+
+
+class GetSyncCheckpoint(ClientRequest, frozen=True, tag="get_sync_checkpoint"):
+    """A request for the checkpoint that this node keeps for the sync base with the random id `base`.
+
+    With `advance`, the node first sets the checkpoint to the cluster's last version number.
+    """
+
+    base: bytes
+    advance: bool = False
+    reply = SyncCheckpointFound
+    right = "read"
+    protocol = 11

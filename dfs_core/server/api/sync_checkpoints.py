@@ -1,0 +1,46 @@
+"""Keep one version number for each sync base that uses this node (`client/folders/sync_checkpoint.py`).
+
+The numbers are stored in the node's own state, so that a rollback of its disk also rolls them back.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+
+import msgspec
+
+from dfs_core.catalog.query import CatalogReader
+from dfs_core.encoding.sync_checkpoint_messages import BASE_ID_BYTES, GetSyncCheckpoint, SyncCheckpointFound
+from dfs_core.errors import InvalidInput
+from dfs_core.server.api.dispatch import answers
+from dfs_core.store.node_state import NodeState
+from dfs_core.transport.exchange import Exchange
+
+CHECKPOINTS_MAX = 4096  # beyond this, the one that was advanced longest ago is dropped
+_DOCUMENT = "sync checkpoints"  # in state.sqlite
+
+
+class SyncCheckpointsApi:
+    """Reads and advances the checkpoints of sync bases. Each full node has one instance."""
+
+    def __init__(self, catalog: CatalogReader, state: NodeState) -> None:
+        self._catalog, self._state = catalog, state
+        self._lock = threading.Lock()
+
+    @answers(GetSyncCheckpoint)
+    async def _get(self, exchange: Exchange, request: GetSyncCheckpoint) -> None:
+        if len(request.base) != BASE_ID_BYTES:
+            raise InvalidInput(f"the id of a sync base must be {BASE_ID_BYTES} bytes")
+        await exchange.respond(SyncCheckpointFound(await asyncio.to_thread(self._checkpoint, request)))
+
+    def _checkpoint(self, request: GetSyncCheckpoint) -> int:
+        with self._lock:
+            last_version = self._catalog.last_version()
+            saved = msgspec.msgpack.decode(self._state.get(_DOCUMENT) or b"\x80", type=dict[bytes, int])
+            version = saved.pop(request.base, 0)
+            if request.advance and version != last_version:
+                newest = [*saved.items(), (request.base, last_version)][-CHECKPOINTS_MAX:]
+                self._state.put(_DOCUMENT, msgspec.msgpack.encode(dict(newest)))
+                return last_version
+            return min(version, last_version)  # the catalog alone may have been rolled back
