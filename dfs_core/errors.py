@@ -433,13 +433,14 @@ class Unconfirmed(FileUnusable):
 
     `path` is the folder and `count` the number of files. `wish` is a text that describes what confirming would do.
     `fact` is a short form of the message that suggests no command line options. `about` is a hash that identifies the
-    set of files.
+    set of files. `went_back` is true if the question is about files that went back to older versions instead.
     """
 
     code = "unconfirmed"
     fields: ClassVar[tuple[str, ...]] = ("path", "count")
 
     wish = "continue as with --yes"
+    went_back = False
 
     def __init__(self, path: str, reason: str, count: int, wish: str = wish, fact: str = "", about: str = "") -> None:
         super().__init__(path, reason)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
@@ -91,18 +91,26 @@ class SyncedFolders(Controller):
             return
         text: list[str | Cell] = [f"{question.path}: {question.text}." for question in one.state.questions]
         answers: list[Answer] = []
-        if wanted := describe_deletions(one.state.questions):
+        wanted = describe_deletions(one.state.questions)
+
+        def send(request: str) -> Callable[[], None]:
+            return lambda: self._run_and_poll(tasks.send_request(self.bridge, one, request))
+
+        if any(question.went_back for question in one.state.questions):
+            from dfs_core.client.sync_service.status_text import NEWER_VERSIONS_BACK
+
+            text += [(), f"Restored on purpose? O will {wanted}.", (), f"By mistake? N will {NEWER_VERSIONS_BACK}."]
+            answers = [("O", "Use older versions", send("remove")), ("N", "Use newer versions", send("keep"))]
+            self.confirm("Which versions should all machines have?", text, *answers, danger=True)
+            return
+        if wanted:
             text += [(), f"Deleted on purpose? D will {wanted}."]
-            answers.append(
-                ("D", "Delete everywhere", lambda: self._run_and_poll(tasks.send_request(self.bridge, one, "remove")))
-            )
+            answers.append(("D", "Delete everywhere", send("remove")))
         if one.folder.direction == "down" and wanted:
             text += [(), f"'dfs-core restore -r {shell_word(one.folder.key)}' brings them back to the cluster."]
         else:
             text += [(), "Deleted by mistake? B copies the files back from the side that still has them."]
-            answers.append(
-                ("B", "Bring back", lambda: self._run_and_poll(tasks.send_request(self.bridge, one, "keep")))
-            )
+            answers.append(("B", "Bring back", send("keep")))
         text += [(), "If the files are on an unmounted disk, just mount it; no answer is needed."]
         self.confirm("What happened to these files?", text, *answers, danger=True)
 

@@ -3,7 +3,8 @@
 A file has gone back if its content has changed and its mtime is earlier than at the last sync. A restore may also give
 all files new mtimes; if most files were rewritten, a content that is in the history of its key therefore counts too.
 If many files go back within a short time, their uploads wait for confirmation. So do all removals, because an older
-copy lacks the newer files. The sync base records the waiting keys, so that a partial comparison asks the same question.
+copy lacks the newer files, and the uploads of all files that the cluster lacks, because they may have been deleted
+since. The sync base records the waiting keys, so that a partial comparison asks the same question.
 """
 
 from __future__ import annotations
@@ -59,8 +60,11 @@ class RevertGuard:
             removed = {step.pair.key for step in steps if step.action is SyncAction.REMOVE and not step.is_folder}
             removed |= {key for key, (at_s, held) in records.items() if held and not at_s}
             records = dict.fromkeys(waiting, (now_s, True)) | dict.fromkeys(removed, (0, True))
+            added = [step for step in steps if step.action is SyncAction.STORE and step.pair.entry is None]
             if options.brings_back:
-                self._replaced, records = dict.fromkeys(back, SyncAction.RETRIEVE), {}
+                deleted = await self._in_history([step._replace(base=None) for step in added if not step.is_folder])
+                self._replaced = dict.fromkeys(back, SyncAction.RETRIEVE) | dict.fromkeys(deleted, SyncAction.DELETE)
+                records = {}
             elif options.confirmed or options.confirmation.covers(records):
                 records = {}
             elif run.dry_run:
@@ -68,7 +72,7 @@ class RevertGuard:
             else:
                 self.question = self._build_question(waiting, removed)
                 removals = [step.pair.key for step in steps if step.action is SyncAction.REMOVE]
-                self._replaced = dict.fromkeys((*back, *removals), SyncAction.KEEP)
+                self._replaced = dict.fromkeys((*back, *removals, *(step.pair.key for step in added)), SyncAction.KEEP)
         elif is_open:
             records = {}
         if records != before and not run.dry_run and not run.planner.comparison.stale:
@@ -78,7 +82,7 @@ class RevertGuard:
         """Return `steps` with the actions that `examine` has chosen."""
         if not self._replaced:
             return steps
-        return [step._replace(action=self._replaced.get(step.pair.key, step.action)) for step in steps]
+        return [_with_action(step, self._replaced.get(step.pair.key)) for step in steps]
 
     async def _are_many(self, count: int) -> bool:
         return count >= MANY_FILES or await self._are_most(count)
@@ -112,10 +116,10 @@ class RevertGuard:
         earlier: dict[str, set[str]] = {}
 
         async def fetch(step: Step) -> None:
-            assert step.base is not None
+            last_hash = step.base.hash if step.base else ""
             with contextlib.suppress(KeyNotFound):
                 versions = (await self._run.client.page_history(step.pair.key, hashes=True)).entries
-                earlier[step.pair.key] = {one.hash for one in versions if one.size == step.size} - {step.base.hash, ""}
+                earlier[step.pair.key] = {one.hash for one in versions if one.size == step.size} - {last_hash, ""}
 
         await run_concurrently(as_async(steps), fetch, METADATA_OPS_IN_FLIGHT)
         files = {key: found for (key, found, _), _, _ in steps if found is not None and earlier.get(key)}
@@ -131,8 +135,9 @@ class RevertGuard:
             " from a backup. The cluster still has the newer versions"
         )
         effect = f"store the older versions of {counted(len(older), 'file')}"
+        effect += f"{', store' if removed else ' and'} any files that only this directory has"
         if removed:
-            effect += f" and remove {counted(len(removed), 'missing file')} from {root}/ in the cluster"
+            effect += f", and remove {counted(len(removed), 'missing file')} from {root}/ in the cluster"
         words = (
             "sync",
             str(run.folder),
@@ -145,7 +150,16 @@ class RevertGuard:
             f"{fact}. To {effect}, add --yes. To get the newer versions back, run: {shell_line(('dfs-core', *words))}"
         )
         keys = {*older, *removed}
-        return Unconfirmed(str(run.folder), text, len(keys), effect, fact, keys_digest(keys))
+        question = Unconfirmed(str(run.folder), text, len(keys), effect, fact, keys_digest(keys))
+        question.went_back = True
+        return question
+
+
+def _with_action(step: Step, action: SyncAction | None) -> Step:
+    """Return `step` with another action, if one is given. A deletion rests on the history, not on the sync base."""
+    if action is None:
+        return step
+    return Step(step.pair, action, None if action is SyncAction.DELETE else step.base)
 
 
 def _replaces_synced_version(step: Step) -> bool:

@@ -11,6 +11,7 @@ from dfs_core.client.sync_service.state import FolderState
 from dfs_core.util.format import counted, format_size, shell_word
 
 STOPPED = "the sync service is not running: 'dfs-core folder resume' starts it"
+NEWER_VERSIONS_BACK = "get the newer versions back, and delete the restored files that the cluster lists as deleted"
 _NAMES_SHOWN = 3
 _STATE_TEXTS = {
     "starting": "comparing",
@@ -50,6 +51,8 @@ def details(folder: SyncedFolder, state: FolderState) -> Iterator[str]:
             yield f"to {effects}: 'dfs-core folder resume {argument} --delete'"
         if folder.direction == "down" and effects:
             yield f"to bring them back to the cluster: 'dfs-core restore -r {shell_word(folder.key)}'"
+        elif any(question.went_back for question in state.questions):
+            yield f"to {NEWER_VERSIONS_BACK}: 'dfs-core folder resume {argument} --bring-back'"
         else:
             yield f"to bring the files back: 'dfs-core folder resume {argument} --bring-back'"
     yield from filter(None, (state.problem, *state.notes))

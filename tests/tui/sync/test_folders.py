@@ -48,6 +48,17 @@ async def test_a_folder_that_needs_confirmation_is_reported_and_can_be_confirmed
     await drive.until(lambda: "paused" in drive.text)
 
 
+async def test_the_question_about_a_restored_folder_offers_versions_instead_of_a_deletion(drive):
+    question = Question("/srv/letters", "3 files went back", "store the older versions", 3, went_back=True)
+    keep("/srv/letters", state="waits", questions=(question,))
+    await drive.press("8")
+    await drive.until(lambda: "3 files went back" in drive.text)
+    await drive.press("enter")
+    assert "Use newer versions" in drive.text and "Delete everywhere" not in drive.text
+    await drive.press("O")
+    await drive.until(lambda: load_folders()[0].wish.act == "remove")
+
+
 async def test_what_is_pending_and_each_conflict_are_shown_with_both_versions_side_by_side(home):
     copy = home / "letters/tea.conflict-20261224-180000-laptop.txt"
     copy.parent.mkdir()

@@ -15,6 +15,7 @@ from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
 from dfs_core.client.folders.file_list_upload import store_named
 from dfs_core.client.folders.state_db import SyncBase
 from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.client.sync_service.status_text import details
 from dfs_core.disk import mounts
 from dfs_core.encoding.control_messages import RetrieveFile, RetrieveFiles, StoreFile, StoreFiles
 from dfs_core.encoding.sync_checkpoint_messages import GetSyncCheckpoint
@@ -231,11 +232,12 @@ async def test_the_bases_of_transfers_are_bounded(world, folder, own_record, mon
 
 @pytest.mark.parametrize(("copy", "answer"), [(shutil.copy2, "confirm"), (shutil.copy, "bring back")])
 async def test_a_restored_folder_waits_for_an_answer(world, folder, other, copy, answer):
-    fill(folder, "a", "b", "c", "d")
+    fill(folder, "a", "b", "c", "d", "deleted/since")
     await both(world, folder)
     shutil.copytree(folder, other, dirs_exist_ok=True)
     for name in ("a", "b", "c", "new"):
         write(folder / name, name.upper())
+    shutil.rmtree(folder / "deleted")
     await both(world, folder)
     newer = on_disk(folder)
     (folder / "new").unlink()
@@ -244,11 +246,11 @@ async def test_a_restored_folder_waits_for_an_answer(world, folder, other, copy,
     with pytest.raises(Unconfirmed, match=r"3 files \(a, b, c\) went back") as question:
         await both(world, folder)
     sync = Synchroniser(world.client, folder, world.key("k"), sync_options(BOTH, delete=True), Watcher())
-    for name in ("a", "new"):
+    for name in ("a", "new", "deleted"):
         with pytest.raises(Unconfirmed) as again:
             await sync.run([world.key(f"k/{name}")])
         assert again.value.about == question.value.about
-    assert await in_store(world) == newer | {"unrelated": b"u"}
+    assert await in_store(world) == newer
     confirmation = DeleteConfirmation([question.value.about])
     is_confirmed = answer == "confirm"
     await synchronise(world, folder, BOTH, delete=is_confirmed, confirmation=confirmation, brings_back=not is_confirmed)
@@ -291,9 +293,11 @@ async def test_the_sync_service_brings_back_the_newer_files_of_a_restored_folder
     for name in "abc":
         write(folder / name, "older", when_ns=10**18)
     machine = Machine(world, tmp_path / "machine")
-    machine.add(folder)
+    added = machine.add(folder)
     with soon():
-        async with machine.running(lambda state: state.questions):
+        async with machine.running():
+            lines = list(details(added, await machine.until(lambda state: state.questions)))
+            assert [line.split(" versions")[0] for line in lines[1:]] == ["to store the older", "to get the newer"]
             machine.wish("keep")
             await machine.until(lambda state: state.state == "same")
     assert [(folder / name).read_text() for name in "abc"] == ["a", "b", "c"]
