@@ -217,7 +217,9 @@ def pause(names: tuple[str, ...]) -> int:
     is_flag=True,
     help="The files were deleted or put back to older versions on purpose: do the same everywhere.",
 )
-@click.option("--bring-back", is_flag=True, help="The files are missing or older by mistake: copy them from the other side.")
+@click.option(
+    "--bring-back", is_flag=True, help="The files are missing or older by mistake: copy them from the other side."
+)
 def resume(names: tuple[str, ...], delete: bool, bring_back: bool) -> int:
     """Resume syncing of FOLDER, or of all folders. All files are compared immediately.
 

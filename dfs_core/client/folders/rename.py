@@ -77,7 +77,7 @@ async def rename_keys(run: SyncRun, steps: list[Step], copies: RenamedFolderCopi
 
     await run_concurrently(as_async(matches), rename, METADATA_OPS_IN_FLIGHT)
     await copies.report(moved)
-    folders = _renamed_folders(moved)
+    run.renamed_folders = folders = _renamed_folders(moved)
     await run_concurrently(as_async(_match_empty(steps, folders)), rename, METADATA_OPS_IN_FLIGHT)
     if folders:
         done.update(await asyncio.to_thread(run.planner.directory_modes.follow_renames, folders, _new_folders(steps)))

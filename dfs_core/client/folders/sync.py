@@ -291,6 +291,7 @@ class _SyncPass:
         if run.planner.comparison.stale:
             return False
         checkpoint = await read_checkpoint(run.client, sync_base)
+        run.checkpoint = checkpoint or 0
         later = {} if checkpoint is None else await asyncio.to_thread(sync_base.entries_after, checkpoint)
         if not steps and not later:
             return False
@@ -387,6 +388,7 @@ class _SyncPass:
         await remove_empty(run)  # directories that renames have left empty
         await self._store([step for step in steps if step.action is SyncAction.STORE])
         await remove_keys(run, [step for step in steps if step.action is SyncAction.REMOVE])
+        await self._withheld.follow_directories(steps)
         await copies.finish()
 
     async def _retrieve(self, steps: Sequence[Step]) -> None:

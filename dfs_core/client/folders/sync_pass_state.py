@@ -93,9 +93,11 @@ class SyncRun:
         self.obsolete_keys: list[str] = []  # keys that are gone on both sides
         self.removed_locally: list[Found] = []  # local files that were deleted or renamed
         self.renamed: dict[str, Path] = {}  # the old paths of files whose names changed only in case
+        self.renamed_folders: dict[str, str] = {}  # old and new key prefixes of the files that this pass has moved
         self._download_modes: dict[str, int] = {}
         self.local_files = LocalFiles({}, {}, key_of=self.planner.key_on_disk, modes=self._download_modes)
         self.upload_modes: dict[str, int] = {}  # by key, the modes to store that differ from those on disk
+        self.checkpoint = 0  # the cluster's last version number after the previous sync, if known
         self.has_checked_versions = False  # the cluster has had all versions in the sync base (`sync_checkpoint`)
         self.sync_base, self._may_repeat = sync_base, may_repeat
         self._unsent_modes: dict[str, int] = {}  # results of `mode_to_record`

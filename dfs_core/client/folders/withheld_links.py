@@ -1,7 +1,8 @@
 """Leave out of a sync the stored symlinks that this machine does not create.
 
 A symlink is withheld if it may lead out of the synced folder and the user has not allowed that, or if the disk has no
-symlinks. It stays in the cluster. Its absence from the disk is neither a failure nor a deletion.
+symlinks. It stays in the cluster. Its absence from the disk is neither a failure nor a deletion, but it follows a
+directory that the user renames or deletes.
 """
 
 from __future__ import annotations
@@ -10,18 +11,19 @@ import asyncio
 import contextlib
 import errno
 import stat
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.download import is_symlink_target, may_lead_outside
-from dfs_core.client.filename_key_mapping import file_name
+from dfs_core.client.filename_key_mapping import file_name, folders_above, is_below
 from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS, as_async, run_concurrently
-from dfs_core.client.folders.delete_propagation import unlink_unchanged
+from dfs_core.client.folders.delete_propagation import Remover, unlink_unchanged
 from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.retrieve import stored_link_text
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.local_writer import random_partial_name
+from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.util.format import counted
 
 _NO_SYMLINKS = (errno.EPERM, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP)
@@ -34,6 +36,7 @@ class WithheldLinks:
     def __init__(self, run: SyncRun) -> None:
         self._run = run
         self._reasons: dict[str, str] = {}  # by key: the end of a sentence that says why the symlink is withheld
+        self._absent: list[KeyEntry] = []  # the withheld symlinks that have no local file
         self._has_symlinks: dict[int, bool] = {}  # by device
 
     async def without_absent(self, steps: list[Step]) -> list[Step]:
@@ -53,6 +56,7 @@ class WithheldLinks:
         self._reasons = await asyncio.to_thread(self._find_withheld, texts, deleted)
         self._note()
         absent = {step.pair.key for step in links if step.pair.found is None and step.pair.key in self._reasons}
+        self._absent = [step.pair.entry for step in links if step.pair.entry and step.pair.key in absent]
         self._run.obsolete_keys += [step.pair.key for step in links if step.pair.key in absent and step.base]
         return [step for step in steps if step.pair.key not in absent]
 
@@ -79,6 +83,38 @@ class WithheldLinks:
                 else:
                     run.needs_repeat = True
         return [step for step in steps if step.pair.key not in withheld] if withheld else steps
+
+    async def follow_directories(self, steps: Sequence[Step]) -> None:
+        """Move or remove the withheld symlinks of the directories that this pass has renamed or removed in the cluster.
+
+        Call this after `steps` were carried out. A symlink that was stored since the last sync is not removed.
+        """
+        run = self._run
+        if run.dry_run or not self._absent:
+            return
+        done = {step.pair.key for step in steps if step.action is SyncAction.REMOVE}.intersection(run.obsolete_keys)
+        emptied = {above for key in done for above in folders_above(key)}.union(run.renamed_folders)
+        folders = emptied.intersection(above for entry in self._absent for above in folders_above(entry.key))
+        gone = await asyncio.to_thread(self._missing_directories, folders)
+        remover = Remover(run.client)
+        for entry in self._absent:
+            parents = [above for above in folders_above(entry.key) if above in gone]
+            old = next((above for above in parents if above in run.renamed_folders), None)
+            with contextlib.suppress(*PER_FILE_ERRORS):  # another machine has changed one of the keys
+                if old is not None:
+                    key = run.renamed_folders[old] + entry.key.removeprefix(old)
+                    await run.client.move(entry.key, key, entry.version, expects=0)
+                    run.report("rename", key, run.disk_path(key), entry.size, entry.key)
+                elif parents and entry.version <= run.checkpoint:
+                    await remover.remove(entry.key, entry.version)
+                    run.report("remove", entry.key, "", entry.size)
+
+    def _missing_directories(self, keys: Collection[str]) -> set[str]:
+        """Return those of `keys` that are below the synced folder and have no directory. Does blocking I/O."""
+        run = self._run
+        missing = {key for key in keys if is_below(key, run.root.key) and not disk.is_dir(run.disk_path(key))}
+        run.check_root()
+        return missing
 
     def _find_withheld(self, texts: dict[str, str], deleted: Collection[str]) -> dict[str, str]:
         """Return the reason for each withheld symlink among `texts`, their targets by key. Does blocking I/O."""

@@ -2,6 +2,7 @@
 
 import errno
 import os
+import shutil
 import stat
 from pathlib import Path
 
@@ -182,3 +183,16 @@ async def test_an_ignore_file_that_is_a_link_from_the_cluster_applies(world, fol
 
 def test_a_new_synced_folder_keeps_links():
     assert new_synced_folder(Path("Documents"), "").links == "keep"
+
+
+async def test_a_link_that_is_not_created_follows_its_directory(world, folder):
+    fill(folder, "renamed/a", "deleted/b", "kept/c", "kept/d")
+    for name in ("renamed/bin/python", "deleted/python", "kept/bin/python"):
+        await put(world, name, "/usr/bin/python3")
+    await sync(world, folder)
+    await put(world, "deleted/newer", "/usr/bin/python3")
+    (folder / "renamed").rename(folder / "new")
+    shutil.rmtree(folder / "deleted")
+    (folder / "kept/d").unlink()
+    assert (await sync(world, folder)).problems == []
+    assert sorted(await stored(world)) == ["deleted/newer", "kept/bin/python", "kept/c", "new/a", "new/bin/python"]
