@@ -8,7 +8,7 @@ BASE_ID_BYTES = 16
 
 
 class SyncCheckpointFound(Message, frozen=True, tag="sync_checkpoint_found"):
-    """The cluster's last version number when the checkpoint was last advanced, or 0 if this node has no record of it."""
+    """The cluster's last version number when the checkpoint was last advanced, or 0 if there is none."""
 
     version: int
 
