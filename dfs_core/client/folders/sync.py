@@ -26,6 +26,8 @@ from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_f
 from dfs_core.client.folders.batch_listing_and_hashing import BATCHING_RELEASE, as_async, release_of
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.comparison_scope import ComparisonScope
+from dfs_core.client.folders.confirmed_deletions import confirmed_elsewhere, record_confirmation
+from dfs_core.client.folders.database_units import DatabaseUnits
 from dfs_core.client.folders.delete_guard import DeleteGuard, first_removal_time
 from dfs_core.client.folders.delete_propagation import delete_files, remove_empty, remove_keys
 from dfs_core.client.folders.ignore_file_changes import IgnoreFileChanges
@@ -225,6 +227,8 @@ class _SyncPass:
         if self._scheduler is not None:
             self._scheduler.comparison_begins()
         steps = await self._scope.plan(run, self._sync_base, only, changed)
+        databases = DatabaseUnits(run)
+        steps = await databases.plan(steps)
         self.took_s = monotonic() - started - self._scope.waited_s
         if run.is_two_way:  # without the sync base, each deleted file looks like a new one on the other side
             self._sync_base.check_usable(run.root.path)
@@ -253,6 +257,9 @@ class _SyncPass:
             steps = await ignore_files.prepare(steps, self._scope.unsettled)
             steps = await asyncio.to_thread(without_leftover_folders, run, steps)
             await asyncio.to_thread(self._leftovers.note_new_folders, run, steps)
+            steps = await databases.prepare(steps)
+            if self._scheduler is not None:
+                self._scheduler.poll(databases.open_keys)
             await self._carry_out(steps)
             await ignore_files.finish()
             await self._leftovers.tidy(run, ignore_files.kept)
@@ -315,7 +322,11 @@ class _SyncPass:
         run, options = self._run, self._run.options
         guard = DeleteGuard(run.root, self._sync_base, options)
         overlap = run.planner.overlap if whole else None
-        steps, skipped, guard_error, self._mounts, gone = await asyncio.to_thread(guard.check, steps, overlap)
+        result = await asyncio.to_thread(guard.check, steps, overlap)
+        if keys := await confirmed_elsewhere(run.client, result.unconfirmed_steps):
+            guard = DeleteGuard(run.root, self._sync_base, options, keys)
+            result = await asyncio.to_thread(guard.check, steps, overlap)
+        steps, skipped, guard_error, self._mounts, gone = result
         if whole:
             run.may_be_wrong_disk = any(step.action is SyncAction.REMOVE for step in gone)
         # Keep the entries for unmounted disks: a file that was deleted elsewhere must still be deleted there later.
@@ -325,6 +336,8 @@ class _SyncPass:
         for error in skipped:
             run.failed(Problem(error.path, error))
         if guard_error is None:
+            if not run.dry_run and await asyncio.to_thread(guard.confirms_mass_removal, steps, overlap):
+                await record_confirmation(run.client, steps)
             return steps
         if lost := [step for step in gone if step.action is SyncAction.DELETE]:
             guard_error = guard.mass_deletion_error(gone, await first_removal_time(run.client, run.root.key, lost))
@@ -429,7 +442,12 @@ class _SyncPass:
             if run.is_two_way:
                 sent = [found for found, _ in files if not is_folder_key(found.key)]
                 await asyncio.to_thread(self._sync_base.record_uploads, sent)
-            candidates = (UploadCandidate(*one, mode=run.upload_modes.get(one[0].key)) for one in files)
+            candidates = (
+                UploadCandidate(
+                    found, entry, mode=run.upload_modes.get(found.key), opener=run.upload_openers.get(found.key)
+                )
+                for found, entry in files
+            )
             with contextlib.ExitStack() as stack:
                 if self._scheduler is not None:
                     keys = [found.key for found, _ in files if not is_folder_key(found.key)]
