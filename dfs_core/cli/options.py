@@ -56,8 +56,9 @@ class _ParsedType(click.ParamType[Any]):
     """A click parameter type that wraps a parser function, and turns its InvalidInput into a usage error."""
 
     def __init__(self, name: str, parse: Callable[[str], Any], *, completed: str = "") -> None:
-        """`completed` selects what shell completion offers for the parameter: "file", "keys", "nodes", or "" for
-        nothing.
+        """Create a parameter type that converts its value with `parse`.
+
+        `completed` selects what shell completion offers for the parameter: "file", "keys", "nodes", or "" for nothing.
         """
         self.name = name
         self._parse, self._completed = parse, completed

@@ -1,4 +1,4 @@
-"""Messages of `rm --purge` about versions that renamed files have under other names."""
+"""Notes that `rm --purge` prints about renamed files, whose history is spread over several keys."""
 
 from __future__ import annotations
 
@@ -21,7 +21,11 @@ _SHOWN_MAX = 20
 
 
 async def purge_notes(client: Client, outcomes: Sequence[KeysRemoved]) -> AsyncIterator[str]:
-    """Yield the lines that name what a purge deleted under other names, and what it left under the given ones."""
+    """Yield the notes to print after a purge that involved renamed files.
+
+    They list the earlier names of purged files, whose versions were deleted too. They also list the versions that were
+    kept because their file has since been renamed.
+    """
     earlier = [key for each in outcomes for key in each.earlier_keys if not is_folder_key(key)]
     for key in earlier[:_SHOWN_MAX]:
         yield f"also purged the versions under the earlier name {printable(key)}"
@@ -44,9 +48,10 @@ async def purge_notes(client: Client, outcomes: Sequence[KeysRemoved]) -> AsyncI
 
 
 async def _has_only_versions_of(client: Client, key: str, old: str) -> bool:
-    """Return whether every version of the file `key` was stored as `old`. Returns False if that cannot be confirmed.
+    """Return whether every version in the history of `key` was stored under the file's earlier name `old`.
 
-    Any other version may belong to a file that the rename replaced, or that was stored or restored over it later.
+    Any other version may be the content of a different file, for example one that the rename overwrote. Returns False
+    if the history cannot be confirmed.
     """
     with contextlib.suppress(DfsError), confirmed_reads():
         async with contextlib.aclosing(client.history(key)) as entries:

@@ -701,8 +701,8 @@ def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:
 async def _report_revocations(client: Client, node: str) -> None:
     """Print what else is revoked when the operator named `node` is removed.
 
-    That is its invitations, the operators that it invited, and their access keys. Also warn about the nodes that these
-    operators invited, since they remain members.
+    Its invitations are revoked, the operators that it invited are removed, and the access keys that any of them created
+    are revoked. Nodes that any of them invited remain members, so a warning is printed for each.
     """
     operators = await client.operators()
     removed = [one.node for one in nodes_named(operators, node)]

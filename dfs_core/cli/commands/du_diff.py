@@ -98,8 +98,8 @@ async def _sizes(client: Client, top: str, depth: int, at: datetime | None) -> l
 class Difference(msgspec.Struct, frozen=True):
     """A key that differs between two points in time.
 
-    `kind` is "added", "changed", "removed" or "renamed". `old_key` is the previous name of a renamed file,
-    and `replaced` is the file that had its new name before and is gone.
+    `kind` is "added", "changed", "removed" or "renamed". For a renamed file, `old_key` is its previous name, and
+    `replaced` is the file that the rename overwrote, if any.
     """
 
     kind: str
@@ -192,8 +192,8 @@ def _entry(change: KeyChange) -> KeyEntry:
 def differences(changes: Sequence[KeyChange]) -> list[Difference]:
     """Classify each change as added, changed, removed or renamed, and sort the results by key.
 
-    Where the cluster has recorded no rename, a removed file and an added file with the same non-empty content count as
-    one.
+    A removed file and an added file with the same non-empty content count as a rename, even if the cluster recorded
+    none.
     """
     recorded, changes = _split_renames(changes)
     gone: dict[str, list[KeyEntry]] = {}
@@ -219,7 +219,7 @@ def differences(changes: Sequence[KeyChange]) -> list[Difference]:
 
 
 def _split_renames(changes: Sequence[KeyChange]) -> tuple[list[Difference], list[KeyChange]]:
-    """Return the recorded renames in `changes`, and the changes that remain without the renamed files."""
+    """Split `changes` into the renames that the cluster has recorded, and all remaining changes."""
     renames: dict[tuple[str, str], Difference] = {}
     replaced: dict[tuple[str, str], KeyEntry | None] = {}
     rest: list[KeyChange] = []

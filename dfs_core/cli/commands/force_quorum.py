@@ -1,4 +1,7 @@
-"""`dfs-core recovery force-quorum` and `recovery lift`: continue without a majority, and end the GC pause after it."""
+"""`dfs-core recovery force-quorum` and `recovery lift`: recover after a majority of the voters was lost.
+
+`force-quorum` lets one node continue without them, and pauses garbage collection. `lift` resumes it.
+"""
 
 from __future__ import annotations
 
@@ -154,7 +157,7 @@ async def lift(client: Client, yes: bool) -> None:
 
 
 async def _lost_file_warnings(client: Client) -> list[str]:
-    """Return a warning for each node that knows files that the cluster has lost."""
+    """Return a warning for each node whose old catalog lists files that the cluster has lost."""
     status = await client.status()
     labels = {peer.node: label_of(peer) for peer in status.peers}
     return [
@@ -165,7 +168,7 @@ async def _lost_file_warnings(client: Client) -> list[str]:
 
 
 async def _offline_warnings(client: Client) -> list[str]:
-    """Return a warning for each full node that cannot say whether it knows such files."""
+    """Return a warning for each offline full node, because its catalog may list files that the cluster has lost."""
     return [
         f"{label_of(peer)} is offline. If it has not rejoined since the recovery, it may know files that the cluster"
         " lacks, and this makes their chunks deletable: start it first"

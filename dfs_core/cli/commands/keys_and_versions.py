@@ -296,7 +296,10 @@ def history(key: str, as_json: bool, where: NodeSelector) -> int:
 
 
 def _show_versions(titles: Sequence[str], entries: Sequence[KeyEntry], key: str, named: Callable[[str], str]) -> None:
-    """Print versions from the history of `key`. `titles` are the first columns of: number, size, time and node."""
+    """Print a table of versions from the history of `key`.
+
+    The columns are number, size, time and node. If there are fewer `titles`, the last columns are left out.
+    """
     rows = []
     for entry in entries:
         size = "renamed" if entry.renamed_to else "removed" if entry.removed else format_size(entry.size)
@@ -380,7 +383,7 @@ def restore(
 
 
 async def _warn_of_journals(client: Client, key: str) -> None:
-    """Name the database journals that exist beside the restored file `key`."""
+    """Warn about each database journal file next to the restored file `key`, since it may belong to another version."""
     from dfs_core.client.folders.journal_files import journals_of
 
     with contextlib.suppress(DfsError):  # the file was restored, even if this query fails

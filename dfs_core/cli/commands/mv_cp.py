@@ -81,7 +81,7 @@ def cp(old: str, new: str, recursive: bool, version: int | None, where: NodeSele
 
 
 def _names(old: str, new: str) -> tuple[str, str]:
-    """Return the source and target for the arguments OLD and NEW."""
+    """Return the source and target keys for the command's arguments. A `new` with a trailing slash is a folder."""
     old = old.rstrip("/")
     return old, new + old.rpartition("/")[2] if new.endswith("/") else new
 
@@ -111,9 +111,10 @@ async def _transfer(client: Client, transfer: Transfer, old: str, new: str, *, m
 
 
 def _undo_advice(old: str, new: str, replaced: int, *, move: bool) -> str:
-    """Return the commands that undo a move or copy of `old`, which replaced the version `replaced` of `new`.
+    """Return the commands that undo a move or copy of `old` to `new`, which overwrote version `replaced` of `new`.
 
-    A moved file must move back first. Otherwise it would remain only as a part of the history of `new`.
+    A moved file must be moved back before that version is restored. Otherwise it would exist only in the history of
+    `new`.
     """
     version = f"--version {replaced}"
     restore = f"{version} -- {shell_word(new)}" if new.startswith("-") else f"{shell_word(new)} {version}"

@@ -45,7 +45,10 @@ _FLAG = "--queue"
 
 
 class Source(msgspec.Struct):
-    """A file or directory that a queued command uploads. `disks` is the result of `mount_uuids` when it was queued."""
+    """A file or directory that a queued command uploads.
+
+    `disks` maps the mount points that held it when the command was queued to the UUIDs of their file systems.
+    """
 
     path: str
     key: str
@@ -77,7 +80,7 @@ class Job(msgspec.Struct):
 
     @property
     def next_ms(self) -> int:
-        """The earliest time for the next attempt, if the cluster refused the job, and otherwise 0.
+        """The earliest time at which a job that the cluster refused may be retried, or 0 for any other job.
 
         The delay doubles with each refusal, up to `REFUSED_S_MAX`.
         """

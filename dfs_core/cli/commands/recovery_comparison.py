@@ -1,4 +1,8 @@
-"""Compare the catalog of a data directory with the running cluster, so that `recovery files` undoes no later change."""
+"""Compare the catalog in a data directory with the running cluster.
+
+`recovery files` uses the result to skip files that were changed in the cluster since, so that it does not overwrite
+them.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,9 @@ Lister = Callable[[ListKeys], Awaitable[KeyPage]]
 
 @dataclass(slots=True)
 class Comparison:
-    """The files of a catalog, sorted by what the running cluster has under their keys."""
+    """The files of a recovered catalog, grouped by whether the running cluster lacks, has replaced or still has
+    them.
+    """
 
     missing: list[KeyEntry] = field(default_factory=list)  # absent or older there; includes their directories
     superseded: list[str] = field(default_factory=list)  # replaced or removed there at a later time
@@ -109,7 +115,10 @@ async def _pages(catalog: Client, key: str) -> AsyncIterator[list[KeyEntry]]:
 
 
 async def _newest_versions(lister: Lister, after: str, entries: Sequence[KeyEntry]) -> dict[str, KeyEntry]:
-    """Return the cluster's current version or removal of each key in `entries`, which are sorted and follow `after`."""
+    """Return the running cluster's current version or tombstone for each key in `entries`.
+
+    `entries` must be sorted by key, and every key must sort after `after`.
+    """
     wanted = {each.key for each in entries}
     found: dict[str, KeyEntry] = {}
     for removed in (False, True):

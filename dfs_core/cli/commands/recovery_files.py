@@ -157,10 +157,10 @@ async def _run(
 async def _open_vaults(
     sheet: RecoverySheet, names: Sequence[str]
 ) -> AsyncIterator[tuple[list[VaultSource], list[Path], list[Survivor]]]:
-    """Open the sources in `names` (data directories, bucket URLs or HOST:PORT addresses).
+    """Open the sources of chunks in `names`, each a data directory, a bucket URL or a HOST:PORT address.
 
-    Yields them, the catalogs in the data directories, and the full nodes that responded. Raises InvalidInput if a name
-    is none of these.
+    Yields the opened sources, the catalogs found in the data directories, and the full nodes that responded. Raises
+    InvalidInput if a name has none of the three forms.
     """
     from dfs_core.model.member import split_host_port
     from dfs_core.server.config import chunks_setting
@@ -289,7 +289,7 @@ async def _read_snapshot(
 
 
 async def _download_missing(client: Client, comparison: Comparison, target: Path, report: RetrieveReport) -> None:
-    """Download the files that the running cluster lacks, and report the others."""
+    """Download the files that the running cluster lacks to `target`, and report which files were skipped."""
     from dfs_core.client.folders.retrieve import LocalFiles, retrieve_entries
 
     with ProgressBar("reading") as report.bar:
@@ -345,7 +345,10 @@ def _print_problems(report: RetrieveReport) -> None:
 
 
 def _print_next_step(target: Path, comparison: Comparison | None, *, is_comparison_needed: bool) -> None:
-    """Print the command that stores the files in `target`, unless it could undo changes that the user is unaware of."""
+    """Print the user's next step: usually the command that stores the recovered files in `target` in the cluster.
+
+    A warning is printed instead if that command could silently overwrite newer versions in the cluster.
+    """
     if comparison is None and is_comparison_needed:
         say(
             "no running cluster was reached, so it may have newer versions of these files. Before you store them, run"

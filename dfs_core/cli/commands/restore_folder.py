@@ -168,7 +168,11 @@ async def restore_folder_at(
 async def _carry_out(
     client: Client, plan: FolderRestore, folders: Sequence[tuple[str, str]], *, delete: bool, as_json: bool
 ) -> _RestoreReport:
-    """Make the changes of `plan`. The numbers of copies of `folders` are at their old names before any file is."""
+    """Restore the files in `plan`. With `delete`, also remove the files that the plan lists as newer.
+
+    `folders` are the (current name, old name) pairs of the folders that move back. Their target numbers of copies are
+    set at the old names before any file moves there.
+    """
     entries, report = {entry.key: entry for entry in plan.entries}, _RestoreReport(as_json)
 
     def restore(key: str) -> Awaitable[FileStored]:
@@ -204,7 +208,10 @@ def _print_result(plan: FolderRestore, restored: set[str], below: str, *, delete
 
 
 async def _warn_of_newer_files(client: Client, restored: set[str], newer: Sequence[str]) -> None:
-    """Name the journals and repositories in which the `newer` keys, which stay, do not fit the `restored` ones."""
+    """Warn about `newer` keys that were left in place but may not match the `restored` files.
+
+    These are the journal files of restored databases, and files inside a restored repository, such as one of git.
+    """
     for journal in journals_of(restored, newer):
         say(f"{journal} is newer than its restored main file and could damage or block it; remove it, or add --delete")
     files = [key for key in newer if not is_folder_key(key)]

@@ -125,8 +125,9 @@ def _setting_row(setting: SettingEntry) -> tuple[str, str, str, str]:
 
 
 def _parse(name: str, value: str) -> int:
-    """Parse `value` as a number, duration or size, depending on the setting's name. Raises InvalidInput if it is
-    none.
+    """Parse `value` as a number, duration or size, depending on the setting's name.
+
+    Raises InvalidInput if `value` cannot be parsed.
     """
     if value.isascii() and value.isdigit():
         return int(value)
