@@ -60,7 +60,8 @@ def uploads_prefix(bucket: str) -> str:
 def is_upload_into(bucket: str, key: str) -> bool:
     """Return whether the hidden key `key` belongs to a multipart upload into `bucket`.
 
-    Testing the prefix is not enough: that of the bucket `a` also matches the uploads of a bucket named `a~b`.
+    Comparing with `uploads_prefix` is not enough, because the prefix for a bucket `a` also matches the uploads of a
+    bucket `a~b`.
     """
     begins = uploads_prefix(bucket)
     return key.startswith(begins) and "~" not in key[len(begins) :].partition("/")[0]

@@ -138,7 +138,7 @@ class ObjectLocks:
     def __init__(
         self, client: Client, buckets: Buckets, find: Callable[[Bucket, str, str], Awaitable[KeyEntry]]
     ) -> None:
-        """`find` returns the object version for a bucket, a key and a version id."""
+        """Create the handlers. `find(bucket, key, version_id)` looks up a version of an object."""
         self._client, self._buckets, self._find = client, buckets, find
 
     async def enable(self, bucket: str) -> None:

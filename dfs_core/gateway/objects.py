@@ -632,7 +632,7 @@ class Objects:
 
 @contextmanager
 def conditions() -> Iterator[None]:
-    """Convert VersionChanged to the S3 error PreconditionFailed."""
+    """Turn a VersionChanged raised in the `with` block into the S3 error PreconditionFailed."""
     try:
         yield
     except VersionChanged:

@@ -437,7 +437,10 @@ async def public_note(client: Client, entry: KeyEntry) -> str:
 
 
 def _kinds_in_force(bucket: Bucket, permissions: Iterable[Permission], key: str) -> frozenset[str]:
-    """Return the kinds of `permissions` that cover `key` and are not blocked, without those that need the policy."""
+    """Return the kinds of those `permissions` that apply to `key` and that the bucket's settings do not block.
+
+    The kinds RULES and CHANGES are left out, because they take effect only through the bucket policy.
+    """
     kinds = frozenset(each.kind for each in permissions if has_prefix(key, each.prefix)) - {"RULES", "CHANGES"}
     if kinds:
         kinds -= {"ACL", "OBJECTS", "WRITES"} if bucket.blocks("IgnorePublicAcls") else set()

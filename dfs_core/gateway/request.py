@@ -114,7 +114,7 @@ _UNKNOWN = Peer()
 
 
 def subresources(query: Mapping[str, str]) -> set[str]:
-    """Return the query parameters that select something other than a plain object or bucket listing.
+    """Return the query parameters that make a request more than a plain object access or bucket listing.
 
     These are S3 subresources, `versionId` and `response-*`. Unknown parameters are ignored: web pages append `?v=2` or
     `?1700000000` to image URLs.
@@ -240,7 +240,9 @@ class S3Request:
             )
 
     def check_object_acl(self, acl: str) -> None:
-        """Raise S3Error if the request is allowed only by public access, and an object with this ACL is not public."""
+        """Raise S3Error if the request relies on public access, but an object with the canned ACL `acl` is not
+        public.
+        """
         if self.public_kinds is not None and not allows_reading(self.public_kinds, acl):
             raise access_denied()
 

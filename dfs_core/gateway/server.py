@@ -159,7 +159,10 @@ class S3Gateway:
             self._in_flight -= 1
 
     async def _respond(self, request: BaseRequest, content: _Content, common: dict[str, str]) -> web.StreamResponse:
-        """Execute a request and send its response. Raises NoMajority if it needs a confirmation and gets none."""
+        """Execute a request and send its response.
+
+        Raises NoMajority if the response must be up to date, but no majority of the voters confirms that it is.
+        """
         path, query = _target(request)
         may_be_stale = stale_reads.is_allowed(request.method, query, every_read=self._allow_stale_reads)
         quick = may_be_stale or path.startswith(_HEALTH)

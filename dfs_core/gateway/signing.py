@@ -280,7 +280,10 @@ def _v4_signature(claim: Claim, request: SignedRequest, path: str, secret: str, 
 
 
 def canonical_query(query: Iterable[tuple[str, str]], *, by_name: bool = False) -> str:
-    """Return the SigV4 canonical query string: URI-encoded, then sorted by name and value, or only `by_name`."""
+    """Return the SigV4 canonical query string: the parameters, URI-encoded and sorted by name and value.
+
+    With `by_name`, they are sorted by name only.
+    """
     pairs = [
         (quote(name, safe="~", errors="surrogateescape"), quote(value, safe="~", errors="surrogateescape"))
         for name, value in query

@@ -21,7 +21,10 @@ _OF_VERSION = {"versionId", "acl", "attributes", "tagging"}  # unlike its object
 
 
 def is_allowed(method: str, raw_query: str, *, every_read: bool) -> bool:
-    """Return whether a request may be served without a majority. `every_read` is the operator's option."""
+    """Return whether a request may be answered with possibly outdated data if no majority of the voters is reachable.
+
+    Reads of an explicit version may. With `every_read`, which is an option of the gateway, all reads may.
+    """
     if method not in _READS:
         return False
     if every_read or "versionId" not in raw_query:
@@ -32,5 +35,8 @@ def is_allowed(method: str, raw_query: str, *, every_read: bool) -> bool:
 
 
 def needs_confirmation(error: S3Error | DfsError) -> bool:
-    """Return whether `error` may only mean that the node has not learned of a new version, bucket or access key."""
+    """Return whether `error` could be caused by an outdated catalog, and so should be confirmed by a majority.
+
+    An outdated node may not know a new version, bucket or access key yet.
+    """
     return (error if isinstance(error, S3Error) else s3_error(error)).status in (400, 403, 404)
