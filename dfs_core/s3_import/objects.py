@@ -396,9 +396,10 @@ def is_same(local: KeyEntry, found: SourceObject) -> bool:
 
 
 def _may_have_changed(local: KeyEntry, found: SourceObject) -> bool:
-    """Return whether the source object could have changed after its import without getting a new modification time.
+    """Return whether the source object could have changed since its import and still have the same mtime.
 
-    Some services report times in whole seconds, so this is possible if it was imported just after it was written.
+    Some services report mtimes in whole seconds. A change can then go unnoticed if the object was imported right after
+    it was written.
     """
     return not found.modified_ms % 1000 and local.stored_ms - found.modified_ms < 2000
 

@@ -146,7 +146,7 @@ class SourceService:
             return 0
 
     async def allows_any_origin(self, bucket: str) -> bool:
-        """Return whether the bucket allows CORS requests from any origin. Services other than Amazon do by default."""
+        """Return whether the bucket allows CORS requests from any origin, which is the default outside Amazon S3."""
         from aiohttp import ClientError
 
         headers = {"origin": "https://any.example.org", "access-control-request-method": "PUT"}
