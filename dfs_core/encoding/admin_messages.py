@@ -52,10 +52,11 @@ class SumFolders(ClientRequest, frozen=True, tag="sum_folders"):
 
 
 class KeyChange(msgspec.Struct, frozen=True):
-    """The versions of a key at two points in time, with hashes. A side is None if the key did not exist then.
+    """The versions of a key at two points in time, `before` and `now`, with their hashes.
 
-    If the file `now` was renamed in between, `origin` is its version at the earlier time. If the file `before` was
-    renamed, `destination` is its version at the later time.
+    Each is None if the key did not exist at that time. If a file was renamed to this key in between, `origin` is that
+    file's version at the earlier time. If a file was renamed away from this key, `destination` is that file's version
+    at the later time.
     """
 
     before: KeyEntry | None
@@ -706,8 +707,8 @@ class TakeSnapshot(ClientRequest, frozen=True, tag="take_snapshot"):
 class LiftForcedHold(Message, frozen=True, tag="lift_forced_hold"):
     """A request to resume garbage collection and the expiry of versions, which a forced recovery has paused.
 
-    It is refused if they are not paused. The node passes it on to the full nodes that report `abandoned_files`, which
-    then end their alarm.
+    It is refused if they are not paused. The node also forwards it to each full node that has raised an alarm about
+    files lost in the recovery (`abandoned_files`), which ends that alarm.
     """
 
     reply = Done

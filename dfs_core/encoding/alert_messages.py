@@ -10,8 +10,8 @@ from dfs_core.encoding.message_base import CLIENTS, FULL, LOCAL, Done, Message
 class Receiver(Message, frozen=True, tag="alert_receiver"):
     """A destination for alerts: a webhook, an ntfy topic or a mail command.
 
-    When nodes merge their lists, the record with the highest `changed` wins. All full nodes know the address of a
-    webhook or an ntfy topic. For a command, the other nodes know only that `node` has one.
+    When two nodes have different records of a receiver, the one with the higher `changed` wins. All full nodes know the
+    address of a webhook or an ntfy topic. A command is known only to `node`; the other nodes know just that it exists.
     """
 
     id: str
@@ -27,7 +27,7 @@ class Receiver(Message, frozen=True, tag="alert_receiver"):
 class Known(msgspec.Struct, frozen=True):
     """A problem that receivers were alerted about: the wire form of `model.alerts.ReportedProblem`.
 
-    `level` is its reported severity, and `over` the text to send when it ends.
+    `level` is the severity that was reported. The field `over` holds the text to send when the problem ends.
     """
 
     level: int

@@ -348,7 +348,10 @@ class SetCopies(Command, frozen=True, tag="set_copies"):
 
 
 class Recount(Command, frozen=True, tag="recount"):
-    """Apply changed per-folder numbers of copies to the next batch of chunk references. Needs feature level 6."""
+    """Update the target number of copies of the next batch of chunks, after a folder's setting has changed.
+
+    Needs feature level 6.
+    """
 
 
 class SkipNumbers(Command, frozen=True, tag="skip_numbers"):
@@ -363,7 +366,10 @@ class SkipNumbers(Command, frozen=True, tag="skip_numbers"):
 
 
 class ReviseMembers(Command, frozen=True, tag="revise_members"):
-    """Give the unchanged member list a new revision, to replace a list from lost log entries. Needs feature level 8."""
+    """Give the member list a new revision number without changing it. Needs feature level 8.
+
+    The list then supersedes any list that a vault still has from log entries that were lost.
+    """
 
 
 class BeginMove(Command, frozen=True, tag="begin_move"):

@@ -440,8 +440,8 @@ class VersionPage(Message, frozen=True, tag="version_page"):
 class GetHistory(ClientRequest, frozen=True, tag="get_history"):
     """A request for the retained versions of `key`, limited to those older than version `before` if that is set.
 
-    With `hashes`, the response includes their hashes and attributes. With `follow`, it has the versions of the file
-    under all its keys; nodes before 0.9.0 know no renames, and ignore it.
+    With `hashes`, the response includes their hashes and attributes. With `follow`, it also includes the versions that
+    a renamed file had under other keys. Nodes before 0.9.0 do not track renames, and ignore `follow`.
     """
 
     key: str
@@ -456,8 +456,9 @@ class GetHistory(ClientRequest, frozen=True, tag="get_history"):
 class KeysRemoved(Message, frozen=True, tag="keys_removed"):
     """The result of removing keys: those that were `removed`, and those that did not exist (`missing`).
 
-    After a purge, `earlier_keys` are the other names under which versions were deleted. `kept` maps the current key
-    of each renamed file to a purged key under which it still has versions. Each has at most 1000 entries.
+    Two fields describe renamed files after a purge, each with at most 1000 entries. `earlier_keys` are former names of
+    the purged files, whose versions were deleted too. `kept` lists the files that survived because they had been
+    renamed away from a purged key; it maps each file's current key to that purged key.
     """
 
     removed: list[str]

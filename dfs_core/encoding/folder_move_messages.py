@@ -7,10 +7,10 @@ from dfs_core.encoding.message_base import ClientRequest, Done
 
 
 class PrepareFolderCopy(ClientRequest, frozen=True, tag="prepare_folder_copy"):
-    """A request to check that the files of the folder `source` fit with the numbers of copies that apply in `target`.
+    """A request to check that there is enough space to copy or move the folder `source` to `target`.
 
-    With `move`, the numbers of copies that are set in `source` are also set in `target`. With `record`, the move is
-    listed as unfinished until `EndFolderMove`.
+    More space is needed if `target` keeps more copies of each file. With `move`, the per-folder numbers of copies in
+    `source` are also set in `target`. With `record`, the move is listed as unfinished until `EndFolderMove`.
     """
 
     source: str
@@ -33,7 +33,7 @@ class AnnounceFolderMove(ClientRequest, frozen=True, tag="announce_folder_move")
 
 
 class EndFolderMove(ClientRequest, frozen=True, tag="end_folder_move"):
-    """A request to stop listing a move as unfinished, and to remove the numbers of copies from the empty `source`.
+    """A request to mark a folder move as finished, and to clear the per-folder numbers of copies left in `source`.
 
     It is refused while `source` has keys, unless `give_up` is set.
     """

@@ -62,16 +62,20 @@ class Done(Message, frozen=True, tag="done"):
 
 
 def protocol_of(kind: type[msgspec.Struct], field: str = "") -> int:
-    """Return the protocol version that introduced a message class, or one of its `field_protocols`.
+    """Return the protocol version that introduced the message class `kind` or, if given, its field `field`.
 
-    Raises KeyError if `field` is not listed there. Raft messages have no base class, but may declare both attributes.
+    Raises KeyError if `field` is not in the class's `field_protocols`. Raft messages do not derive from `Message`, but
+    may also declare `protocol` and `field_protocols`.
     """
     protocol: int = getattr(kind, "field_protocols", {})[field] if field else getattr(kind, "protocol", 1)
     return protocol
 
 
 def is_understood(message: msgspec.Struct, protocol: int) -> bool:
-    """Return whether a receiver with this protocol version knows the message and the `field_protocols` that it uses."""
+    """Return whether a receiver with this protocol version would understand `message`.
+
+    It must know the message's class, and each field in `field_protocols` that differs from its default.
+    """
     kind = type(message)
     return protocol >= protocol_of(kind) and all(
         getattr(message, name) == default for name, default in _unknown_fields(kind, protocol)
@@ -80,7 +84,7 @@ def is_understood(message: msgspec.Struct, protocol: int) -> bool:
 
 @lru_cache(maxsize=1024)  # bounded, because the peer chooses the version
 def _unknown_fields(kind: type[msgspec.Struct], protocol: int) -> tuple[tuple[str, object], ...]:
-    """Return the name and default value of each of the `field_protocols` that is newer than `protocol`."""
+    """Return (name, default value) for each field in `kind.field_protocols` that was added after version `protocol`."""
     names = {name for name, first in getattr(kind, "field_protocols", {}).items() if first > protocol}
     return tuple(
         (field.name, field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory())

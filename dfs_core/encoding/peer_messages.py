@@ -471,9 +471,9 @@ class Silence(msgspec.Struct, frozen=True):
 
 
 class Met(msgspec.Struct, frozen=True):
-    """The latest incarnation (start) of a voter, as seen by the sender.
+    """The latest start of a voter that the sender has seen. `boot` counts that voter's starts (its incarnation).
 
-    Nodes compare these to detect cloned or rolled-back data directories (`model/incarnation.py`).
+    Nodes compare these records to detect cloned or rolled-back data directories (`model/incarnation.py`).
     """
 
     node: RawId
@@ -763,8 +763,8 @@ class ArrivalsTold(Message, frozen=True, tag="arrivals_told"):
 class AskArrivals(Message, frozen=True, tag="ask_arrivals"):
     """A request for the root chunks of all catalog snapshots on a vault, skipping the first `skip`.
 
-    The vault records their arrival itself. Unlike with snapshot pointers, an attacker can therefore neither backdate
-    these records nor push out old ones.
+    The vault itself records when each root chunk arrives. An attacker can therefore neither backdate these records nor
+    displace old ones with new ones, which is possible with the snapshot pointers that full nodes send.
     """
 
     skip: int = 0

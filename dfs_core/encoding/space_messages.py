@@ -38,7 +38,7 @@ class RoomPromised(Message, frozen=True, tag="room_promised"):
 
 
 class PromiseRoom(Message, frozen=True, tag="promise_room"):
-    """A request that the leader reserve space for `size` bytes of a file, or for fewer, but at least `least`.
+    """A request that the leader reserve space for `size` bytes of a file. It may grant as few as `least` bytes.
 
     `copies` is the upload's write quorum. `wanted` is its target number of copies, or 0 for the cluster's setting.
     """

@@ -33,7 +33,8 @@ class DeletedPage(Message, frozen=True, tag="deleted_page"):
 class ListDeleted(ClientRequest, frozen=True, tag="list_deleted"):
     """A request for up to `limit` deleted files whose keys begin with `prefix`. Renamed files are not included.
 
-    A deleted folder below `prefix` is one entry, unless `flat` is set. `before` is that of the previous page.
+    A deleted folder below `prefix` is one entry, unless `flat` is set. To get the next page, copy `before` from the
+    previous response.
     """
 
     prefix: str = ""
