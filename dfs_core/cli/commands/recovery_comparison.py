@@ -27,9 +27,7 @@ Lister = Callable[[ListKeys], Awaitable[KeyPage]]
 
 @dataclass(slots=True)
 class Comparison:
-    """The files of a recovered catalog, grouped by whether the running cluster lacks, has replaced or still has
-    them.
-    """
+    """The files of a recovered catalog, grouped by whether the running cluster lacks, replaced or has them."""
 
     missing: list[KeyEntry] = field(default_factory=list)  # absent or older there; includes their directories
     superseded: list[str] = field(default_factory=list)  # replaced or removed there at a later time
