@@ -240,9 +240,7 @@ class S3Request:
             )
 
     def check_object_acl(self, acl: str) -> None:
-        """Raise S3Error if the request relies on public access, but an object with the canned ACL `acl` is not
-        public.
-        """
+        """Raise S3Error if the request relies on public access, but an object with the ACL `acl` is not public."""
         if self.public_kinds is not None and not allows_reading(self.public_kinds, acl):
             raise access_denied()
 
