@@ -251,7 +251,10 @@ def _destroyed_node(name: str, layout: Layout, voters: Collection[NodeId], me: N
 
 
 def _check_other_voters(layout: Layout, others: Collection[NodeId], me: NodeId, last_voter: bool) -> None:
-    """Raise InvalidInput if this node is the only voter, unless it lost entries and waits for the other full nodes."""
+    """Raise InvalidInput if this node is the only voter, since there is then nothing to force.
+
+    `last_voter` overrides this if there are other full nodes. A sole voter that has lost log entries waits for them.
+    """
     has_followers = any(member.holds_secrets and member.node != me for member in layout.members)
     if not others and not (last_voter and has_followers):
         hint = "; if it is waiting for nodes that are permanently lost, add --last-voter" if has_followers else ""
@@ -292,7 +295,10 @@ def _as_options(destroyed: Collection[NodeId]) -> str:
 async def _newer_refusal(
     survey: QuorumSurvey, data_dir: Path, log: _OldLog, named: set[NodeId], running: Collection[NodeId]
 ) -> str:
-    """Return a refusal if one of the `running` nodes that are named as destroyed has entries that this log lacks."""
+    """Return an error text if a node that the user declared destroyed has log entries that this node lacks, or else "".
+
+    `running` are the nodes that were declared destroyed but have responded.
+    """
     for node in running:
         applied = survey.reports[node].applied
         if max(applied, survey.log_ends.get(node, 0)) <= log.last_index:

@@ -1,7 +1,7 @@
-"""Ask the nodes that still run what they have, before `recovery force-quorum` changes anything.
+"""Query the surviving nodes for their log positions and chunks, before `recovery force-quorum` changes anything.
 
-The survey connects with the identity of the stopped node, but it runs no Raft and serves no request. Its HELLO has no
-boot nonce, so the other nodes do not count it as a start of that node.
+The survey connects with the identity of the stopped node, but it runs no Raft and serves no request. Its handshake
+(HELLO) lacks the random value that identifies a start of the node, so the other nodes do not count it as one.
 """
 
 from __future__ import annotations
@@ -67,7 +67,10 @@ class QuorumSurvey:
     def __init__(
         self, directory: DataDir, known: MembersKnown, store: ChunkStore | None, environment: Environment
     ) -> None:
-        """Does blocking I/O. `store` is the node's own chunk store, or None if it cannot be opened."""
+        """Prepare a survey of the members in `known`. Does blocking I/O.
+
+        `store` is the node's own chunk store, or None if it cannot be opened.
+        """
         self._directory, self._known, self._store, self._clock = directory, known, store, environment.clock
         self._node = directory.marker.node
         self.reports: dict[NodeId, NodeReport] = {}  # of the nodes that have responded
@@ -123,7 +126,10 @@ class QuorumSurvey:
         return sorted(self._forced | refusing)
 
     def newest_generation(self) -> int:
-        """Return the newest generation with which a vault refuses this node, or 0 if none does."""
+        """Return the highest log generation that a peer has named when refusing this node, or 0 if none has.
+
+        Each forced recovery starts a new generation of the log.
+        """
         found = (re.search(rf"{GIVEN_UP} as generation (\d{{1,9}})", self.mesh.why_down(node)) for node in self.others)
         return max((int(each[1]) for each in found if each and int(each[1]) < GENERATIONS_MAX), default=0)
 
@@ -220,7 +226,10 @@ async def _refuse_request(_: Exchange) -> None:
 def _with_holders(
     catalog: CatalogReader, versions: Sequence[LostVersion], missing: Collection[bytes], present: Collection[NodeId]
 ) -> tuple[UnreadableFile, ...]:
-    """Add to each version the nodes, other than those `present`, on which the layout places its `missing` chunks."""
+    """Return `versions` as UnreadableFile records, each naming the nodes that should hold its `missing` chunks.
+
+    Nodes in `present` are not named.
+    """
     layout, found = catalog.layout(), []
     for each in versions:
         version = catalog.version(each.key, each.number)

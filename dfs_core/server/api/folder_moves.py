@@ -1,8 +1,9 @@
-"""Handlers that begin and end the move of a folder, and the rules by which numbers of copies follow moved files.
+"""Handlers that begin and end the move of a folder, and that move its `copies` settings along with it.
 
-Invariant: a number of copies is set at the target before the first file moves, and removed from the source after the
-last, so that no chunk's target drops in between. The node does both, because an operator who may move files need not be
-allowed to set numbers. For the same reason a move never lowers the number of files that are already at the target.
+A folder or file can have its own target number of copies. Invariant: that number is set at the target before the first
+file moves, and removed from the source after the last, so that no chunk's target drops in between. The node takes both
+steps, because an operator may be allowed to move files but not to change their number of copies. For the same reason, a
+move never lowers the number of copies of files that are already at the target.
 """
 
 from __future__ import annotations
@@ -31,7 +32,10 @@ from dfs_core.transport.exchange import Exchange
 
 
 class FolderMovesApi:
-    """Prepares and ends folder moves, and moves numbers of copies. Each full node has one instance."""
+    """Prepares and ends folder moves, and carries per-folder numbers of copies over to the new names.
+
+    Each full node has one instance.
+    """
 
     def __init__(
         self,
@@ -120,14 +124,17 @@ class FolderMovesApi:
         return int(self._context.clock.wall() * 1000)
 
     def _numbers(self) -> dict[str, int]:
-        """Return every number of copies by its path, and the cluster's setting under "". Does blocking I/O."""
+        """Map each path that has its own number of copies to that number, and "" to the cluster's default.
+
+        Does blocking I/O.
+        """
         return {"": self._catalog.layout().copies} | self._catalog.folder_copies()
 
     def _carried(self, numbers: Mapping[str, int], paths: Sequence[str], source: str, target: str) -> dict[str, int]:
-        """Return the numbers to set when `paths`, at or below `source`, move to `target`. Does blocking I/O.
+        """Return the numbers of copies to set under `target` when `paths` move there from `source`. Does blocking I/O.
 
-        A folder that has files keeps its number. An existing file, or a name that has a number already, gets the higher
-        of the two.
+        A destination folder that already has files keeps its number of copies. If the destination is an existing file
+        or has its own number, it gets the higher of its number and the source's.
         """
         carried = {}
         for path in paths:
@@ -138,10 +145,11 @@ class FolderMovesApi:
         return {path: copies for path, copies in carried.items() if numbers.get(path) != copies}
 
     def _unused(self, source: str, target: str) -> dict[str, int]:
-        """Return the paths at or below `source` whose numbers can be removed, each with 0. Does blocking I/O.
+        """Return the paths at or below `source` whose own number of copies can be cleared, each mapped to 0.
 
-        These have no files left, and their number has moved to `target`. Any other number stays, so that files get it
-        again if they are moved back. A number also stays if deleted files would have fewer copies without it.
+        A path qualifies if it has no files left and the same number is now set under `target`. Any other path keeps its
+        number, which applies again if files are moved back. So does a path whose deleted files would otherwise have
+        fewer copies. Does blocking I/O.
         """
         numbers, unused = self._numbers(), {}
         for path in sorted(_at_or_below(numbers, source)):  # a folder precedes the paths that inherit from it
@@ -166,7 +174,10 @@ class FolderMovesApi:
     def _raised(
         self, source: str, target: str, before: Mapping[str, int], after: Mapping[str, int]
     ) -> Iterator[tuple[Version, int]]:
-        """Yield each file below `source` that gets more copies in `target`, with that number. Does blocking I/O."""
+        """Yield (version, new number of copies) for each file below `source` that gets more copies in `target`.
+
+        Does blocking I/O.
+        """
         for version in self._versions_below(source):
             copies = copies_at(after, target + version.key.removeprefix(source))
             if copies > copies_at(before, version.key):

@@ -272,7 +272,11 @@ class Lookup:
         return await self._find(key, version, stale=False)
 
     async def _find_currents_for_change(self, keys: Sequence[str]) -> list[OpenVersion | DfsError]:
-        """Catch up once and query once for all requests that arrived together, as those of a folder move do."""
+        """Find the current version of each key, never a stale one. For a key that fails, the list contains the error.
+
+        Concurrent requests, such as those of a folder move, are batched so that they share one catch-up with the log
+        and one query.
+        """
         await catch_up_or_fail(self._log)
         return await self._open_currents(keys, stale=False)
 
@@ -664,7 +668,7 @@ class KeysApi(KeyListings):
         return max(cluster.log_ms - 1000 * RETRY_WINDOW_S, 0) if cluster else 0
 
     async def _with_acl_of_copy(self, source: OpenVersion, target: str) -> OpenVersion:
-        """Return `source` with the S3 ACL that its copy at `target` may have."""
+        """Return `source` with its S3 ACL attributes adjusted for a copy that is stored under the key `target`."""
         newest = await self._newest_two.submit(target)
         if not newest and not source.head.attributes:
             return source

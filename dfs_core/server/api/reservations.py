@@ -163,7 +163,10 @@ class SpaceReservations:
         return answer.size
 
     async def _reclaim_if_needed(self, request: PromiseRoom) -> None:
-        """Have the chunks of failed uploads deleted if the upload needs their space, in place of an older leader."""
+        """Make all nodes delete the chunks of failed uploads if the upload in `request` needs their space.
+
+        This is normally the leader's job, but a leader that runs an older release does not do it.
+        """
         deadline = self._clock.now() + CLEANUP_WAIT_S
         while self._clock.now() < deadline:
             others = (report for node, report in self._reports().items() if node != self._context.node)

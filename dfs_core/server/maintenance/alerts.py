@@ -65,7 +65,7 @@ _log = logging.getLogger(__name__)
 
 
 def merged(one: AlertBook, other: AlertBook) -> AlertBook:
-    """Merge two alert states. The result does not depend on the order of the arguments."""
+    """Merge two nodes' lists of alert receivers and sent alerts. The order of the arguments does not matter."""
     receivers: dict[tuple[str, bytes], Receiver] = {}
     for each in (*one.receivers, *other.receivers):
         key = each.id, each.node
@@ -226,7 +226,7 @@ class Alerts:
         return [each for each in self._alert_state.receivers if not each.removed]
 
     async def _merge_alert_state(self) -> None:
-        """Merge the alert state with that of each full node where it differs from this node's."""
+        """Exchange the lists of alert receivers and sent alerts with each full node that has different lists."""
         for node in sorted(self._capable_nodes() - {self._info.node}):
             if self._info.reports[node].alerts == self._info.alerts:
                 self._in_sync_at = self._clock.now()
@@ -250,9 +250,9 @@ class Alerts:
             _log.warning("cannot save the list of alert receivers and sent alerts: %s", error)
 
     async def _update_alert_state(self, incoming: AlertBook) -> None:
-        """Merge `incoming` into the alert state, save it, and start the deliveries that this node is responsible for.
+        """Merge and save the receivers and sent alerts in `incoming`, and start the deliveries due from this node.
 
-        Raises DfsError if the alert state cannot be saved.
+        Raises DfsError if they cannot be saved.
         """
         before, self._alert_state = self._alert_state, merged(self._alert_state, incoming)
         if self._alert_state == before:

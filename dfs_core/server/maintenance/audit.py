@@ -129,7 +129,10 @@ class AuditService:
         return await self._page(request, self.audit.under_replicated(), self.audit.lost())
 
     async def _items_only_on(self, request: AskItems) -> ItemsListed:
-        """Search page after page, because one page of a large catalog seldom contains any of the affected files."""
+        """List the versions that have a chunk whose only reachable copy is on the node `request.only_on`.
+
+        Several pages of the catalog are searched, because in a large catalog most pages contain no such version.
+        """
         if not await self._consensus.catch_up():  # a new leader may not have applied all uploads yet
             raise self._consensus.no_majority()
         deadline = self._clock.now() + ONLY_ON_SEARCH_S

@@ -151,7 +151,10 @@ class CatalogComparison:
         )
 
     def _keep_if_intact(self) -> None:
-        """Keep a copy of the catalog unless it is damaged: it may belong to another history, and list other files."""
+        """Save a copy of the catalog before it is rebuilt, unless it is damaged.
+
+        An intact catalog may come from a diverged log, and list files that no other node knows.
+        """
         try:
             self._context.catalog.check()
             keep_copy(self._path)
@@ -177,7 +180,10 @@ class CatalogComparison:
         )
 
     def _check_leader(self) -> None:
-        """Raise the alarm if the leader's log contradicts this node's. Their digests may then never be compared."""
+        """Raise the alarm if the leader's log contradicts this node's.
+
+        Comparing digests may miss this case, because the two nodes may never report a digest for the same log index.
+        """
         consensus = self._context.consensus
         if consensus.has_other_history and consensus.leader is not None and not self._alarm.nodes:
             text = f"the logs of this node and {consensus.leader.short} contradict each other: {_DIVERGED_LOGS}"

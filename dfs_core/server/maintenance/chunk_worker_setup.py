@@ -196,16 +196,19 @@ class ChunkService:
         return [*self.scrub.alarm(), *self._paused_alarms(), *(self.disk_space.alarm() if self.disk_space else [])]
 
     def _why_voters_wait(self) -> str:
-        """Return which voters wait for other nodes, as a node without a catalog sees it, or "" if none does."""
+        """Return a message that names the voters that cannot vote until they reach other nodes, or "" if none.
+
+        This is for a node without a catalog.
+        """
         awaited = self._info.own_report.awaited if self._info.own_report is not None else []
         return why_voters_wait(self._context, [NodeId(node) for node in awaited], self._members.voters)
 
     def applied(self, results: Sequence[ApplyResult]) -> None:
-        """Check for new deletion records after log entries were applied."""
+        """Look for new orders to delete chunks, after log entries were applied."""
         self.fence.source_changed()
 
     def reload_soon(self) -> None:
-        """Check for new deletion records after a snapshot has replaced the catalog."""
+        """Look for new orders to delete chunks, after a snapshot has replaced the catalog."""
         self.fence.source_changed()
 
     def on_hurry(self, callback: Callable[[], None]) -> None:

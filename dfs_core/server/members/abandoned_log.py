@@ -60,24 +60,30 @@ def _load(state: NodeState) -> _Rejoin | None:
 
 
 def _former_members(state: NodeState) -> MembersKnown | None:
-    """Return the member list of this node's log if the saved list is of a later generation, and otherwise None."""
+    """Return the member list from before the rejoin that is in progress, or None if this node is not rejoining."""
     rejoin = _load(state)
     return rejoin.former if rejoin and load_members(state).generation > rejoin.former.generation else None
 
 
 def is_rejoining(state: NodeState) -> bool:
-    """Return whether this node announces a new generation, but has no catalog of it yet. Does blocking I/O."""
+    """Return whether this node has begun to join the new log of a forced recovery, but lacks its catalog so far.
+
+    Does blocking I/O.
+    """
     return _former_members(state) is not None
 
 
 def newest_generation(state: NodeState) -> int:
-    """Return the newest generation that this node has belonged to or tried to join. Does blocking I/O."""
+    """Return the highest log generation (count of forced recoveries) that this node has joined or tried to join.
+
+    Does blocking I/O.
+    """
     rejoin = _load(state)
     return max(load_members(state).generation, rejoin.generation if rejoin else 0)
 
 
 def forget_rejoin(state: NodeState) -> None:
-    """Record that this node's log is no longer that of an abandoned generation. Does blocking I/O."""
+    """Delete the record of a pending rejoin, because this node no longer uses the abandoned log. Does blocking I/O."""
     state.put(DOCUMENT, b"")
 
 
@@ -140,9 +146,10 @@ class RejoinRenewal(CatalogRenewal):
 
 
 def record_start(data_dir: Path, starts: StartCounter, full_nodes: Collection[NodeId]) -> None:
-    """Record this start in the old log of a rejoining node, which would otherwise look rolled back if it is used again.
+    """Record this start of the node in its old log, while it is rejoining after a forced recovery.
 
-    Does blocking I/O. Raises StoreError on failure.
+    If the node later falls back to that log, a missing start would make it look restored from a backup. Does blocking
+    I/O. Raises StoreError on failure.
     """
     if not (data_dir / LOG_NAME).exists():
         starts.begin()

@@ -104,7 +104,10 @@ class RemovalCheck:
             )
 
     def _ways_to_keep_files(self, node: NodeId) -> tuple[str, ...]:
-        """Return the advice for a node with the last reachable copies. Other unreachable nodes may have copies too."""
+        """Return advice for a user who wants to remove `node`, which has the only known copies of some files.
+
+        If `node` is unreachable, the advice also names the other unreachable nodes, since they may have copies too.
+        """
         reachable = self._peers.alive() | {self._me}
         if node in reachable:
             return (DRAIN(node=node.short),)

@@ -106,7 +106,7 @@ class Operators:
 
 
 async def _never(_: msgspec.Struct) -> bool:
-    """Return False. This is `changes_rules` on a vault, which serves no requests about files."""
+    """Return False. Vaults use this as their `changes_rules` callback, since they serve no requests about files."""
     return False
 
 

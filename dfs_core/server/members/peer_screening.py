@@ -1,12 +1,12 @@
 """Keep a clone of a node from displacing its running original, and remember which peers were rejected.
 
-`RollbackCheck` accepts any higher incarnation, and a clone gets one by being started often enough. A HELLO of a new
-process is therefore not even compared while the previous process of that node is still connected. The newcomer is
-refused temporarily until one of two things happens:
+`RollbackCheck` accepts any process with a higher count of starts (incarnation), and a clone gets one by being started
+often enough. So while a node's previous process is still connected, the handshake (HELLO) of a new process is not
+passed to that check. The newcomer is refused temporarily until one of two things happens:
 
-    the old link closes or falls silent    the node was restarted, and the newcomer is checked as usual
-    the old link is heard `CLONE_AFTER_S`  two processes run, and the newcomer is refused permanently
-    after the newcomer first appeared
+- The old link closes or falls silent. The node was restarted, and the newcomer is checked as usual.
+- The old link is still active `CLONE_AFTER_S` after the newcomer first appeared. Two processes are running, and the
+  newcomer is refused permanently.
 
 This needs nothing from the newcomer, so it also works for vaults, disk images and older releases. It does not delay an
 ordinary restart: the operating system resets the connections of a dead process.

@@ -194,7 +194,7 @@ class RollbackCheck:
         return [*self._refusals, *filter(None, (self._clone, self._split))]
 
     def voter_incarnations(self, voters: Sequence[bytes]) -> list[Met]:
-        """Return the latest start counter (incarnation) that this node has seen of each voter, to report to peers."""
+        """Return the highest known count of starts (incarnation) of each voter, to report to peers."""
         return [Met(node.digest, seen.boot, seen.nonce) for node, seen in self._incarnations.to_share(voters)]
 
     async def run(self, mesh: Mesh, clock: Clock) -> None:
@@ -258,9 +258,9 @@ class RollbackCheck:
         return self._expelled_why
 
     def _later_generation(self, mesh: Mesh) -> str:
-        """Return the reason if a forced recovery has removed this node, and otherwise "".
+        """Return the reason why peers refuse this node if a forced recovery has removed it, and otherwise "".
 
-        If a refusal says that this node is still a member, it rejoins instead.
+        If a peer's refusal says that this node is still a member, start rejoining the new log instead.
         """
         if self._info.role != "full":
             return ""
@@ -281,7 +281,7 @@ class RollbackCheck:
         return reasons[0].removeprefix(REFUSED) if 2 * len(reasons) > len(others) else ""
 
     def _handle_split(self, mesh: Mesh) -> None:
-        """React to two forced recoveries having each started their own log, with the same generation number.
+        """Handle a split of the cluster: two forced recoveries have each started a log with the same generation number.
 
         A full node stops by raising StoreError. A vault refuses all full nodes, and tells them why.
         """

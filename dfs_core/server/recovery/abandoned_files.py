@@ -43,7 +43,10 @@ def _saved_counts(state: NodeState) -> dict[str, int]:
 
 
 def _settled_by_former_members(data_dir: Path) -> dict[str, int]:
-    """Return a count of 0 for each catalog that had no lost files, or whose alarm was ended, before a rejoin."""
+    """Return the old catalogs that need not be checked for lost files again, each mapped to a count of 0.
+
+    These are the catalogs that had no lost files, or whose alarm was dismissed, before a `recovery rejoin`.
+    """
     settled: dict[str, int] = {}
     for former in former_directories(data_dir):
         if not (former / STATE_NAME).exists():
@@ -56,7 +59,10 @@ def _settled_by_former_members(data_dir: Path) -> dict[str, int]:
 
 
 class AbandonedFiles:
-    """The files that only catalogs of an abandoned log still list, on this node and on the other full nodes."""
+    """Counts the files that the cluster has lost but that an old catalog still lists, on this and other full nodes.
+
+    An old catalog is one that was set aside, for example after a forced recovery started a new log.
+    """
 
     def __init__(
         self, context: FullContext, state: NodeState, data_dir: Path, send_report: Callable[[NodeId], Awaitable[None]]
@@ -68,15 +74,15 @@ class AbandonedFiles:
         self._catalog_replaced = asyncio.Event()
 
     def count(self) -> int:
-        """Return the number of such files on this node."""
+        """Return the number of files that the cluster has lost, but that this node's old catalogs list."""
         return sum(self._counts.values())
 
     def reload_soon(self) -> None:
-        """Look for a new given-up catalog, because a snapshot has replaced the current one."""
+        """Schedule a count of lost files, because a snapshot has replaced the catalog, which may be kept aside."""
         self._catalog_replaced.set()
 
     async def run(self) -> None:
-        """Count the files at the start and after each replacement of the catalog, until cancelled."""
+        """Count the lost files in old catalogs, at startup and whenever the catalog is replaced, until cancelled."""
         while True:
             await self._count_new_catalogs()
             await self._catalog_replaced.wait()
@@ -105,14 +111,17 @@ class AbandonedFiles:
             _log.error("%s", self._alarm(self._context.node, self.count()))
 
     def _compare(self, path: Path) -> int | None:
-        """Count the lost files in the catalog at `path`. Returns None while the current one has not caught up."""
+        """Count the files that the old catalog at `path` lists but the current catalog lacks.
+
+        Returns None while the current catalog is still behind the old one in the log.
+        """
         with closing(CatalogReader(path)) as old:
             if self._context.catalog.applied()[0] < old.applied()[0]:
                 return None
         return files_only_in(path, self._data_dir / CATALOG_NAME)
 
     def _reported(self) -> dict[NodeId, int]:
-        """Return the number of such files on each other full node that has some."""
+        """Return the number of lost files that each other full node reports, omitting nodes that report none."""
         full = {member.node for member in self._context.members.layout.members if member.holds_secrets}
         return {
             node: report.abandoned_files
@@ -121,12 +130,15 @@ class AbandonedFiles:
         }
 
     def counts_by_node(self) -> dict[NodeId, int]:
-        """Return the number of such files on each full node that has some, including this one."""
+        """Return the number of lost files that each full node, including this one, has found in its old catalogs.
+
+        Nodes that have found none are omitted.
+        """
         found = {**self._reported(), self._context.node: self.count()}
         return {node: files for node, files in found.items() if files}
 
     def alarms(self) -> list[str]:
-        """Return one alarm for each node that has such files."""
+        """Return an alarm for each node whose old catalogs list files that the cluster has lost."""
         return [self._alarm(node, files) for node, files in self.counts_by_node().items()]
 
     def _alarm(self, node: NodeId, files: int) -> str:
@@ -138,14 +150,17 @@ class AbandonedFiles:
         return with_advice(fact, RECOVER_FILES(node=node.short, folder=folder))
 
     async def dismiss_here(self) -> None:
-        """End the alarm for this node's files. Raises StoreError if that cannot be saved."""
+        """End the alarm about the lost files in this node's old catalogs. Raises StoreError if that cannot be saved."""
         if self.count():
             counts = dict.fromkeys(self._counts, 0)
             await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(counts))
             self._counts.update(counts)
 
     async def dismiss(self) -> None:
-        """End the alarm on this node and on all reachable ones. An offline node raises it again when it returns."""
+        """End the alarm about lost files on this node and all reachable ones.
+
+        An offline node raises its alarm again when it returns.
+        """
         await self.dismiss_here()
         peers, reports = self._context.peers, self._context.reports
         for node in self._reported():

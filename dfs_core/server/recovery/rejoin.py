@@ -58,7 +58,7 @@ _MEMBER_FILE = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class RejoinResult:
-    """The result of `rejoin`. The last field is False if the call repeated one that had already finished."""
+    """The result of `rejoin`. `former_is_member` is False if the call only repeated one that had already finished."""
 
     node_id: str
     cluster_id: str
@@ -125,7 +125,10 @@ def former_directories(data_dir: Path) -> list[Path]:
 
 
 def _finished_with(directory: DataDir, invitation: Invitation) -> Path | None:
-    """Return the newest former member's directory if that member was replaced with `invitation`, and otherwise None."""
+    """Check whether a rejoin with `invitation` has already finished.
+
+    Returns the directory with the files of the member that it replaced, or None if it has not.
+    """
     if rejection_reason(directory.path) or (directory.path / REJOINING_NAME).exists():
         return None
     for former in former_directories(directory.path)[-1:]:
@@ -142,7 +145,11 @@ def _result(directory: DataDir, former: Path) -> RejoinResult:
 
 
 def _check_role(directory: DataDir, invitation: Invitation) -> None:
-    """Raise InvalidInput if the role would change. That would end a deletion hold, or leave secrets on a vault."""
+    """Raise InvalidInput if the invitation is for another role than the node has, or if the directory is an operator's.
+
+    A vault that became a full node would lose its deletion hold, and a full node that became a vault would keep
+    secrets.
+    """
     role = directory.marker.role
     if role == "operator":
         raise InvalidInput(f"{directory.path} belongs to an operator and has no chunks: use 'dfs-core join' instead")

@@ -311,10 +311,10 @@ class Survivors:
         return left
 
     async def drop_unlisted(self) -> None:
-        """Disconnect from full nodes that are on no vault's member list, because any machine may respond at an old
-        address.
+        """Disconnect from the full nodes that are on no vault's member list.
 
-        If no vault responded, this cannot be checked and all full nodes are kept.
+        An unrelated machine may now be using a former member's address. If no vault responded, this cannot be checked
+        and all full nodes are kept.
         """
         vaults = [survivor for survivor in self.found if survivor.role == "vault"]
         listed = {

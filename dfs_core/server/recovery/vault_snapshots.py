@@ -125,9 +125,9 @@ class VaultSnapshots:
         self.later = self.unopened = 0  # counts of roots from a later secret epoch, and of unreadable roots
 
     async def add_catalog(self, source: Path) -> None:
-        """Offer the catalog `source` of a data directory like a snapshot, unless it has never had a file.
+        """Copy the catalog file `source` from a data directory, so that it can be selected like a snapshot.
 
-        Raises a DfsError if it is damaged or cannot be copied.
+        A catalog that has never listed a file is ignored. Raises a DfsError if it is damaged or cannot be copied.
         """
         root = Address.of(bytes(source))
         path = self._work_dir / f"catalog-{len(self._copied)}-{root.short}.sqlite"
@@ -135,7 +135,10 @@ class VaultSnapshots:
             self._copied[VaultSnapshot(root, 0, 0, 0, since_ms, str(source))] = path
 
     def _list_catalogs(self) -> None:
-        """Add the copied catalogs to `snapshots`, each in a second of its own so that --at can select it."""
+        """Add the catalogs copied by `add_catalog` to `snapshots`.
+
+        Each gets a timestamp, in whole seconds, that no other snapshot has, so that --at can select it.
+        """
         taken = {state.since_ms // 1000 for state in self.snapshots}
         copied, self._copied = self._copied, {}
         for state, path in copied.items():
