@@ -38,9 +38,10 @@ class AddressLocks:
         self.addresses: set[Address] = set()
 
     def locked(self, address: Address, begin: Callable[[], None]) -> contextlib.AbstractContextManager[None]:
-        """Lock a chunk address against other threads.
+        """Return a context manager that locks a chunk address against other threads.
 
-        `begin` is called just before, while the condition variable is held. If it raises, the address is not locked.
+        `begin` is called just before the address is locked, with the shared condition variable held. If `begin` raises,
+        the address is not locked.
         """
         return self.all_locked({address}, begin)
 

@@ -127,7 +127,7 @@ class DeletionHoldIndex(SharedDatabase):
         self.up_s = up_s
 
     def running_time_at(self, wall_s: float) -> float:
-        """Convert a wall clock time to the vault's running time.
+        """Convert the wall clock time `wall_s` to running time, the total seconds for which this vault had run by then.
 
         If the clock was set back, it may have shown `wall_s` more than once. The last occurrence is used, so that a
         chunk with a later running time certainly arrived after `wall_s`.

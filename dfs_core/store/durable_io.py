@@ -119,10 +119,11 @@ class Disk:
             self.fsync_directory(os.path.dirname(path))
 
     def skip_damaged_file(self, path: str, error: OSError, *, temporary: str, deleting: bool = False) -> None:
-        """Log and skip a damaged file, but raise `error` if its cause is that the whole disk is, or just was, offline.
+        """Log that the file `path` is damaged, so that the caller can skip it. If the disk is at fault, raise `error`.
 
-        An offline disk returns the same errors as a damaged file. To tell the two cases apart, this writes a probe file
-        to `temporary`, a directory on the same disk. Reading other files would prove nothing, since they may be cached.
+        A disk that is offline, or was a moment ago, returns the same errors as a damaged file. To tell the two cases
+        apart, this writes a probe file to `temporary`, a directory on the same disk. Reading other files would prove
+        nothing, since they may be cached.
         """
         if probed := may_affect_whole_disk(error):
             probe = f"{temporary}/{secrets.token_hex(32)}.0"

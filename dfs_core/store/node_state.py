@@ -1,4 +1,4 @@
-"""A node's local state in state.sqlite: small documents, start counter, invitations, peer addresses, resync queue.
+"""A node's local state in state.sqlite: small documents, count of starts, invitations, peer addresses, resync queue.
 
 **Invitations** (one-time tokens for joining) expire by the inviting node's running time, not by the wall clock, since
 setting a clock back would make an expired invitation valid again. While invitations are open, the node records the
@@ -7,9 +7,10 @@ period, so that invitations expire even on a node that is killed repeatedly. Whi
 cannot be used. Each restart may shorten an invitation by one period; a kill may extend it by an eighth of the running
 time.
 
-**Damage.** The start counter (the node's *incarnation*), open invitations, and the documents that no other node could
-supply are also written to a small backup file, `state.copy`. If state.sqlite is lost or rolled back, they are restored
-from that file. `replication.log.start_counter` detects the case that both files were rolled back.
+**Damage.** The number of times that the node has started (its *incarnation*), open invitations, and the documents that
+no other node could supply are also written to a small backup file, `state.copy`. If state.sqlite is lost or rolled
+back, they are restored from that file. `replication.log.rollback_detection` detects the case that both files were
+rolled back.
 """
 
 from __future__ import annotations
@@ -149,7 +150,10 @@ class NodeState:
         return backup
 
     def _back_up_invitations(self) -> None:
-        """Write the open invitations to `state.copy`, with the node's running time, against which they expire."""
+        """Write the open invitations to the backup file `state.copy`.
+
+        The node's total running time is saved with them, because their expiry is measured in running time.
+        """
         with self._backup_lock:
             with self.file.reading() as connection:
                 (self._backup.up_s,) = connection.execute("SELECT up_s FROM life").fetchone()
@@ -329,11 +333,11 @@ class ResyncQueue:
         self._update_counts(deltas)
 
     def take(self, now: float, limit: int, least: int = 0, most: int = COPIES_MAX) -> list[Item]:
-        """Return up to `limit` due items and mark them as in progress, longest overdue first.
+        """Take up to `limit` queued repairs that are due, longest overdue first, and mark them as in progress.
 
-        Only chunks that have `least` to `most` copies are considered. Chunks with fewer copies are more urgent, so all
-        returned items have the lowest number of copies for which any item is due. An item is not returned again until
-        `done`, `failed` or `requeue` is called for it.
+        Only chunks that have `least` to `most` copies are considered. Chunks with fewer copies are more urgent, so one
+        call returns only the chunks with the fewest. An item is not returned again until `done`, `failed` or `requeue`
+        is called for it.
         """
         with self._in_progress_lock:
             self._handle_clock_set_back(now)
@@ -452,9 +456,9 @@ class ResyncQueue:
             return dict(self._cached_counts)
 
     def _update_counts(self, deltas: Mapping[int, int]) -> None:
-        """Update the cached queue lengths, of which there is one for chunks with 0 copies, one for 1 copy, and so on.
+        """Update the cached lengths of the resync queue, which are kept separately for each number of existing copies.
 
-        `deltas` maps each number of copies to the change in that length.
+        `deltas` maps a number of copies to the change in the count of queued chunks with that many copies.
         """
         with self._counts_lock:
             assert self._cached_counts is not None, "internal error: the resync queue changed before it was counted"

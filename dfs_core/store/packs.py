@@ -149,9 +149,10 @@ class Packs:
                 self._drop(duplicates)
 
     def _prefer_intact(self, digest: bytes) -> None:
-        """Make sure that an intact copy survives when the duplicates of a chunk in several packs are deleted.
+        """Choose which copy survives of a chunk that is in several packs, preferring an intact one.
 
-        Duplicates are deleted in index order, so if the first copy is intact, it is moved to the end of the index.
+        The caller deletes duplicates in index order. So if the first copy is intact, it is moved to the end of the
+        index.
         """
         location = self._index.find(digest)
         if location and _read_intact(self._packs[location.pack].path, location.size, location.at, digest) is not None:
@@ -183,7 +184,7 @@ class Packs:
         self._add_to_count(pack, len(entries) // ENTRY.size, sum(size for _, _, size in ENTRY.iter_unpack(entries)))
 
     def _correct_size(self, pack: _Pack, end: int) -> None:
-        """Truncate a pack that ends in a hole because disk damage has enlarged its file size.
+        """Truncate a pack whose file size was enlarged by disk damage, so that it no longer ends in a hole.
 
         The pack is known to have data at least up to offset `end`.
         """
@@ -429,8 +430,8 @@ class Packs:
     def forget(self, address: Address, error: OSError) -> None:
         """Remove a chunk from the index, without deleting it, because opening its pack failed with `error`.
 
-        Raises `error` instead if it affects the whole disk. If the file system is repaired, the next start finds the
-        chunk again.
+        If the file system is repaired, the next start finds the chunk again. If `error` affects the whole disk, it is
+        raised and the chunk stays in the index.
         """
         if found := self.location_of(address):
             self._disk.skip_damaged_file(found[0], error, temporary=self._tmp)
