@@ -287,7 +287,11 @@ class CatalogRecordSource:
         return await asyncio.to_thread(self._catalog.next_deletion_record, after)
 
     def _has_no_record_yet(self, after: int) -> bool:
-        """Return whether to skip the query, which could find a record that is applied while the log is replayed."""
+        """Return whether this node has neither carried out (`after` is 0) nor applied any deletion record so far.
+
+        The catalog is then not queried, since the query could find an outdated record that a replay of the log has just
+        added.
+        """
         return not after and not self.newest
 
     async def condemned(self, addresses: Sequence[Address]) -> dict[bytes, int]:

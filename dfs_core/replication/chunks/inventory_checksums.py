@@ -469,7 +469,7 @@ class InventoryReports:
         self._reports.clear()
 
     def empty_copy(self) -> InventoryReports:
-        """Return a collection without reports, whose `pull` does not consume the changes that this one awaits."""
+        """Return a new, empty `InventoryReports` for the same node, which pulls reports independently of this one."""
         return InventoryReports(node=self._node, inventory=self._inventory, store=self._store, peers=self._peers)
 
     def of(self, node: NodeId) -> InventoryReport | None:

@@ -1,8 +1,8 @@
-"""Keep the promises of an upload when a file is copied or moved to a key with a higher number of copies.
+"""Make a file as durable as an upload would, when it is copied or moved to a key with a higher number of copies.
 
-A copy shares the chunks of its source, which may have fewer copies than an upload to the new key would have made. The
-node therefore checks that the additional copies fit, and brings each chunk to the new key's write quorum before the
-commit. Copies beyond the quorum are made in the background, as after an upload.
+The new version shares the chunks of its source, which may be on fewer nodes than the new key requires. The node
+therefore checks that the additional copies fit, and brings each chunk to the new key's write quorum before the commit.
+Copies beyond the quorum are made in the background, as after an upload.
 """
 
 from __future__ import annotations
@@ -27,14 +27,20 @@ Reserve = Callable[[int, int, int], Awaitable[None]]
 
 
 class AddedCopies:
-    """Checks the space for the additional copies of a copied or moved file, and makes those of its write quorum."""
+    """Adds chunk copies for a file that is copied or moved to a key with a higher target number of copies.
+
+    It checks that there is space for all additional copies, and makes as many as the new key's write quorum requires.
+    """
 
     def __init__(self, catalog: CatalogReader, writer: FileWriter, reserve: Reserve) -> None:
         """`reserve(size, quorum, copies)` raises NotEnoughCopies if an upload of `size` bytes would not fit."""
         self._catalog, self._writer, self._reserve = catalog, writer, reserve
 
     async def raised_to(self, sources: Sequence[Version], key: str) -> int:
-        """Return the number of copies of `key` if it is higher than that of a source with chunks, and otherwise 0."""
+        """Return the target number of copies of `key` if it is higher than that of any one of `sources`, or else 0.
+
+        Sources that are stored inline have no chunks, and are ignored.
+        """
         chunked = [source.key for source in sources if source.chunks]
         if not chunked:
             return 0

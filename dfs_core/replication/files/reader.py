@@ -92,10 +92,10 @@ class FileReader:
         self._heads: dict[bytes, Head] = {}  # a cache of small heads by version id; heads are immutable
 
     async def find(self, key: str, number: int, *, stale: bool) -> OpenVersion:
-        """Look up version `number` of `key`, or the current version if `number` is 0, and decrypt its head.
+        """Look up version `number` of `key`, or the current version if `number` is 0, and decrypt its metadata (head).
 
-        A numbered version may be one that the file has under an earlier key.
-        Raises KeyNotFound or VersionNotFound if it does not exist, and NotFound if the version is a tombstone.
+        If the file was renamed, `number` may also be a version from before the rename. Raises KeyNotFound or
+        VersionNotFound if the version does not exist, and NotFound if it is a tombstone.
         """
         if number:
             version = await self._runner.run(self.catalog.version_of_file, key, number)

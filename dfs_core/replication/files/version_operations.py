@@ -161,7 +161,10 @@ class FileCopier:
         )
 
     async def _with_quorum(self, pending: _PendingPage, pin_owner: object, copies: int) -> _PendingPage:
-        """Bring the chunks of a manifest page to the write quorum for `copies` copies, now and at each recount."""
+        """Bring the chunks of a manifest page to the write quorum for a target of `copies` copies.
+
+        Returns the page with a `recount` callback that also restores this quorum, for a commit that must be retried.
+        """
         reach_quorum = partial(self._added_copies.reach_quorum, pin_owner, pending.page.addresses, copies)
 
         async def recount() -> int:

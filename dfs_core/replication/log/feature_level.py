@@ -58,9 +58,10 @@ class FeatureLevels:
         )
 
     async def raise_if_supported(self, level: int) -> None:
-        """Raise the cluster's feature level to `level` if every member supports that, for a request that works without.
+        """Raise the cluster's feature level to `level` if every member supports it, and otherwise do nothing.
 
-        Only the first call waits for members that have not reported their level. Other errors are those of `require`.
+        This is for requests that also work at a lower level. Only the first call waits for members that have not
+        reported their level. Raises NoMajority or OutcomeUnknown if the change cannot be committed.
         """
         if self._known_level >= level:
             return

@@ -22,7 +22,10 @@ _TICK = encode_command(Tick(bytes(16)))
 
 
 async def replace_lost_member_lists(context: FullContext) -> None:
-    """Watch the revisions that vaults report while this node is the leader, until cancelled."""
+    """Supersede any member list that a vault has received from log entries that were lost later.
+
+    Runs until cancelled, and acts only while this node is the leader.
+    """
     consensus, entries_left = context.consensus, ENTRIES_MAX
     while True:
         await context.clock.sleep(CHECK_INTERVAL_S)

@@ -1,7 +1,8 @@
 """Build the first log entry of a leader whose cluster may have lost acknowledged entries.
 
-`model.raft` decides when that is the case. The entry holds `SkipNumbers`, which releases before 0.9.0 cannot apply.
-Members may be offline during the election, so each full node saves the feature levels that its peers last reported.
+`model.raft` decides when that is the case. The entry holds the command `SkipNumbers`, which keeps the version numbers
+of the lost entries from being used again. Releases before 0.9.0 cannot apply it. Members may be offline during the
+election, so each full node saves the feature levels that its peers last reported.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ class NumberSkip:
         self._saved = msgspec.msgpack.decode(state.get(LEVELS_NAME) or b"\x80", type=dict[bytes, int])
 
     def entry(self) -> bytes:
-        """Return the data of the entry, or b"" if a member runs a release that is too old for it."""
+        """Return the data of a log entry with the command `SkipNumbers`, or b"" if a member's release is too old."""
         context, levels = self._context, self._levels()
         others = [each for each in context.members.layout.members if each.is_node and each.node != context.node]
         fact = "acknowledged changes may be missing, because the log was copied, restored from a backup or damaged"
@@ -63,9 +64,10 @@ class NumberSkip:
 
 
 def _is_too_old(member: Member, level: int | None) -> bool:
-    """Return whether `member`, last seen with the feature level `level`, prevents the entry.
+    """Return whether `member`, last seen with the feature level `level`, is too old for the command `SkipNumbers`.
 
-    A vault applies no entries. It only has to support the lower levels, which the entry enables too.
+    That command also raises the cluster's feature level. A vault does not apply commands, so the level just below is
+    enough for it.
     """
     if member.holds_secrets:
         return (level or 0) < LEVEL_SKIPPED_NUMBERS

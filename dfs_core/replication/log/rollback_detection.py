@@ -48,10 +48,11 @@ _log = logging.getLogger(__name__)
 
 
 class _Stamp(msgspec.Struct, frozen=True, array_like=True):
-    """The attributes of `node.start` just after it was written, by which it is distinguished from a copy of it.
+    """The attributes of the file `node.start` as it was written, which reveal if it was replaced by a copy.
 
-    A copy has a different inode, or was born after this ctime. On a file system without birth times, a different ctime
-    counts instead, and the other fields reveal harmless changes that also update the ctime.
+    A copy has a different inode, or a birth time after the recorded ctime. On a file system without birth times, a
+    different ctime counts as a copy instead. The link count, owner, group and mode are recorded to recognise harmless
+    changes that also update the ctime.
     """
 
     inode: int
@@ -160,7 +161,7 @@ class StartCounter:
         self._state.put(DOCUMENT, msgspec.msgpack.encode(record))
 
     async def run(self, clock: Clock) -> None:
-        """Bring the stamp up to date every second if it has fallen behind a busy log, until cancelled."""
+        """Update the stamp file every second if it has fallen behind a busy log. Runs until cancelled."""
         while True:
             await clock.sleep(STAMP_INTERVAL_S)
             self._stamp.begin_interval()
@@ -168,7 +169,7 @@ class StartCounter:
                 await asyncio.to_thread(self._stamp.refresh)
 
     def close(self) -> None:
-        """Replace the stamp a last time, so that it differs from every backup that was made while the node ran."""
+        """Replace the stamp file one last time, so that it differs from any backup made while the node ran."""
         self._stamp.refresh()
 
 

@@ -42,7 +42,10 @@ _log = logging.getLogger(__name__)
 
 
 class Stamp(NamedTuple):
-    """The content of a stamp file. `position.start` is the incarnation of the node that wrote it."""
+    """The content of the stamp file, which reveals a data directory that was restored from a backup.
+
+    `position.start` is the number of the node's start (its incarnation) during which the file was written.
+    """
 
     position: LogPosition = LogPosition(0, 0, False)
     inode: int = 0
@@ -50,7 +53,10 @@ class Stamp(NamedTuple):
 
 
 class StampFile:
-    """A node's stamp file. All methods do blocking I/O and may be called from any thread."""
+    """The small file in a node's data directory that reveals a restore from a backup. Its content is called the stamp.
+
+    All methods do blocking I/O and may be called from any thread.
+    """
 
     def __init__(self, data_dir: Path, node: NodeId) -> None:
         """Read the stamp that the last run of `node` has left."""
@@ -62,7 +68,7 @@ class StampFile:
         self._replacements = 0
 
     def is_copy(self) -> bool:
-        """Return whether the stamp that was found was written into another file than the one that contains it now."""
+        """Return whether the stamp file is a copy: its inode or birth time differs from the one recorded inside it."""
         try:
             inode, birth_ns = self._path.stat().st_ino, birth_time_ns(self._path)
         except OSError:
@@ -75,20 +81,21 @@ class StampFile:
         return self._position not in (None, self._written)
 
     def begin_interval(self) -> None:
-        """Allow REPLACEMENTS_MAX further replacements by `write`. Does not block."""
+        """Reset the rate limit: `write` may replace the file REPLACEMENTS_MAX more times. Does not block."""
         self._replacements = 0
 
     def write(self, position: LogPosition) -> None:
-        """Note that the log has advanced to `position`, and replace the stamp unless this interval has had too many."""
+        """Record that the log has advanced to `position`, and replace the stamp file if its rate limit allows."""
         with self._lock:
             self._position = position
             if self.is_outdated and self._replacements < REPLACEMENTS_MAX:
                 self._try_replace(position)
 
     def write_synced(self, position: LogPosition) -> None:
-        """Replace the stamp now, so that not even a power cut leaves one that is ahead of `position`.
+        """Replace the stamp file now, regardless of its rate limit. Raises StoreError on failure.
 
-        Raises StoreError on failure.
+        If the old file records a later log position than `position`, it is first deleted durably, so that a power cut
+        cannot bring it back.
         """
         with self._lock:
             self._position = position
@@ -100,7 +107,10 @@ class StampFile:
             self._try_replace(position)
 
     def refresh(self) -> None:
-        """Replace the stamp now. Does nothing before the first write, since the old stamp may not be evaluated yet."""
+        """Replace the stamp file now with a new one for the latest log position.
+
+        Does nothing before the first write, because the check for a restored backup may still need the old file.
+        """
         with self._lock:
             if self._position is not None:
                 self._try_replace(self._position)

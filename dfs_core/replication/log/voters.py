@@ -53,9 +53,9 @@ def voting_members(members: Sequence[Member], voters: Collection[bytes]) -> list
 
 
 def effective_target_voters(full: Sequence[Member]) -> int:
-    """Return how many of the eligible members `full` should vote, given that some may be marked out (long offline).
+    """Return how many of the full nodes `full` should vote, allowing for those that are marked out (long offline).
 
-    The usual target of five voters drops to three if no more than three of the members remain. Members that are out
+    The usual target of five voters drops to three if at most three of the nodes are not marked out. Nodes that are out
     never lower the target below three.
     """
     wanted = target_voters(len(full))

@@ -41,7 +41,10 @@ def why_voters_wait(context: NodeContext, awaited: Collection[NodeId], voters: C
 
 
 def _force_advice(context: NodeContext, waits: Mapping[NodeId, object], voters: Collection[NodeId], they: str) -> str:
-    """Return the `force-quorum` command for the running full voter with the best log, or "" if none is running."""
+    """Return advice to run `force-quorum` on a running full node that votes, or "" if there is no such node.
+
+    A node whose log is complete is preferred to one in `waits`, whose log may lack entries.
+    """
     running = context.peers.alive() | {context.node}
     able = [node for node in voters if node in running and context.members.layout.has_role(node, "full")]
     if not able:

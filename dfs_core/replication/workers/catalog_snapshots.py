@@ -446,7 +446,10 @@ class SnapshotWorker:
         return max((self._known(each.node) for each in self._members.layout.members if each.is_node), default=0)
 
     async def _is_outranked(self, newest: int) -> bool:
-        """Return whether a node knows a snapshot from lost log entries, which a restore would prefer to `newest`."""
+        """Return whether a restore would prefer an abandoned snapshot to the current one, numbered `newest`.
+
+        This happens if the log entry of a snapshot with a higher number was lost, but a node still has a pointer to it.
+        """
         used = self._highest_known()
         return used > newest and await asyncio.to_thread(self._catalog.next_snapshot_number, used) > used
 

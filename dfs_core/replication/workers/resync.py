@@ -538,7 +538,10 @@ async def process_items(items: list[Item], pending: PendingCopies, mover: ChunkM
 
 
 def _is_sourceless(error: DfsError, item: Item) -> bool:
-    """Return whether `item` failed because no reachable node had the chunk, rather than because of its holder."""
+    """Return whether the repair `item` failed because no node could supply the chunk.
+
+    Returns False if it failed for another reason, such as a problem of the node that should receive the copy.
+    """
     return isinstance(error, ChunkNotFound) or (isinstance(error, PeerError) and error.node != str(item[1]))
 
 

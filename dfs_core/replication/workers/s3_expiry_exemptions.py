@@ -30,9 +30,10 @@ class BucketVersions:
         self._known: dict[str, tuple[Spans, int]] = {}
 
     def without_kept(self, file: FileHistory, numbers: Collection[int], locked: Collection[int]) -> dict[int, str]:
-        """Return those of the rows `numbers` of `file` that are neither `locked` nor visible through S3, with keys.
+        """Return those of the version `numbers` of `file` that may expire, each mapped to its key.
 
-        A tombstone that is newer than a kept version of its key stays too, or the removed file would reappear.
+        A version is kept if it is in `locked` or is visible through S3. So is a tombstone that is newer than a kept
+        version of its key, because the removed file would otherwise reappear.
         """
         found: dict[int, str] = {}
         for key, rows, *_ in file:
