@@ -72,7 +72,10 @@ class LocalCluster:
         return [self._processes.inspect(record) for record in state.load(self.root).nodes]
 
     async def checked_nodes(self) -> list[LocalNode]:
-        """Return `nodes()`, but also mark the nodes that were removed while they were off, if a running node knows."""
+        """Return `nodes()`, with stopped nodes marked as removed if they are no longer members of the cluster.
+
+        This asks a running node for the member list. If none responds, no node is marked.
+        """
         nodes = self.nodes()
         off = [node for node in nodes if node.pid is None and node.node_id]
         if not off:

@@ -213,7 +213,10 @@ class NodeProcesses:
 
 
 def _member_in(data_dir: Path, record: NodeRecord) -> str:
-    """Return the id of the member in a node's data directory. After `recovery rejoin`, it is not the recorded one."""
+    """Return the node id from the marker file in `data_dir`, or the id in `record` if that file is unreadable.
+
+    The two differ after `recovery rejoin`, which gives the node a new id.
+    """
     try:
         return str(marker_of(data_dir).node)
     except DfsError:
