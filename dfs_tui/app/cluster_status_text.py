@@ -192,7 +192,7 @@ class Guide(msgspec.Struct, frozen=True):
     step: int = 1
 
     def advance(self, view_model: ViewModel, *, stores: bool, left: bool) -> Guide:
-        """Return the guide at its next step if the current step is complete, otherwise unchanged.
+        """Return the tutorial advanced to its next step if the current step is complete, and otherwise unchanged.
 
         `stores` is true if the user has started an upload in this dashboard. `left` is true if the user has moved on to
         another feature, which completes the last step.

@@ -184,10 +184,9 @@ class Bridge(ClusterData):
         return self.frozen
 
     def _wait_frozen(self) -> bool:
-        """While the screen is frozen, pass the dashboard's own messages to the message line and keep other events
-        queued.
+        """Keep events queued while the screen is frozen, but pass the dashboard's own messages to the message line.
 
-        If too many events are queued, unfreeze the screen and return False.
+        Returns True, unless too many events are queued. The screen is then unfrozen, and the result is False.
         """
         if len(self._pending) > FROZEN_MAX:
             self.freeze()

@@ -73,7 +73,7 @@ class FolderList:
         return not self.flat and not index.filter
 
     def order_of(self, index: KeyIndex) -> Order:
-        """Return the order in which the view shows the keys of `index`."""
+        """Return the sort order in effect: usually the folder listing's if it is shown, or else that of `index`."""
         return self.order if self.is_shown(index) and not index.sorts_folders else index.order
 
     def rows(self, index: KeyIndex) -> Sequence[str]:

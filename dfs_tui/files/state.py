@@ -39,9 +39,9 @@ class Order(Ordering, frozen=True):
 
     @property
     def shown(self) -> Ordering:
-        """The sort order as the column header indicates it: whether the displayed values rise or fall down the list.
+        """The sort order for the arrow in the column header, which shows whether the displayed values rise or fall.
 
-        For example, the age rises if the newest key comes first.
+        For example, with the newest key first, the displayed age rises down the list.
         """
         return Ordering(self.column, self.reverse != (self.column in ("size", "keys")))
 

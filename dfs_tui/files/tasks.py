@@ -42,7 +42,7 @@ PAST_TIMEOUT_S = 120.0  # timeout per page of a past listing; an older node send
 async def _read_piece(client: Client, entry: KeyEntry, piece: PieceMissing) -> bytes:
     """Download one piece of a file for a preview.
 
-    Even a small file is fetched with at least two requests. Older nodes would list a request for the whole file as a
+    No single request covers the whole file, even a small one, because older nodes would list that request as a
     transfer.
     """
     most = min(PART_BYTES, max(entry.size - 1, 1))
@@ -123,7 +123,10 @@ class FileOperations:
             yield page.entries, is_last
 
     async def _deleted_pages(self) -> AsyncIterator[tuple[Sequence[KeyEntry], bool]]:
-        """Yield pages of deleted files like `_pages_at`, newest first: their last versions, dated to the removal."""
+        """Yield the pages of deleted files, most recent deletions first, each with a flag that marks the last page.
+
+        Each entry is a file's last version, with the time of its deletion in `stored_ms`.
+        """
         before, is_last = 0, False
         while not is_last:
             page = await self.bridge.source.call(partial(_deleted_before, before=before), wait_s=PAST_TIMEOUT_S)
@@ -429,7 +432,11 @@ class FileOperations:
                 )
 
     async def _leave_out(self, keys: Collection[str], folders: Sequence[str]) -> tuple[list[str], set[str]]:
-        """Return those of the deleted `keys` that must not come back with their `folders`, and those that come last."""
+        """Plan the restore of the deleted `keys` below `folders`. Return the keys to skip, and those to restore last.
+
+        Skipped keys include the old names of renamed files, and journal files that could damage their database. The
+        marker file of a repository, such as git's HEAD, is restored last.
+        """
         from dfs_core.client.folders.restore import plan_restore, removed_below  # imported here for a faster start
 
         async def plan(client: Client) -> tuple[list[str], set[str]]:
@@ -478,7 +485,11 @@ def _quoted(keys: Sequence[str]) -> str:
 
 
 def _restore_commands(versions: Mapping[str, int], folders: Sequence[str], past: PastListing) -> str:
-    """Return the command line that restores `folders`, and the other keys in `versions`, from the listing `past`."""
+    """Return the `dfs-core restore` commands that are equivalent to a restore from the listing `past`.
+
+    There is one for each of `folders`, and one for each key in `versions` that is outside these folders. At most three
+    are shown.
+    """
     at = "" if past.deleted else f" --at {datetime.fromtimestamp(past.at_s, UTC).isoformat()}"
     arguments = [f"-r {shell_word(folder.rstrip('/'))}{at}" for folder in folders]
     for key, version in versions.items():

@@ -73,7 +73,7 @@ class Step(NamedTuple):
 
     @property
     def only_made(self) -> bool:
-        """Whether reverting this step would delete a file, because the step created a new key other than by a move."""
+        """Whether reverting this step would delete a file that the step created, other than by a move."""
         return any(all(change.now and not change.over for change in group.values()) for group in self.changes)
 
 
@@ -126,8 +126,8 @@ class Reversal:
     ) -> bool:
         """Revert a move by moving the file back, so that its history and its number of copies follow it.
 
-        If the move replaced a file, that file is then restored, and a redo replaces it again. Returns False, and
-        changes nothing, if `group` is not a move.
+        If the move had overwritten another file, that file is restored too. Returns False, and changes nothing, if the
+        changes in `group` are not a move.
         """
         target, source = sorted(group, key=lambda key: (bool(group[key].now), plan[key] is None))
         before, replaced, version, over = plan[target], plan[source], group[source].now, group[target].now
@@ -407,7 +407,10 @@ class UndoStack:
 async def folder_transfers(
     bridge: Bridge, folders: Sequence[tuple[str, str]], *, move: bool, may_leave_files: bool = False
 ) -> AsyncIterator[None]:
-    """Run the `with` block within `transfer_folder` for each source and target in `folders`. Raises SourceError."""
+    """Tell the cluster that the `with` block moves or copies `folders`, which are (source, target) pairs.
+
+    See `transfer_folder`. Its errors, such as a lack of space for the target's copies, are raised as SourceError.
+    """
 
     async def begin(client: Client, source: str, target: str) -> None:
         await stack.enter_async_context(
@@ -432,7 +435,7 @@ async def run_for_each(
     *,
     wait_s: float = CALL_S,
 ) -> None:
-    """Run `operation` concurrently for all `items` and report the progress. `did` is its verb, such as "moved".
+    """Run `operation` concurrently for all `items`, and report the progress with the word `did`, such as "moved".
 
     All items are attempted even if some fail. Afterwards, raises NoResponse if the outcome of any is unknown, or else
     SourceError if any has failed.

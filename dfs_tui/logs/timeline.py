@@ -297,8 +297,9 @@ class Timeline:
             self._add_step("attention", "warn", f"{row.name} is out: {goes_on}", once=f"out {row.node}")
 
     def _reset_node(self, node: str) -> None:
-        """Reset the incident's state for a node that just became unreachable, so that its steps can be reported
-        again.
+        """Forget what the open incident has reported about `node`, which has just become unreachable.
+
+        If the node fails a second time in one incident, that failure then appears in the timeline too.
         """
         if self.current is not None:
             self.current.changed_at, self.current.unhealthy_seen = self._now, False

@@ -294,7 +294,7 @@ class NodeActions(Controller):
         return found
 
     def _preview(self, rows: Sequence[NodeRow], state: str, ask: Callable[[list[NodeRow], Text], None]) -> None:
-        """Preview the effects of changing the nodes `rows` to the membership `state`, such as draining.
+        """Preview the effects of giving the nodes `rows` the membership state `state`, such as "draining".
 
         `ask` is then called with the preview, to get the user's confirmation. A new preview cancels one that is still
         running.

@@ -127,7 +127,7 @@ def row_id(view: ClusterView, node: str) -> str:
 
 
 def _is_removed(view: ClusterView, local: LocalNode) -> bool:
-    """Return whether a local node was removed from the cluster while it was off, so that it does not know yet."""
+    """Return whether the stopped node `local` is no longer a member, according to the reports of the running nodes."""
     if local.state not in NOT_RUNNING or not local.node or not view.live:
         return False
     peers = [peer for live in view.live for peer in live.report.peers]

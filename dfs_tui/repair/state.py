@@ -114,7 +114,7 @@ _PACES = (
 class WorkerAt(msgspec.Struct, frozen=True):
     """Identifies one background worker on one node.
 
-    It holds three names: of the dashboard's connection to the node, of the node, and of the worker.
+    `link` is the name of the dashboard's connection to that node. `node` and `worker` are names too.
     """
 
     link: str

@@ -98,7 +98,7 @@ class Capabilities:
 
     @cached_property
     def _outside_of_tmux(self) -> tuple[bool, str]:
-        """A pair: whether tmux passes images through, and the name of the terminal that tmux runs in."""
+        """Whether tmux passes images through to the outer terminal, and that terminal's name, as a pair."""
         try:
             output = subprocess.run(_TMUX_QUERY, capture_output=True, text=True, timeout=REPLY_S, check=False).stdout
         except (OSError, subprocess.SubprocessError):
@@ -127,9 +127,9 @@ class Capabilities:
 
     @property
     def may_hold_key(self) -> bool:
-        """True if the input that `filter_input` is holding back is short enough to be a key press, such as escape.
+        """True if `filter_input` is holding back input that is short enough to be a key press, such as escape.
 
-        Otherwise it is the start of the terminal's reply to a query, or there is none.
+        Longer input is the start of the terminal's reply to a query.
         """
         return 0 < len(self._held) < 3
 

@@ -239,7 +239,7 @@ class Tabs(Clickable):
     def __init__(self, views: Sequence[tuple[str, str, str]], side: Sequence[tuple[str, str, str]] = ()) -> None:
         """Create the tab bar, with one tab for each (name, shortcut, title) tuple in `views`.
 
-        The views in `side` have a tab only while they are on screen.
+        `side` lists further views in the same form. Each of those has a tab only while it is on screen.
         """
         super().__init__(id="tabs")
         self._side = tuple(side)
