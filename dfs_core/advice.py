@@ -10,6 +10,7 @@ Each reason that `health` or an alert reports describes a problem, optionally fo
 
 from __future__ import annotations
 
+STILL_READABLE = ", but files with a reachable copy can be read"  # part of the error of a node without a majority
 ARROW = " → "
 INVITE = "dfs-core invite"  # the command that adds a node, except in a local cluster
 

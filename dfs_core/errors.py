@@ -243,6 +243,7 @@ class NotAllowed(DfsError):
     code = "not_allowed"
 
 
+LOSES_MAJORITY = "the cluster would lose its majority"  # part of a refusal to remove a node; force does not override it
 PORT_IN_USE = "another program uses that port"  # part of the error of a node that cannot listen
 NO_ROOM = "it has too little room"  # a node's failure reason in NotEnoughCopies; matched across releases
 

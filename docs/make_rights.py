@@ -25,6 +25,7 @@ allows or denies the operation. The other columns show whether an access key may
 
 An unrestricted access key may do everything that no policy denies. A copy also needs `getobject` for its source. Each
 object in a `?delete` request is authorized separately: a `--no-delete` key can delete only the lock files of restic.
+A `--prefix` or `--no-delete` key may send `PUT /BUCKET` for its bucket if that exists, which changes nothing.
 
 | operation | action | read-only | prefix | no-delete |
 |---|---|---|---|---|

@@ -98,7 +98,7 @@ def user_refusal(name: str, value: int) -> str:
     setting = SETTINGS.get(name)
     if setting is None or (not refusal(name, value) and (value >= setting.sensible or value == 0)):
         return refusal(name, value)
-    return f"{name} must be {_range(name)}, not {value:,}{_unit(name)}"
+    return f"{name} must be {_range(name)}, not {_refused_value(name, value)}"
 
 
 def user_minimums(setting: Setting) -> tuple[int, ...]:
@@ -129,6 +129,8 @@ def _range(name: str) -> str:
     return f"{least} to {format_setting(name, SETTINGS[name].most)}"
 
 
-def _unit(name: str) -> str:
-    """Return the unit of a duration setting with examples of its syntax, or "" for other settings."""
-    return " milliseconds; add a unit, like 3d or 90s" if name.endswith("_ms") else ""
+def _refused_value(name: str, value: int) -> str:
+    """Format a value that is out of range, with a hint if it looks like a duration whose unit was forgotten."""
+    if name.endswith("_ms") and value % 1000 and value < SETTINGS[name].most:
+        return f"{value:,} milliseconds; for another unit, write it like 90s or 12h"
+    return format_setting(name, value)

@@ -77,8 +77,17 @@ async def report_no_keys(client: Client, prefix: str, at: datetime | None = None
         why = slash_error(name) or pattern_problem(name)
         say(f"no key began with {prefix!r} at that time" + (f": {why}" if why else ""))
         return
+    say(f"no key begins with {prefix!r}{await _reason(client, name)}")
+
+
+async def report_no_file_or_folder(client: Client, key: str) -> None:
+    """Report on standard error that no file or folder is called `key`, and add the likely reason if there is one."""
+    say(f"there is no file or folder {key!r}{await _reason(client, key.removesuffix('/'))}")
+
+
+async def _reason(client: Client, name: str) -> str:
     why = slash_error(name) or (await _advice(client, name) if name else "")
-    say(f"no key begins with {prefix!r}" + (f": {why}" if why else ""))
+    return f": {why}" if why else ""
 
 
 def pattern_problem(key: str) -> str:

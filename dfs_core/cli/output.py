@@ -7,6 +7,7 @@ from typing import Any
 
 import msgspec
 
+from dfs_core.advice import advice_in
 from dfs_core.cli.terminal import out, printable
 from dfs_core.client import Client
 from dfs_core.util.format import short_id
@@ -83,9 +84,12 @@ def out_fields(fields: Iterable[tuple[str, str]]) -> None:
 
 
 def health_lines(state: str, reasons: Sequence[str]) -> list[tuple[str, str]]:
-    """Return the lines of `out_fields` for the cluster's health: one line, or one per reason if that is too long."""
+    """Return the lines of `out_fields` for the cluster's health: one line, or one per reason.
+
+    The reasons get separate lines if one line would be too long, or if a reason would read as part of earlier advice.
+    """
     line = "; ".join((state, *reasons))
-    if len(line) <= _HEALTH_LINE_MAX:
+    if len(line) <= _HEALTH_LINE_MAX and not any(map(advice_in, reasons[:-1])):
         return [("health", line)]
     return [("health", f"{state}; {reasons[0]}"), *(("", reason) for reason in reasons[1:])]
 

@@ -116,6 +116,8 @@ def confirm_with_yes(described: Sequence[str], *, yes: bool) -> bool:
     if not answer and not sys.stdin.isatty():
         sys.stderr.write("\n")
         say(_NO_TERMINAL)
+    elif answer == "y":
+        say("only the whole word 'yes' confirms")
     return answer == "yes"
 
 

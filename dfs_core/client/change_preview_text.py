@@ -41,9 +41,10 @@ def effects_of(found: LayoutPreviewed, files_max: int = 3) -> list[Effect]:
     storing = found.storing_after
     if storing < 0:  # older nodes do not report this: count the nodes that would hold data (0 in an empty cluster)
         storing = sum(share.after > 0 for share in found.nodes)
-    too_few = 0 < storing < found.copies_after
+    wanted = max(found.copies_before, found.copies_after)  # a removal lowers the target to the number of nodes
+    too_few = 0 < storing < wanted
     if too_few:
-        few = f"only {storing} of {found.copies_after} copies per chunk possible: add a node first"
+        few = f"only {storing} of {wanted} copies per chunk possible: add a node first"
         effects.append(Effect("warning", few, "warn"))
     effects.append(Effect("fits", f"{format_size(found.usable_after)} (before: {format_size(found.usable_before)})"))
     risk = f"{about}{counted(found.at_risk_chunks, 'chunk')} with too few copies until new ones are made"
@@ -87,7 +88,7 @@ def changed_shares(found: LayoutPreviewed, named: Callable[[str], str]) -> list[
 def verification_summary(found: KeyVerified) -> tuple[str, Severity]:
     """Return a one-line summary of a key's verification, and its severity."""
     if not found.chunks:
-        return "stored in the catalog, on every full node", ""
+        return "no chunks to verify: the file is stored in the catalog, which the full nodes replicate", ""
     counts = ((found.damaged, "damaged"), (found.missing, "missing"), (found.unreachable, "unreachable"))
     bad = "".join(f", {count:,} {word}" for count, word in counts if count)
     lost = f"; {counted(found.lost, 'chunk')} without a reachable good copy" if found.lost else ""
@@ -98,6 +99,8 @@ def verification_summary(found: KeyVerified) -> tuple[str, Severity]:
 def describe_access(key: AccessEntry) -> tuple[str, str]:
     """Return what an S3 access key or a public permission allows, and the bucket and prefix to which it applies."""
     scope = f"{key.bucket}/{key.prefix}" if key.prefix else key.bucket or "all"
+    if key.prefix and not key.prefix.endswith("/"):  # otherwise it would look like one folder
+        scope += "*"
     if key.public:
         return f"EVERYONE MAY {'READ' if key.read_only else 'WRITE'}", scope
     return "read" if key.read_only else "read, add" if key.can == "add" else "read, write", scope

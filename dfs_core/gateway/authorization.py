@@ -15,6 +15,7 @@ from dfs_core.client import KeyEntry
 from dfs_core.gateway.buckets import Bucket, Buckets
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.key_mapping import CopySource, copy_source
+from dfs_core.gateway.object_lock import enables_locks
 from dfs_core.gateway.operation_table import ACTIONS, BUCKET, OBJECT
 from dfs_core.gateway.policy import EXISTING_TAG, REQUEST_TAG, VERSIONED, Policy
 from dfs_core.gateway.public_access import PublicAccess, bucket_policy
@@ -69,7 +70,7 @@ class Authorizer:
 
         Raises S3Error if access is denied.
         """
-        key_allows = request.key_allows(subresource)
+        key_allows = request.key_allows(subresource) or _is_plain_create_bucket(request, subresource)
         if subresource == "policy" and dataclasses.replace(request, method="PUT").key_allows(subresource):
             return request  # ignore the policy, or a faulty policy could never be removed
         policy = await self._policy(request.bucket)
@@ -192,6 +193,21 @@ class Authorizer:
         ):
             raise access_denied()
         return versions
+
+
+def _is_plain_create_bucket(request: S3Request, subresource: str) -> bool:
+    """Return whether this is a CreateBucket that cannot change an existing bucket, by a key that may write into it.
+
+    rclone sends it before an upload, so keys with a prefix or without deletions must be able to send it.
+    `Buckets.create` refuses it if the bucket does not exist.
+    """
+    return (
+        (request.method, request.key, subresource) == ("PUT", "", "")
+        and request.headers.get("x-amz-acl", "private") in ("", "private")
+        and not enables_locks(request)
+        and not request.access.read_only
+        and dataclasses.replace(request, method="HEAD").key_allows("")
+    )
 
 
 def _combine(decisions: Iterable[bool | None]) -> bool | None:

@@ -197,7 +197,8 @@ class Buckets:
     async def create(self, request: S3Request) -> S3Response:
         """Handle CreateBucket (PUT /bucket). As in us-east-1, creating an existing bucket succeeds and changes nothing.
 
-        Raises S3Error if the bucket exists with tags or an Object Ownership other than those requested.
+        Raises S3Error if the bucket exists with tags or an Object Ownership other than those requested, or if it does
+        not exist and the access key may not create it.
         """
         name = request.bucket
         check_supported(request.headers)
@@ -213,6 +214,7 @@ class Buckets:
             ).decode()
         found = await self._load(name)
         if found is None:
+            request.check_operation("")
             check_new_bucket(name)
             attributes = {f"{DOCUMENT}{subresource}": text for subresource, text in documents.items()}
             try:

@@ -148,6 +148,8 @@ class S3Gateway:
         except S3Error as error:
             return await self._error_response(request, content, error, headers)
         except DfsError as error:
+            if isinstance(error, NoMajority) and not self._allow_stale_reads:
+                error = stale_reads.refusal(request.method, error)
             if not request.raw_path.startswith(_HEALTH):  # a load balancer polls every second
                 log.warning("%s %s: %s", request.method, request.path, error)
             return await self._error_response(request, content, s3_error(error), headers)

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from urllib.parse import parse_qsl
 
-from dfs_core.client import DfsError
+from dfs_core.advice import STILL_READABLE, advice_in, strip_advice, with_advice
+from dfs_core.client import DfsError, NoMajority
 from dfs_core.gateway.buckets import NULL
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.request import s3_error, subresources
@@ -29,6 +30,15 @@ def is_allowed(method: str, raw_query: str, *, every_read: bool) -> bool:
     query = dict(parse_qsl(raw_query, keep_blank_values=True))
     named = {name for name in subresources(query) if not name.startswith("response-")}
     return query.get("versionId", "") not in ("", NULL) and named <= _OF_VERSION
+
+
+def refusal(method: str, error: NoMajority) -> NoMajority:
+    """Return `error` reworded for a gateway that, unlike the command line, serves no reads without a majority."""
+    problem, steps = strip_advice(str(error)).replace(STILL_READABLE, ""), [advice_in(str(error))]
+    if method in _READS:
+        problem += "; this gateway refuses reads that may be out of date"
+        steps.append("to allow them, start it with --allow-stale-reads (in a node, set s3_stale_reads to 'on')")
+    return NoMajority(error.missing, why=with_advice(problem, *steps))
 
 
 def needs_confirmation(error: S3Error | DfsError) -> bool:

@@ -307,7 +307,7 @@ def cluster_health(
     if placed < wanted or totals.under_chunks or totals.uncounted_partitions:  # their copies are not all replaced
         replaced = []
     if away := [each for each in absent if each.node not in (*expected, *replaced)]:
-        reasons += _unreachable_reasons([each.node for each in away], rejected, len(nodes))
+        reasons += _unreachable_reasons([each.node for each in away], rejected)
         if any(each.stores_chunks for each in away):
             state = DEGRADED
     if replaced:
@@ -355,9 +355,11 @@ def cluster_health(
     return state, reasons
 
 
-def _unreachable_reasons(away: Sequence[NodeId], rejected: Collection[NodeId], nodes: int) -> Iterator[str]:
+def _unreachable_reasons(away: Sequence[NodeId], rejected: Collection[NodeId]) -> Iterator[str]:
     if offline := [node for node in away if node not in rejected]:
-        text = f"{len(offline)} of {nodes} nodes cannot be reached: {_names(offline)}"
+        # No total: a report can be older than the list of members that is shown beside it.
+        nodes = "1 node" if len(offline) == 1 else f"{len(offline)} nodes"
+        text = f"{nodes} cannot be reached: {_names(offline)}"
         yield with_advice(text, START(it=it(len(offline))))
     yield from (rejected_node_text(node) for node in away if node in rejected)
 
@@ -434,7 +436,7 @@ def restorable(vaults: int, full_nodes: int, missing: int, sealed: LatestSnapsho
     `missing` is the number of chunks that are on no vault, or -1 if the audit is incomplete.
     """
     if not vaults:
-        nodes = "the only full node" if full_nodes == 1 else f"all {full_nodes} full nodes"
+        nodes = {1: "the only full node", 2: "both full nodes"}.get(full_nodes, f"all {full_nodes} full nodes")
         files = "1 file" if sealed.files == 1 else f"all {sealed.files:,} files"
         lost = f": losing {nodes} would lose {files}" if sealed.files else ""
         return False, with_advice(f"no, there is no vault{lost}", ADD_VAULT())

@@ -472,7 +472,10 @@ def _lock(path: Path) -> int:
         except BlockingIOError as error:
             holder = os.read(file, 20).decode("ascii", "replace").strip()
             who = f"the process {holder}" if holder.isdecimal() else "another process"
-            raise StoreError(f"{path} is in use by {who}: stop it first, or choose another directory") from error
+            raise StoreError(
+                f"{path} is in use by {who}, so its node is probably running already; if you need this directory,"
+                " stop it first"
+            ) from error
         if not os.path.samestat(os.fstat(file), (path / LOCK_NAME).stat()):  # `abort_create` has just deleted it
             raise StoreError(f"{path} was in use by another process a moment ago: try again")
         os.ftruncate(file, 0)

@@ -415,7 +415,7 @@ def idle_text(connection: Connection, *, storing: bool, read_only: bool) -> str:
     return f"Drop a file or a folder on this window to store it{', or press s' if storing else ''}."
 
 
-def unreachable_warning(view_model: ViewModel) -> Cell:
+def unreachable_warning(view_model: ViewModel, *, in_nodes_view: bool) -> Cell:
     """Render a warning that names the unreachable nodes while others respond. Nodes stopped on purpose are ignored."""
     view = view_model.view
     if view.connection is not Connection.LIVE:
@@ -429,7 +429,7 @@ def unreachable_warning(view_model: ViewModel) -> Cell:
     text = (
         f"{view_model.glyphs.attention} {len(silent)} of {len(rows)} nodes {verb} not answer: {fmt.printable(named)}."
     )
-    return ((text, "warn"), ("  Press 2 for details.", "dim"))
+    return cell(text, "warn") if in_nodes_view else ((text, "warn"), ("  Press 2 for details.", "dim"))
 
 
 def notice_line(notice: Noted, glyphs: Glyphs) -> Cell:

@@ -85,7 +85,7 @@ class Status(Controller):
         summary = summarise(view_model.transfers.values(), view_model.now)
         if not seen and (moving := summary_line(summary, self.glyphs, width)):
             return ((" ", ""), *moving)
-        silent = unreachable_warning(view_model)
+        silent = unreachable_warning(view_model, in_nodes_view=view == "nodes")
         return ((" ", ""), *silent) if silent else cell(f" {self._idle_text()}", "dim")
 
     def _idle_text(self) -> str:

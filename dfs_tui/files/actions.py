@@ -107,7 +107,7 @@ class KeyActions(Controller):
         named = [*folders, *(key for key in keys if not key.startswith(tuple(folders)))]
         entries = [self.bridge.keys.entries[key] for key in keys if key in self.bridge.keys.entries]
         size_bytes = sum(entry.size for entry in entries)
-        its = "Its older versions stay in its history" if len(keys) == 1 else "Their versions stay in their histories"
+        its = "All of its versions stay in its history" if len(keys) == 1 else "Their versions stay in their histories"
         text = [*self.key_lines(named), "", f"{its}; z restores {'it' if len(keys) == 1 else 'them'}."]
         title = "Delete this key?" if len(keys) == 1 else f"Delete {len(keys)} keys ({fmt.size(size_bytes)})?"
 
@@ -270,7 +270,9 @@ class KeyActions(Controller):
 
     def do_share(self) -> None:
         key = self.pane.table.cursor_id
-        if key not in self.bridge.listed.entries:
+        if key.endswith("/"):
+            self.show_message("A folder cannot be shared: open it and select a file.", Level.WARNING)
+        elif key not in self.bridge.listed.entries:
             self.show_message("There is no file to share.", Level.WARNING)
         elif "/" not in key:  # the advice of `link_to` is a command, which does not fit on the message line
             self.show_message("Only files in a folder can be shared: press M to move this one.", Level.WARNING)

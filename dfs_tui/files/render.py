@@ -91,7 +91,7 @@ def key_detail(entry: KeyEntry, view_model: ViewModel, width: int, height: int) 
 def _holders(detail: KeyDetail, names: Mapping[str, str], view_model: ViewModel) -> list[Cell]:
     chunks = detail.entry.chunks
     if not chunks:
-        return [(("COPIES  ", "accent"), ("in the catalog itself, on every full node", ""))]
+        return [(("COPIES  ", "accent"), ("in the catalog, which the full nodes replicate", ""))]
     # Different chunks may be on different nodes, so the number of complete copies is the minimum over all chunks.
     held = sum(detail.holders.values())
     whole = min((len(chunk.holders) for chunk in detail.chunks), default=held // chunks)

@@ -174,7 +174,8 @@ class FileOperations:
 
         with self.bridge.track_action(f"dfs-core share {shell_word(key)}", f"{key} was not shared") as action:
             link = await self.bridge.source.call(lambda client: link_to(client, key))
-            action.message, action.outcome = advice(link), "link created"
+            note = advice(link) or "for 7 days it serves whatever is stored under this key"
+            action.message, action.outcome = f"URL copied; {note}", "link created"
             return link
         return ""
 

@@ -100,6 +100,8 @@ class KeysPane(Pane):
                 found = key_cells(
                     index.entries[row], wanted.of(row), view_model.wall_s, view_model.glyphs, stale=stale, width=wide
                 )
+            if view_model.past is not None and view_model.past.deleted:  # their copies are not counted
+                found = {**found, "copies": ()}
             return found if local_table is None else {**found, **local_table.cluster_cells(row)}
 
         order = folders.order_of(index)

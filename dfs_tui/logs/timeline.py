@@ -282,7 +282,7 @@ class Timeline:
         seen = [(each.node, p.liveness, p.member_state) for each in others for p in each.peers if p.node == row.node]
         suspecting = sorted(names.get(node, fmt.short_id(node)) for node, liveness, _ in seen if liveness == "suspect")
         if suspecting:
-            text = f"{row.name} is not answering {fmt.names_or_count(suspecting, 'nodes')}"
+            text = f"{fmt.names_or_count(suspecting, 'nodes')} cannot reach {row.name}"
             self._add_step("suspect", "warn", text, once=f"suspect {row.node}")
         down = sum(liveness == "down" for _, liveness, _ in seen)
         if down and 2 * down > len(seen):

@@ -87,8 +87,8 @@ class NodeActions(Controller):
             )
             self.show_message(message, Level.WARNING)
         elif found and not local:
-            was, where = ("was", "it where it runs") if one else ("were", "them where they run")
-            self.show_message(f"{_names(found)} {was} not started on this machine: {verb} {where}.", Level.WARNING)
+            verb_be, where = ("is", "it where it runs") if one else ("are", "them where they run")
+            self.show_message(f"{_names(found)} {verb_be} not in the local cluster: {verb} {where}.", Level.WARNING)
         elif local and not matching:
             does = ("is" if one else "are") + (" already running" if gone else " not running")
             self.show_message(f"{_names(local)} {does}.", Level.WARNING)

@@ -207,6 +207,17 @@ async def two_nodes_and_a_witness(world: World) -> tuple[Node, Node]:
     return other, witness
 
 
+async def test_remove_does_not_ask_if_the_majority_would_be_lost(own_world):
+    """It takes a moment until the leader notices that the witness has stopped."""
+    other, witness = await two_nodes_and_a_witness(own_world)
+    await own_world.end(witness)
+    await until_output(own_world, "2 of 3 voters up", "status")
+    for force in ((), ("--force",)):
+        code, output = await own_world.run("remove", other.node_id.short, *force, given="no terminal")
+        assert code == 10 and "would lose its majority" in output
+        assert "only 1 of 2 copies per chunk possible" in output and "keeps enough copies" not in output
+
+
 @covers(advice.ADD_WITNESS)
 async def test_two_machines_get_a_witness_which_knows_that_it_votes(own_world):
     await own_world.join("full")

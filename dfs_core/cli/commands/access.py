@@ -14,7 +14,7 @@ from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client.change_preview_text import describe_access
 from dfs_core.errors import DfsError, InvalidInput
-from dfs_core.util.format import format_wall
+from dfs_core.util.format import format_wall, shell_word
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
@@ -36,7 +36,12 @@ def access() -> None:
 @click.option("--read-only", is_flag=True, help="Do not allow changes.")
 @click.option("--no-delete", is_flag=True, help="Allow new objects and versions, but no deletions (for backups).")
 @click.option("--bucket", default="", help="Restrict access to this bucket (a top-level folder).")
-@click.option("--prefix", default="", help="Restrict access to this prefix within --bucket, like 'laptop/'.")
+@click.option(
+    "--prefix",
+    default="",
+    help="Restrict access to the names in --bucket that begin with this text. 'laptop/' is one folder; 'laptop' also"
+    " covers 'laptop-old/'.",
+)
 @click.option("--key-id", default="", help="Import the access key with this id from another S3 service.")
 @click.option(
     "--secret-file", type=click.File(encoding="utf-8"), help="File with the secret of --key-id; '-' for standard input."
@@ -85,6 +90,11 @@ def create(
                     f"the bucket {bucket} does not exist, and this access key cannot create it: create it with an"
                     f" unrestricted access key, or store a file in {bucket}/"
                 )
+        if prefix and not prefix.endswith("/"):
+            say(
+                f"this access key covers every name that begins with {prefix!r}, such as '{bucket}/{prefix}-private';"
+                f" to allow only one folder, revoke it and use --prefix {shell_word(f'{prefix}/')}"
+            )
         if as_json:
             out_json(created)
             return 0
@@ -104,7 +114,10 @@ def create(
 @json_option
 @with_node
 async def list_(client: Client, as_json: bool) -> None:
-    """List the access keys, without their secrets."""
+    """List the access keys, without their secrets.
+
+    In the column BUCKET, 'photos/2024*' means every name that begins with 'photos/2024'.
+    """
     found = await client.list_access()
     if as_json:
         out_json(*found)

@@ -39,7 +39,7 @@ from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, line_width, out, printable, say
 from dfs_core.client.change_preview_text import UNDRAIN_NOTE, changed_shares, drain_targets, effects_of
 from dfs_core.client.unfinished_move_text import describe_move
-from dfs_core.errors import InvalidInput, Refused
+from dfs_core.errors import LOSES_MAJORITY, InvalidInput, Refused
 from dfs_core.limits import BAN_S_DEFAULT
 from dfs_core.paths import local_add_command
 from dfs_core.util.format import counted, format_duration, format_size, short_id
@@ -112,7 +112,8 @@ def _free_space_text(found: NodeStatus) -> str:
     if found.room.free_bytes < 0:  # older nodes do not report the cluster's free space
         return here
     taking = sum(peer.member_state == "joined" and peer.capacity > 0 and peer.free >= 0 for peer in found.peers)
-    copies = "all copies" if taking >= found.copies else f"{taking} of {counted(found.copies, 'copy')}"
+    wanted = found.copies if taking < found.copies else found.wanted_copies or found.copies
+    copies = "all copies" if taking >= wanted else f"{taking} of {counted(wanted, 'copy')}"
     return (
         f"{here} on this node; the cluster has space for {format_size(found.room.free_bytes)} of files, with {copies}"
     )
@@ -677,7 +678,7 @@ def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:
         if chosen:
             preview = await with_wait_notice(client, client.preview_layout([_member_change(member, state="removed")]))
             show_preview(preview, await names_of(client))
-            if preview.removal_refused and not force:
+            if preview.removal_refused and (not force or LOSES_MAJORITY in preview.removal_refused):
                 raise Refused("preview", preview.removal_refused)
             aftermath = "its process exits automatically. Keep its disk until 'dfs-core health' says HEALTHY"
             if preview.lost_chunks or preview.at_risk_chunks or preview.lost_files or preview.lost_unknown:

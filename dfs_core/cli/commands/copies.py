@@ -41,15 +41,17 @@ async def copies(client: Client, folder: str, number: int | None, default: bool,
         raise InvalidInput("--default needs a folder and no number: 'dfs-core copies FOLDER --default'")
     found = await with_wait_notice(client, client.copies(folder))
     if folder and (number or default):
-        effect = "" if yes else await change_of_copies(client, folder, number or 0)
-        if effect and not confirmed(f"{effect} Change it?"):
+        if effect := await change_of_copies(client, folder, number or 0):
+            say(effect)
+        asks = bool(effect) and not yes
+        if asks and not confirmed("Change it?"):
             out("not confirmed: nothing was changed")
             return 1
         await with_wait_notice(client, client.set_copies(found.folders[0].path, number or 0))
         found = msgspec.structs.replace(await client.copies(folder), counting=False)
         if number and (note := no_files_note(found.folders[0])):
             say(note)
-        if number and not effect and (possible := (await client.preview_layout([], number)).copies_after) < number:
+        if number and not asks and (possible := (await client.preview_layout([], number)).copies_after) < number:
             say(with_advice(f"{few_nodes(possible)}, so files get {possible} of {number} copies", ADD()))
     elif folder.isdecimal() and not found.folders[0].files:
         raise InvalidInput(f"name a folder before the number, or use 'dfs-core settings copies {folder}' for all files")

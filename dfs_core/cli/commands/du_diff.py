@@ -9,7 +9,12 @@ from datetime import datetime
 import click
 import msgspec
 
-from dfs_core.cli.missing_key_hints import empty_at_time_error, report_no_keys, warn_if_expired
+from dfs_core.cli.missing_key_hints import (
+    empty_at_time_error,
+    report_no_file_or_folder,
+    report_no_keys,
+    warn_if_expired,
+)
 from dfs_core.cli.options import KEY, POINT_IN_TIME, WholeNumber, at_option, json_option, node_options, with_node
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.run import NodeSelector, with_client
@@ -136,7 +141,7 @@ def diff(key: str, since: datetime, until: datetime | None, as_json: bool, where
             else:
                 out(f"{SIGNS[one.kind]} {_describe(one)}{_describe_replaced(one)}")
         if not found and key and not await _existed(client, key.rstrip("/"), {until, None}):
-            await report_no_keys(client, key)
+            await report_no_file_or_folder(client, key)
         elif not as_json:
             counts = Counter(one.kind for one in found)
             say(", ".join(f"{counts[kind]:,} {kind}" for kind in SIGNS if counts[kind]) or "no differences")

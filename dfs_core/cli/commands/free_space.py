@@ -9,7 +9,7 @@ import click
 from dfs_core.cli.options import json_option, with_node, yes_option
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
-from dfs_core.cli.terminal import confirm_with_yes, out
+from dfs_core.cli.terminal import confirm_with_yes, out, say
 from dfs_core.client.change_preview_text import FREEABLE, HARMLESS
 from dfs_core.util.format import counted, format_size, short_id
 
@@ -48,6 +48,7 @@ async def free(client: Client, kinds: tuple[str, ...], yes: bool, as_json: bool)
     size = format_size(sum(each.bytes for each in to_free))
     described = [f"{' and '.join(each.kind for each in to_free)}: {size} will be freed"]
     if not confirm_with_yes(described, yes=yes):
+        say("not confirmed: nothing was deleted")
         return 1
     await client.free([each.kind for each in to_free])
     if as_json:

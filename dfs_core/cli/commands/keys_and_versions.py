@@ -372,11 +372,21 @@ def restore(
         if as_json:
             out_json(outcome)
         else:
-            out(f"restored {printable(key)}: {format_size(outcome.size)}, now version {outcome.version}")
+            source = await _describe_version_at(client, outcome.key, at) if at else ""
+            out(f"restored {printable(key)}{source}: {format_size(outcome.size)}, now version {outcome.version}")
         await _warn_of_journals(client, outcome.key)
         return 0
 
     return with_client(where, run)
+
+
+async def _describe_version_at(client: Client, key: str, at: datetime) -> str:
+    """Return " from version N of TIME" for the version that was current at `at`, or "" if the lookup fails."""
+    try:
+        entry = await client.version_at(key, at)
+    except DfsError:  # the restore has succeeded, and must be reported
+        return ""
+    return f" from version {entry.version} of {format_wall(entry.stored_ms)}"
 
 
 async def _warn_of_journals(client: Client, key: str) -> None:

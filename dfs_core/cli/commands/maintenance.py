@@ -14,10 +14,11 @@ from typing import TYPE_CHECKING
 import click
 
 from dfs_core.advice import IMPORT_CHUNKS, RESTORE_LOST
+from dfs_core.cli.missing_key_hints import refuse_folders, with_advice
 from dfs_core.cli.options import KEY, PATH, WholeNumber, json_option, node_options, with_node, yes_option
 from dfs_core.cli.output import health_lines, names_of, out_fields, out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
-from dfs_core.cli.run import OK, PARTIAL, NodeSelector, exit_code_of, with_client
+from dfs_core.cli.run import OK, PARTIAL, USAGE, NodeSelector, exit_code_of, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, out, printable, say
 from dfs_core.client.change_preview_text import verification_summary
 from dfs_core.errors import ChunkCorrupt, DfsError, InvalidInput, KeyNotFound
@@ -401,14 +402,20 @@ async def verify(client: Client, keys: tuple[str, ...], as_json: bool) -> int:
     """Read every copy of the chunks of each KEY on the nodes that hold them, and replace damaged or missing copies.
 
     The exit code is 0 if every copy is intact, 1 if some are unreachable, damaged or missing (the latter two are being
-    replaced), and 4 if a chunk has no intact copy.
+    replaced), and 4 if a chunk has no intact copy. A file of at most 4 KiB is stored in the catalog and has no chunks,
+    so nothing is read for it; 'dfs-core stat' shows its copies.
     """
     codes = []
     for key in keys:
         try:
+            refuse_folders(key)
             found = await client.verify(key)
+        except click.UsageError as error:
+            say(error.message)
+            codes.append(USAGE)
+            continue
         except DfsError as error:
-            say(str(error) if isinstance(error, KeyNotFound) else f"{key}: {error}")
+            say(str(await with_advice(client, error)) if isinstance(error, KeyNotFound) else f"{key}: {error}")
             codes.append(exit_code_of(error))
             continue
         if as_json:

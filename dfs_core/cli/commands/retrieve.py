@@ -180,7 +180,7 @@ async def _retrieve_file(
     if done.skipped:
         same = target.if_exists is IfExists.FAIL
         differs = ", but a different mtime or permissions" if done.differs else ""
-        out(f"{path} already has the content of {key}{differs}" if same else f"skipped {key}: {path} exists")
+        out(f"skipped {key}: " + (f"the local file {path} has the same content{differs}" if same else f"{path} exists"))
     else:
         resumed = f", {format_size(done.resumed)} of it from an earlier run" if done.resumed else ""
         replaced = ", existing file replaced" if done.replaced else ""

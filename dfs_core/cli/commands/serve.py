@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import json
 import logging
 import os
@@ -110,5 +111,12 @@ def s3(
             )
 
     use_one_heap()
-    with_client(where, run, wait_s=_NODE_WAIT_S, long_running=True)
+    try:
+        with_client(where, run, wait_s=_NODE_WAIT_S, long_running=True)
+    except OSError as error:
+        if error.errno not in (errno.EADDRINUSE, errno.EADDRNOTAVAIL):
+            raise
+        from dfs_core.transport.listener import describe_listen_error  # imported late: the gateway does not need it
+
+        raise OSError(error.errno, describe_listen_error(host, port, error)) from error
     return 0

@@ -11,7 +11,7 @@ from dfs_core.cli.options import json_option, with_node, yes_option
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.terminal import confirmed, out, say
-from dfs_core.client.change_preview_text import few_nodes
+from dfs_core.client.change_preview_text import few_nodes, survival
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import COPIES_MAX
 from dfs_core.model.quantities import parse_duration, parse_size
@@ -21,11 +21,15 @@ if TYPE_CHECKING:
     from dfs_core.client import Client, SettingEntry, SettingsListed
 
 
-_RETENTION = {
-    "history_ms": "every version of a key can be restored for this long ('dfs-core history')",
-    "history_versions": "this many of a key's newest versions can always be restored",
-    "removed_ms": "a removed key can be restored for this long ('dfs-core restore')",
-    "grace_ms": "unreferenced chunks are kept for this long",
+_OLD_VERSIONS = (
+    "versions that were replaced more than {history_ms} ago are deleted permanently, except for the newest"
+    " {history_versions} of each key"
+)
+_RETENTION = {  # what each setting deletes; the fields stand for the values of settings
+    "history_ms": _OLD_VERSIONS,
+    "history_versions": _OLD_VERSIONS,
+    "removed_ms": "files that were removed more than {removed_ms} ago are deleted permanently, with all their versions",
+    "grace_ms": "chunks that have been unreferenced for more than {grace_ms} are deleted permanently",
 }
 
 
@@ -47,10 +51,11 @@ async def settings(client: Client, name: str | None, value: str | None, yes: boo
     if name is not None and value is not None:
         _select(await client.settings(), name)
         new_value = _parse(name, value)
-        question = await _question(client, name, new_value)
-        if question and not yes and not confirmed(question):
-            out("not confirmed: nothing was changed")
-            return
+        if warning := await _warning(client, name, new_value):
+            say(warning)
+            if not yes and not confirmed(f"Reduce {name} to {_format_with_unit(name, new_value)}?"):
+                out("not confirmed: nothing was changed")
+                return
         await with_wait_notice(client, client.change_setting(name, new_value))
     found = await client.settings()
     chosen = _select(found, name)
@@ -71,17 +76,14 @@ def _select(found: SettingsListed, name: str | None) -> list[SettingEntry]:
     return chosen
 
 
-async def _question(client: Client, name: str, new_value: int) -> str:
-    """Return the confirmation prompt for changing the setting `name`, or "" if the change deletes no data.
+async def _warning(client: Client, name: str, new_value: int) -> str:
+    """Return what the user may lose by changing the setting `name`, or "" if the change deletes no data.
 
-    Also prints the effects of the change. Raises InvalidInput instead of returning a prompt for an invalid value.
+    Also prints the effects of the change. Raises InvalidInput for an invalid value.
     """
     if name == "copies" and 1 <= new_value <= COPIES_MAX:
-        return (
-            f"Keep only {counted(new_value, 'copy')} of each chunk?"
-            if await _print_effect_of_copies(client, new_value)
-            else ""
-        )
+        removes_copies = await _print_effect_of_copies(client, new_value)
+        return f"with only {counted(new_value, 'copy')} of each chunk, {survival(new_value)}" if removes_copies else ""
     if name not in _RETENTION:
         return ""
     from dfs_core.catalog.settings import user_refusal  # imported late: other commands start faster without it
@@ -93,15 +95,12 @@ async def _question(client: Client, name: str, new_value: int) -> str:
     if before is None or new_value >= before.value:
         return ""
     status = await client.status()
-    older = status.versions - status.keys
-    if name == "grace_ms":
-        at_stake = counted(status.pending_free.chunks, "chunk") if status.pending_free.chunks else ""
-    else:
-        at_stake = counted(older, "older version") if older > 0 else ""
-    if not at_stake:
+    if not (status.pending_free.chunks if name == "grace_ms" else status.versions > status.keys):
         return ""
-    say(f"{name} is {_format_value(name, before.value)}: {_RETENTION[name]}")
-    return f"Reduce it to {_format_value(name, new_value)}? Up to {at_stake} will soon be deleted permanently."
+    values = {each.name: each.value for each in found.settings} | {name: new_value}
+    shown = {each: _format_with_unit(each, value) for each, value in values.items()}
+    change = f"with {name} at {shown[name]} instead of {_format_with_unit(name, before.value)}"
+    return f"{change}, {_RETENTION[name].format_map(shown)}"
 
 
 async def _print_effect_of_copies(client: Client, copies: int) -> bool:
@@ -135,6 +134,12 @@ def _parse(name: str, value: str) -> int:
     if name.endswith(("_bytes", "_bytes_s")):
         return parse_size(value)
     raise InvalidInput(f"{name} must be a whole number, not {value!r}")
+
+
+def _format_with_unit(name: str, value: int) -> str:
+    """Format a setting's value for a sentence, in which a duration needs a unit even if it is in milliseconds."""
+    text = _format_value(name, value)
+    return f"{text} ms" if name.endswith("_ms") and text[-1].isdigit() else text
 
 
 def _format_value(name: str, value: int) -> str:

@@ -25,6 +25,9 @@ if TYPE_CHECKING:
 def share(key: str, for_s: float, endpoint: str, where: NodeSelector) -> int:
     """Print a presigned URL with which anyone can download the file KEY.
 
+    The URL names the key, not a version: until it expires, it serves whatever is stored under KEY, even a file that is
+    stored there after 'rm --purge'.
+
     The URL points to an S3 gateway of the cluster ('dfs-core serve s3') and is valid for at most 7 days. 'dfs-core
     access revoke links' revokes all such URLs.
     """
@@ -33,6 +36,7 @@ def share(key: str, for_s: float, endpoint: str, where: NodeSelector) -> int:
     async def run(client: Client) -> int:
         url = await with_wait_notice(client, link_to(client, key, for_s, endpoint))
         out(url)
+        say(f"until it expires, this URL also serves any file that is later stored as {key!r}")
         if hint := advice(url):
             say(hint)
         return 0

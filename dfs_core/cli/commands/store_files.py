@@ -39,7 +39,8 @@ from dfs_core.client import (
 )
 from dfs_core.client.excludes import Excluded
 from dfs_core.client.tree import Walked
-from dfs_core.errors import DfsError, FileUnusable
+from dfs_core.errors import DfsError, FileUnusable, InvalidInput
+from dfs_core.model.ids import slash_error
 from dfs_core.util.format import counted, escaped, format_size
 from dfs_core.util.malloc import use_one_heap
 
@@ -103,7 +104,9 @@ def store(
     if key and len(paths) > 1:
         raise click.UsageError("--key is for one PATH; use --prefix for several")
     if key.endswith("/") and not recursive:
-        raise click.UsageError(f"--key is for files; to store into a folder, use --prefix {key}")
+        raise click.UsageError(f"the key of a file cannot end with '/'; to store into a folder, use --prefix {key}")
+    if prefix.rstrip("/") and (problem := slash_error(prefix.rstrip("/"))):
+        raise InvalidInput(f"--prefix {prefix}: {problem}")
     options = StoreOptions(key, prefix, recursive, min_copies or 0, as_json, links == "keep", excluded)
     for path in paths if queue else ():
         if path != STDIN and not os.path.lexists(path):

@@ -32,6 +32,7 @@ from dfs_core.advice import (
     SEE_HEALTH,
     SEE_TWO_HISTORIES,
     START,
+    STILL_READABLE,
     advice_in,
     it,
     with_advice,
@@ -333,8 +334,8 @@ class Consensus:
                 return refused
             names, they = ", ".join(voter[:12] for voter in missing), it(len(missing))
             fact = (
-                f"no majority of the voters can be reached ({names} missing), so nothing can be stored or changed, but"
-                " files with a reachable copy can be read"
+                f"no majority of the voters can be reached ({names} missing), so nothing can be stored or changed"
+                + STILL_READABLE
             )
             if all(will_not_return(self._peers.why_down(NodeId.parse(voter))) for voter in missing):
                 force = FORCE_NOW(node=self._node.short if self._node in voters else "a remaining full node")

@@ -19,6 +19,7 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
+from dfs_core.advice import strip_advice
 from dfs_core.clock import Clock
 from dfs_core.encoding.admin_messages import WorkerReported, WorkerStatus
 from dfs_core.errors import DfsError, InvalidInput, NotFound
@@ -173,7 +174,7 @@ class WorkerRunner:
             done_bytes=stats.done_bytes,
             rate=self._rate.per_s,
             rate_bytes=self._rate_bytes.per_s,
-            last_error=self._named(self._error),
+            last_error=self._named(self._error if self._failures else strip_advice(self._error)),
             last_error_s=now - self._failed_at if self._error else -1.0,
             detail=self._named(
                 "; ".join(filter(None, (f"runs only in hours {self.hours}" * bool(self.hours), stats.detail)))

@@ -129,7 +129,9 @@ class LayoutApi:
             lost, unknown = [], "the copies are still being counted" if isinstance(error, NotLeader) else str(error)
         at_risk, lost_chunks = found.at_risk_chunks, found.lost_chunks
         is_one_removal = len(edits) == len(lost) == 1
-        refusal = await self._removal_refusal(next(iter(edits)), lost[0]) if is_one_removal else ""
+        refusal = ""
+        if [edit.state for edit in edits.values()] == ["removed"]:
+            refusal = await self._removal_refusal(next(iter(edits)), lost[0] if lost else None)
         if is_one_removal and not (lost[0].items or lost[0].key):
             # The estimate assumes that chunks are where they belong. The search has found copies on other nodes.
             at_risk, lost_chunks = at_risk + lost_chunks, 0
@@ -155,10 +157,13 @@ class LayoutApi:
             )
         )
 
-    async def _removal_refusal(self, node: NodeId, lost: ItemsListed) -> str:
-        """Return why a removal of `node` without force would be refused, or "" if it would succeed."""
+    async def _removal_refusal(self, node: NodeId, lost: ItemsListed | None) -> str:
+        """Return why a removal of `node` without force would be refused, or "" if it would succeed.
+
+        If the files that would be `lost` are not known, only the reasons that force does not override are checked.
+        """
         try:
-            await self._removal.check(node, False, lost)
+            await self._removal.check(node, lost is None, lost)
         except Refused as error:
             return self._info.names.in_text(str(error))
         return ""

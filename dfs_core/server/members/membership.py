@@ -9,7 +9,7 @@ from dfs_core.advice import ADD, DRAIN, FORCE_REMOVE, RETRY_SOON, START, with_ad
 from dfs_core.encoding.admin_messages import ItemsListed
 from dfs_core.encoding.control_messages import Invite, Invited, RemoveMember
 from dfs_core.encoding.peer_messages import AskLogPlace
-from dfs_core.errors import InvalidInput, NotAllowed, NotLeader, PeerError, Refused
+from dfs_core.errors import LOSES_MAJORITY, InvalidInput, NotAllowed, NotLeader, PeerError, Refused
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES, LEVEL_PERMISSIONS
 from dfs_core.model.member import Member, split_host_port
@@ -75,7 +75,7 @@ class RemovalCheck:
             raise Refused(
                 "majority",
                 with_advice(
-                    f"cannot remove {name}: too many other voters are offline, so the cluster would lose its majority",
+                    f"cannot remove {name}: too many other voters are offline, so {LOSES_MAJORITY}",
                     START(it="them"),
                 ),
             )

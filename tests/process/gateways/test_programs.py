@@ -89,6 +89,20 @@ def test_restic_backs_up_with_a_key_that_deletes_nothing_and_sees_one_prefix(end
     assert "no errors were found" in run(limited, restic, "check", **settings)
 
 
+@pytest.mark.parametrize(("bucket", "limit"), [("adds", ["--no-delete"]), ("prefixed", ["--prefix", "laptop/"])])
+def test_a_limited_key_may_create_its_bucket_only_if_that_changes_nothing(endpoint, cli, bucket, limit):
+    """rclone sends CreateBucket before it uploads a single file."""
+    s3 = Endpoint(endpoint.url, *create_access(cli, bucket, "--bucket", bucket, *limit)).client()
+    with pytest.raises(ClientError, match="AccessDenied"):
+        s3.create_bucket(Bucket=bucket)
+    for name in (bucket, f"{bucket}-other"):
+        endpoint.client().create_bucket(Bucket=name)
+    s3.create_bucket(Bucket=bucket, ACL="private")
+    for more in ({"ACL": "public-read"}, {"ObjectLockEnabledForBucket": True}, {"Bucket": f"{bucket}-other"}):
+        with pytest.raises(ClientError, match="AccessDenied"):
+            s3.create_bucket(**{"Bucket": bucket} | more)
+
+
 def test_the_aws_command_reads_what_it_has_archived(endpoint, aws, files, tmp_path):
     def call(*words: str | Path) -> str:
         return run(endpoint, aws, "--endpoint-url", endpoint.url, "s3", *words, HOME=str(tmp_path))

@@ -386,6 +386,12 @@ async def test_sharing_copies_a_presigned_url_or_shows_the_error(drive, monkeypa
     await drive.until(lambda: drive.app.clipboard == "https://s3.example.org/a")
 
 
+async def test_sharing_says_that_the_url_was_copied_and_who_can_use_it(drive, monkeypatch):
+    monkeypatch.setattr("dfs_core.gateway.share_links.link_to", mock.AsyncMock(return_value="http://127.0.0.1:1/a"))
+    await drive.press("4", "L")
+    await drive.sees("URL copied; this URL works on this machine only")
+
+
 async def test_keys_with_the_same_name_are_not_moved_over_each_other():
     async with dashboard(folders=True) as drive:
         for key in ("a/same", "b/same"):

@@ -247,7 +247,7 @@ def test_a_cell_for_several_chunks_shows_the_worst_of_them():
 
 def test_a_file_stored_in_the_catalog_lacks_no_copies():
     text = said(facts_of(ENTRY.key, CURRENT, 0))
-    assert "in the catalog itself, on every full node" in text
+    assert "in the catalog, which the full nodes replicate" in text
     assert "complete" not in text
     assert "CHUNKS" not in text
 

@@ -179,8 +179,11 @@ def test_a_setting_has_bounds_that_include_its_default(name):
 def test_a_value_in_the_wrong_unit_is_refused_with_the_right_notation():
     assert refusal("grace_ms", 3) == "", "an entry may have it"
     assert user_refusal("grace_ms", 3) == (
-        "grace_ms must be 0 or 1,000 (1 s) to 315,360,000,000 (3,650 d), not 3 milliseconds; add a unit, like 3d or 90s"
+        "grace_ms must be 0 or 1,000 (1 s) to 315,360,000,000 (3,650 d), not 3 milliseconds;"
+        " for another unit, write it like 90s or 12h"
     )
+    assert user_refusal("out_ms", 172_800_000).endswith("to 86,400,000 (1 d), not 172,800,000 (2 d)")
+    assert user_refusal("scrub_ms", 5000).endswith("not 5,000 (5 s)")
     assert "repair_bytes_s must be 0 or 16,384 (16 KiB) to" in user_refusal("repair_bytes_s", 4)
     assert "unknown setting 'colour'" in user_refusal("colour", 3)
 

@@ -33,6 +33,7 @@ async def test_a_presigned_url_is_signed_as_browsers_request_it(share, own_world
     key = await own_world.client.find_access(listed.access_key_id)
     claim.check(request, key.secret_access_key)
     assert key.read_only
+    assert "also serves any file that is later stored as 'My Photos #1?/ä b.jpg'" in ended.err
 
 
 async def test_a_presigned_url_points_to_a_gateway_that_other_machines_can_reach(share):

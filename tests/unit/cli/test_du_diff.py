@@ -73,7 +73,7 @@ async def test_what_changed_in_a_folder_is_listed_retrieved_and_undone(at, world
     await ok("restore", "-r", "site", "--at", before, "--delete")
     assert await ok("ls", "site/") == await ok("ls", "site/", "--at", before)
     assert await ok("diff", "site", "--from", before) == ""
-    await ok("restore", "site/index", "--at", after)
+    assert "restored site/index from version " in str(await ok("restore", "site/index", "--at", after))
     assert await world.client.retrieve("site/index") == b"a longer one"
 
 

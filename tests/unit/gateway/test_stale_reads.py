@@ -7,10 +7,12 @@ import aiohttp
 import pytest
 from aiohttp.test_utils import RawTestServer
 
+from dfs_core.advice import STILL_READABLE
 from dfs_core.client import Client, InvalidInput, NoMajority
 from dfs_core.gateway import buckets, server
 from dfs_core.gateway.server import S3Gateway
 from dfs_core.gateway.share_links import link_to
+from dfs_core.gateway.stale_reads import refusal
 from dfs_core.server.config import NodeConfig
 from tests.support.rights_model import signed
 
@@ -70,6 +72,14 @@ async def test_without_a_leader_every_request_gets_a_503_and_changes_nothing(own
             assert [request for request in requests if (await send(*request))[0] != 503] == []
         assert (await own_world.client.status()).versions == before
         assert await send("GET", "/box/a") == (200, None, b"Monday")
+
+
+async def test_a_refused_read_names_the_option_that_allows_it(own_world):
+    async with gateway(own_world) as send:
+        with own_world.without_leader():
+            assert b"--allow-stale-reads" in (await send("GET", "/box/a"))[2]
+            assert b"--allow-stale-reads" not in (await send("DELETE", "/box"))[2]
+    assert "can be read" not in str(refusal("GET", NoMajority([], why=f"no majority{STILL_READABLE}")))
 
 
 async def test_a_read_waits_for_a_new_or_distant_leader(own_world, expired_caches):

@@ -98,7 +98,7 @@ def test_each_count_decides_the_state_and_is_given_as_a_reason(totals, state, wo
 def test_the_worst_finding_decides_the_state_and_all_are_given_as_reasons():
     state, reasons = judged(counted({0: 3, 1: 1, 2: 1}, lost=1, absent=2), reachable=NODES[:3])
     assert state == LOST
-    away = f"1 of 4 nodes cannot be reached: {NAMES[3]}"
+    away = f"1 node cannot be reached: {NAMES[3]}"
     for words in ("no copy anywhere", "no reachable copy", "1 of 3", "2 of 3", away):
         assert words in reasons
 
