@@ -64,13 +64,11 @@ async def test_a_node_is_restarted_or_stopped_cleanly_and_a_disabled_action_says
 
 
 async def test_only_nodes_of_the_local_cluster_can_be_killed(drive, monkeypatch):
-    listed = drive.cluster.local_nodes()
-    others = LocalNodesListed(tuple(node for node in listed.nodes if node.name != "n1"))
-    monkeypatch.setattr(drive.cluster, "local_nodes", lambda: others)
-    drive.app.bridge.receive(others)
+    monkeypatch.setattr(drive.cluster, "local_nodes", lambda: LocalNodesListed(()))
+    drive.app.bridge.receive(drive.cluster.local_nodes())
     await drive.look()
     await drive.press("K")
-    assert "n1 is not in the local cluster" in drive.message
+    assert "is not in the local cluster: kill it where it runs" in drive.message
 
 
 async def test_a_node_is_added_as_given_in_the_dialog_or_the_command(drive):

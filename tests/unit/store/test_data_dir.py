@@ -275,7 +275,7 @@ def test_opening_deletes_temporary_files_only(made):
 
 
 def test_a_locked_data_dir_is_refused_and_the_process_is_named(made):
-    with DataDir.open(made), pytest.raises(StoreError, match=f"in use by the process {os.getpid()}: stop it"):
+    with DataDir.open(made), pytest.raises(StoreError, match=f"in use by the process {os.getpid()}, so its node"):
         DataDir.open(made)
 
 
