@@ -63,6 +63,14 @@ async def test_a_node_is_restarted_or_stopped_cleanly_and_a_disabled_action_says
         assert "n1 is not running" in drive.message
 
 
+async def test_only_nodes_of_the_local_cluster_can_be_killed(drive, monkeypatch):
+    monkeypatch.setattr(drive.cluster, "local_nodes", lambda: LocalNodesListed(()))
+    drive.app.bridge.receive(drive.cluster.local_nodes())
+    await drive.look()
+    await drive.press("K")
+    assert "is not in the local cluster: kill it where it runs" in drive.message
+
+
 async def test_a_node_is_added_as_given_in_the_dialog_or_the_command(drive):
     await drive.press("a")
     assert "Add a node on this machine" in drive.text
