@@ -233,6 +233,32 @@ async def test_the_printed_commands_store_every_missing_file_and_undo_no_change(
     assert {key: await world.node.retrieve(key) for key in keys} == expected
 
 
+async def test_the_catalog_with_the_lost_files_is_suggested_and_not_one_from_an_earlier_rejoin(own_world, monkeypatch):
+    world, no_sockets = own_world, shutil.ignore_patterns("*.sock")
+    monkeypatch.chdir(world.place)
+    Path("sheet.txt").write_text(world.founded.recovery_sheet)
+    for key in ("purged", "deleted"):
+        await world.client.store(key, b"1")
+    async with world.stopped():
+        shutil.copytree("n1", "former-1", ignore=shutil.ignore_patterns("*.sock", "chunks"))
+    assert (await world.run("rm", "--purge", "purged"))[0] == 0
+    async with world.stopped():
+        shutil.copytree("n1", "backup", ignore=no_sockets)
+    await world.node.store("lost", b"lost")
+    assert (await world.run("rm", "deleted"))[0] == 0
+    listing = ("recovery", "files", "sheet.txt", "--from", "old")
+    async with world.stopped():
+        Path("n1").rename("old")
+        Path("former-1").rename("old/former-1")
+        Path("backup").rename("n1")
+        offline = (await world.run(*listing))[1].splitlines()[-1]
+    _, output = await world.run(*listing)
+    assert re.findall(r"\((\S+)\)  the cluster lacks (\d+)", output) == [("old/catalog.sqlite", "1")], output
+    assert output.splitlines()[-1] == offline
+    code, output = await world.run(*shlex.split(offline)[1:])
+    assert code == 0 and os.listdir("back") == ["lost"], output
+
+
 async def test_a_rejoined_node_reports_lost_files_and_lift_then_needs_confirmation(own_world, monkeypatch):
     """Takes over a second, because nodes connect and exchange reports."""
     monkeypatch.setattr("dfs_core.server.quorum_survey.SURVIVOR_WAIT_S", 0.0)

@@ -31,6 +31,7 @@ from dfs_core.paths import expand_path
 from dfs_core.util.format import counted, format_size, shell_line, shell_word
 
 if TYPE_CHECKING:
+    from dfs_core.cli.commands.recovery_catalogs import ExaminedCatalog
     from dfs_core.cli.commands.recovery_comparison import Comparison
     from dfs_core.cli.commands.retrieve import RetrieveReport
     from dfs_core.client import Client
@@ -119,6 +120,7 @@ async def _run(
     everything: bool,
     as_json: bool,
 ) -> int:
+    from dfs_core.cli.commands.recovery_catalogs import examine_catalogs
     from dfs_core.cli.commands.recovery_comparison import compare_with_cluster
     from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources
 
@@ -139,18 +141,38 @@ async def _run(
                     f"{counted(snapshots.later, 'later snapshot')} cannot be decrypted with this sheet: use the sheet"
                     " printed after 'dfs-core rotate'"
                 )
+            compare = partial(compare_with_cluster, keys=keys, cluster=sheet.cluster, nodes=full_nodes)
+
+            async def compare_catalog(state: VaultSnapshot) -> Comparison | None:
+                async with _client_of(sheet, await snapshots.catalog(state), chunks, temp_dir) as client:
+                    return await compare(client)
+
             if at is None:
-                return await _list_snapshots(snapshots, next_command, as_json=as_json)
+                examined = [] if as_json else await examine_catalogs(snapshots, compare_catalog)
+                return await _list_snapshots(snapshots, examined, next_command, as_json=as_json)
             snapshot, unusable = await snapshots.newest_until(int(at.timestamp() * 1000) + 999)
             for why in unusable:
                 say(f"not usable: {why}")
             say(f"using {snapshot.source or f'the snapshot that reached a vault on {arrival_time(snapshot)}'}")
-            compare = None  # a vault's snapshot is meant to replace newer versions, such as those of ransomware
-            if snapshot.source and not everything:
-                compare = partial(compare_with_cluster, keys=keys, cluster=sheet.cluster, nodes=full_nodes)
-            return await _read_snapshot(
-                sheet, snapshots, snapshot, chunks, temp_dir, target, keys, next_command, compare, as_json=as_json
-            )
+            # A vault's snapshot is meant to replace newer versions, such as those of ransomware.
+            compares = snapshot.source and not everything
+            async with _client_of(sheet, await snapshots.catalog(snapshot), chunks, temp_dir) as client:
+                return await _read_snapshot(
+                    client, snapshot, target, keys, next_command, compare if compares else None, as_json=as_json
+                )
+
+
+@asynccontextmanager
+async def _client_of(
+    sheet: RecoverySheet, catalog: Path, chunks: VaultSources, temp_dir: Path
+) -> AsyncIterator[Client]:
+    """Yield a client that reads the files in `catalog`."""
+    from dfs_core.client import Client
+    from dfs_core.server.recovery.offline_file_server import serve_snapshot
+
+    socket = temp_dir / "past.sock"
+    async with serve_snapshot(sheet, catalog, chunks, socket), Client.connect(socket) as client:
+        yield client
 
 
 @asynccontextmanager
@@ -197,7 +219,11 @@ async def _open_vaults(
         yield places, catalogs, full_nodes
 
 
-async def _list_snapshots(snapshots: VaultSnapshots, next_command: NextCommand, *, as_json: bool) -> int:
+async def _list_snapshots(
+    snapshots: VaultSnapshots, catalogs: Sequence[ExaminedCatalog], next_command: NextCommand, *, as_json: bool
+) -> int:
+    from dfs_core.cli.commands.recovery_catalogs import best_catalog, warning_about
+
     line = StatusLine()
     found = await snapshots.overview(lambda state: line.show(f"reading the snapshot of {arrival_time(state)}"))
     line.remove()
@@ -210,11 +236,13 @@ async def _list_snapshots(snapshots: VaultSnapshots, next_command: NextCommand, 
         return 0
     if not found:
         raise IntegrityError("these vaults have no complete catalog snapshot: add the other vaults with --from")
-    out_table(("ARRIVED", "FILES", "SIZE", "SINCE THE LINE ABOVE"), map(_row, found), right=frozenset((1, 2)))
+    notes = {each.state: each.note for each in catalogs}
+    rows = (_row(each, notes.get(each.state, "")) for each in found)
+    out_table(("ARRIVED", "FILES", "SIZE", "SINCE THE LINE ABOVE"), rows, right=frozenset((1, 2)))
     cliffs = [index for index, each in enumerate(found) if each.is_mass_change]
-    best = found[cliffs[-1] - 1 if cliffs else -1].state
-    if catalogs := [each.state for each in found if each.state.source]:  # a replaced one has what the cluster lacks
-        best = max(reversed(catalogs), key=lambda state: _is_replaced(Path(state.source)))
+    best = best_catalog(catalogs) if catalogs else found[cliffs[-1] - 1 if cliffs else -1].state
+    if warning := warning_about(catalogs):
+        say(warning)
     if cliffs:
         say(
             f"in a line marked '{LOOK_HERE}', many files were removed or replaced. If that was not you, use the"
@@ -225,12 +253,7 @@ async def _list_snapshots(snapshots: VaultSnapshots, next_command: NextCommand, 
     return 0
 
 
-def _is_replaced(catalog: Path) -> bool:
-    """Return whether `catalog` was set aside by a forced recovery or by `recovery rejoin`."""
-    return "given-up" in catalog.name or not (catalog.parent / "chunks").exists()
-
-
-def _row(each: SnapshotComparison) -> tuple[str, str, str, str]:
+def _row(each: SnapshotComparison, note: str) -> tuple[str, str, str, str]:
     changes = []
     if each.since is not None:
         words = (("new", each.since.added), ("changed", each.since.changed), ("removed", each.since.removed))
@@ -238,6 +261,7 @@ def _row(each: SnapshotComparison) -> tuple[str, str, str, str]:
     notes = (
         ", ".join(changes),
         each.state.source and f"({printable(each.state.source)})",
+        note,
         LOOK_HERE * each.is_mass_change,
     )
     text = "  ".join(filter(None, notes))
@@ -245,11 +269,8 @@ def _row(each: SnapshotComparison) -> tuple[str, str, str, str]:
 
 
 async def _read_snapshot(
-    sheet: RecoverySheet,
-    snapshots: VaultSnapshots,
+    client: Client,
     snapshot: VaultSnapshot,
-    chunks: VaultSources,
-    temp_dir: Path,
     target: Path | None,
     keys: Sequence[str],
     next_command: NextCommand,
@@ -259,33 +280,26 @@ async def _read_snapshot(
 ) -> int:
     from dfs_core.cli.commands.du_diff import list_folder
     from dfs_core.cli.commands.retrieve import RetrieveReport
-    from dfs_core.client import Client
-    from dfs_core.server.recovery.offline_file_server import serve_snapshot
 
-    socket = temp_dir / "past.sock"
-    async with (
-        serve_snapshot(sheet, await snapshots.catalog(snapshot), chunks, socket),
-        Client.connect(socket) as client,
-    ):
-        if target is None:
-            for key in keys or [""]:
-                await list_folder(client, key, None, as_json=as_json)
-            if not as_json:
-                say("next: write the files to a new directory; add --only KEY to select a file or folder:")
-                out(next_command(snapshot, to="back"))
-            return 0
-        report = RetrieveReport()
-        comparison = await compare(client) if compare else None
-        if comparison is not None:
-            await _download_missing(client, comparison, target, report)
-        else:
-            for key in keys or [""]:
-                await _download(client, key, target, report)
-        out(f"{counted(report.files, 'file')} ({format_size(report.bytes)}) written to {printable(str(target))}")
-        _print_problems(report)
-        if not report.errors:
-            _print_next_step(target, comparison, is_comparison_needed=compare is not None)
-        return exit_code_of_all(report.errors)
+    if target is None:
+        for key in keys or [""]:
+            await list_folder(client, key, None, as_json=as_json)
+        if not as_json:
+            say("next: write the files to a new directory; add --only KEY to select a file or folder:")
+            out(next_command(snapshot, to="back"))
+        return 0
+    report = RetrieveReport()
+    comparison = await compare(client) if compare else None
+    if comparison is not None:
+        await _download_missing(client, comparison, target, report)
+    else:
+        for key in keys or [""]:
+            await _download(client, key, target, report)
+    out(f"{counted(report.files, 'file')} ({format_size(report.bytes)}) written to {printable(str(target))}")
+    _print_problems(report)
+    if not report.errors:
+        _print_next_step(target, comparison, is_comparison_needed=compare is not None)
+    return exit_code_of_all(report.errors)
 
 
 async def _download_missing(client: Client, comparison: Comparison, target: Path, report: RetrieveReport) -> None:
@@ -361,10 +375,15 @@ def _print_next_step(target: Path, comparison: Comparison | None, *, is_comparis
             " this again with a new directory for --to"
         )
     elif comparison.missing:
-        say("next: check the files. Then put them into the cluster, before anybody changes them there:")
+        say(
+            "next: check the files, and delete any that you have purged on purpose. Then put them into the cluster,"
+            " before anybody changes them there:"
+        )
         out(_store_command(target))
     else:
-        say("the cluster lacks none of these files, so there is nothing to store")
+        say(
+            "the cluster lacks none of these files, so there is nothing to store. Omit --at to check the other catalogs"
+        )
 
 
 def _store_command(target: Path) -> str:

@@ -18,11 +18,13 @@ import shutil
 import struct
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
+from dfs_core.catalog.given_up import files_only_in
 from dfs_core.catalog.untrusted_snapshot import Difference, Totals, check_untrusted, delete_catalog, difference, totals
 from dfs_core.crypto.recovery import ROOT_MARKER, RecoverySheet, number_of_root
 from dfs_core.errors import ChunkNotFound, DfsError, IntegrityError, NotFound, StoreFull
@@ -133,6 +135,19 @@ class VaultSnapshots:
         path = self._work_dir / f"catalog-{len(self._copied)}-{root.short}.sqlite"
         if since_ms := await asyncio.to_thread(copy_catalog, source, path):
             self._copied[VaultSnapshot(root, 0, 0, 0, since_ms, str(source))] = path
+
+    @property
+    def catalogs(self) -> list[VaultSnapshot]:
+        """The catalogs from data directories, in the order in which they were added."""
+        return list(self._copied)
+
+    async def is_continued(self, catalog: VaultSnapshot) -> bool:
+        """Return whether a catalog that was added after `catalog` has had all of its files."""
+        for later in self.catalogs[self.catalogs.index(catalog) + 1 :]:
+            with suppress(DfsError):
+                if not await asyncio.to_thread(files_only_in, self._copied[catalog], self._copied[later]):
+                    return True
+        return False
 
     def _list_catalogs(self) -> None:
         """Add the copied catalogs to `snapshots`, each in a second of its own so that --at can select it."""
