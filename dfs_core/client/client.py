@@ -49,7 +49,7 @@ from dfs_core.client.connection import (
 from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
 from dfs_core.client.read_confirmation import Dials, OtherNodes, is_confirmed, unconfirmed_error
-from dfs_core.client.read_scope import Demand, current_demand, is_tracked, record_stale_read
+from dfs_core.client.read_scope import Demand, confirmed_if, current_demand, is_tracked, record_stale_read
 from dfs_core.client.version_history import HistoryCalls, wall_ms
 from dfs_core.encoding import admin_messages as messages
 from dfs_core.encoding.batch_lookup_messages import FilesFound, FindFiles
@@ -714,8 +714,11 @@ class Client(HistoryCalls, AdministrationCalls):
         Raises KeyNotFound or VersionNotFound if the file does not exist, and FileThere if `if_exists` or `replaces`
         forbids replacing the file at `path`. Raises IntegrityError if the data does not match the stored hash; nothing
         is written then. Raises FileUnusable if permission is denied, the disk is full, or `path` is a directory.
+        Raises NoMajority instead of replacing a file with a version that may be stale; name the `version` to allow it.
         """
-        request = await self._download_request(name, version, start, end, at)
+        overwrites = not version and if_exists is IfExists.REPLACE and await asyncio.to_thread(_is_replaceable, path)
+        with confirmed_if(overwrites):
+            request = await self._download_request(name, version, start, end, at)
         place = Place(Path(path), if_exists, replaces)
 
         def retrieve(link: Link) -> Awaitable[Retrieved]:
@@ -1020,3 +1023,8 @@ Page = TypeVar("Page", KeyPage, LevelPage)
 
 def _files_only(page: Page) -> Page:
     return msgspec.structs.replace(page, entries=[entry for entry in page.entries if not is_folder_key(entry.key)])
+
+
+def _is_replaceable(path: Path | str) -> bool:
+    """Return whether a download to `path` would replace something: a regular file or a dangling symlink."""
+    return os.path.isfile(path) or (os.path.islink(path) and not os.path.exists(path))  # noqa: PTH110, PTH113, PTH114

@@ -9,7 +9,7 @@ that the block starts. Code that changes anything because of what it has read mu
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 
 from dfs_core.limits import COMMIT_TIMEOUT_S
@@ -52,6 +52,11 @@ def confirmed_reads(wait_s: float = COMMIT_TIMEOUT_S) -> Iterator[None]:
         yield
     finally:
         _demand.reset(token)
+
+
+def confirmed_if(is_needed: bool) -> AbstractContextManager[None]:
+    """Return a `confirmed_reads` block if `is_needed` is true and the caller is not in such a block already."""
+    return confirmed_reads() if is_needed and current_demand() is None else nullcontext()
 
 
 @contextmanager

@@ -150,6 +150,7 @@ async def _bounds(client: Client, name: str, version: int, part: ByteRange | Non
 async def _retrieve_file(
     client: Client, name: str, target: Place, version: int, at: datetime | None, part: ByteRange | None
 ) -> int:
+    exact = version  # `retrieve_path` looks up `at` itself, so that it replaces no file with a stale result
     if at:
         version = (await client.version_at(name, at)).version
     with ProgressBar(f"retrieving {escaped(name)}") as bar:
@@ -162,7 +163,8 @@ async def _retrieve_file(
             return await client.retrieve_path(
                 name,
                 target.path,
-                version=version,
+                version=exact,
+                at=at,
                 start=start,
                 end=end,
                 progress=bar.set_position,

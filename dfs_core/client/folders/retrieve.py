@@ -63,7 +63,7 @@ from dfs_core.client.local_writer import (
     where_supported,
     write_batch,
 )
-from dfs_core.client.read_scope import track_reads
+from dfs_core.client.read_scope import confirmed_if, track_reads
 from dfs_core.client.tree import FOLDER_MODE, Problem, has_files, path_below
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
 from dfs_core.errors import FileThere, FileUnusable, InvalidInput, KeyNotFound, PeerError
@@ -198,11 +198,16 @@ async def retrieve_folder(
     replace it; it only gets the stored mtime and permissions. With `at`, the folder is downloaded as it was at that
     point in time (see `Client.page_keys`).
 
-    Returns whether the key listing may be stale. Raises KeyNotFound if there is no key below `prefix`.
+    Returns whether the key listing may be stale. Raises KeyNotFound if there is no key below `prefix`, and NoMajority
+    if a stale listing could replace files.
     """
     folder = Path(folder)
     hashes = await asyncio.to_thread(has_files, folder)
-    page = functools.partial(client.page_keys, folders=True, hashes=hashes, at=at)
+
+    async def page(prefix: str, after: str = "") -> KeyPage:
+        with confirmed_if(hashes and if_exists is IfExists.REPLACE):
+            return await client.page_keys(prefix, after, folders=True, hashes=hashes, at=at)
+
     first = await with_reconnect(lambda: page(f"{prefix}/" if prefix else ""))
     if not first.entries:
         raise KeyNotFound(f"{prefix}/" if prefix else "(anything)").set_stale(first.stale)

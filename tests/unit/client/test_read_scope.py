@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from dfs_core.client import Client, NoMajority, NotFound, SyncClient, confirmed_reads, track_reads
+from dfs_core.client import Client, IfExists, NoMajority, NotFound, SyncClient, confirmed_reads, track_reads
 from dfs_core.filesystem import DfsFileSystem, StaleReadWarning
 from dfs_core.paths import SelectedNode
 from tests.world import until
@@ -25,7 +25,7 @@ async def test_every_read_is_tracked_and_can_be_confirmed(world, tmp_path):
         client = world.client
         reads = (
             lambda: client.retrieve(key),
-            lambda: client.retrieve_path(key, tmp_path / "a"),
+            lambda: client.retrieve_path(key, tmp_path / "a", if_exists=IfExists.NUMBER),
             lambda: client.retrieve_into(key, len),
             lambda: client.find(key),
             lambda: batching.find(key),
@@ -118,18 +118,22 @@ async def test_commands_warn_or_refuse(world, tmp_path):
     await world.put("d/a", "d/gone")
     folder = world.key("d")
     await world.client.remove(f"{folder}/gone")
-    (tmp_path / "a").write_bytes(b"x")
+    (tmp_path / "a").write_bytes(b"newer")
     await asyncio.sleep(1.0)
     now, path = f"{datetime.now():%Y-%m-%d %H:%M:%S}", str(tmp_path / "a")
     with world.without_leader():
         for command in (
             ("access", "list"),
-            ("retrieve", f"{folder}/a", "--at", now, "-o", path),
+            ("retrieve", f"{folder}/a", "--at", now, "-o", f"{path}2"),
+            ("retrieve", "-r", folder, "--if-exists", "replace", "-o", str(tmp_path / "new")),
             ("ls", folder),
         ):
             code, text = await world.run(*command)
             assert (code, text.count("may be stale")) == (0, 1), (command, text)
         for command in (
+            ("retrieve", f"{folder}/a", "-o", path),
+            ("retrieve", f"{folder}/a", "--at", now, "-o", path),
+            ("retrieve", "-r", folder, "--if-exists", "replace", "-o", str(tmp_path)),
             ("check", str(tmp_path), folder),
             ("restore", f"{folder}/gone"),
             ("restore", "-r", folder),
@@ -137,4 +141,8 @@ async def test_commands_warn_or_refuse(world, tmp_path):
             ("cp", "-r", folder, f"{folder}2"),
         ):
             assert "no majority" in (await world.run(*command))[1], command
+        assert (tmp_path / "a").read_bytes() == b"newer"
+        version = (await world.client.stat(f"{folder}/a")).entry.version
+        await world.run("retrieve", f"{folder}/a", "--version", str(version), "-o", path)
+        assert (tmp_path / "a").read_bytes() == b"x"
     assert await world.names() == ["d/a"]
