@@ -171,6 +171,29 @@ def test_every_node_names_the_awaited_voter_and_the_way_out(tmp_path, restored, 
     run_scenario(1, tmp_path, scenario, **options)
 
 
+def test_a_refused_voter_first_advises_to_start_the_offline_one(tmp_path):
+    async def scenario(cluster: SimCluster) -> None:
+        one, two, offline = cluster.nodes
+        await store(cluster, one, "old")
+        back_up([one])
+        for _ in range(2):  # the others remember these starts
+            await cluster.kill(one, silently=False)
+            await cluster.start(one)
+            await store(cluster, one, "newer")
+        back_up([two])
+        await store(cluster, one, "newest")
+        await asyncio.sleep(2.0)  # until the third node has it too
+        await restore(cluster, [one, two], [offline])
+        why = one.ready.full.consensus.why_unavailable
+        await cluster.until(lambda: "is outdated" in why(), "the node is refused", 60.0)
+        assert f"→ first start {offline.node_id.short}," in why()
+        await cluster.start(offline)
+        await cluster.kill(two, silently=False)
+        assert (await cluster.force_quorum(two, [one], last_voter=True)).source == offline.node_id
+
+    run_scenario(1, tmp_path, scenario)
+
+
 @pytest.mark.parametrize("has_rule", [True, False], ids=["with the rule", "without it"])
 def test_a_restored_voter_is_not_rejected_when_it_restarts_with_a_log_that_is_still_shorter(
     tmp_path, monkeypatch, has_rule

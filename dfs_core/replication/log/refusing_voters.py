@@ -34,5 +34,9 @@ def why_refused(context: NodeContext, voters: Collection[NodeId]) -> str:
     if 2 * len(refusals) > len(voters):
         return with_advice(fact, REJOIN_HERE(option=""))
     if full := [node for node in refusals if context.members.layout.has_role(node, "full")]:
-        return with_advice(fact, FORCE_THERE(node=full[0].short))
+        offline = sorted(set(voters) - context.peers.alive() - refusals.keys() - {context.node})
+        names = ", ".join(node.short for node in offline)
+        if offline:  # forcing a quorum would give up the changes that only these voters have
+            fact = f"{fact}. {names} cannot be reached, and may have changes that the running nodes lack"
+        return with_advice(fact, f"first {START(it=names)}" if offline else "", FORCE_THERE(node=full[0].short))
     return with_advice(fact, START(it="the other full nodes"), RESTORE())
