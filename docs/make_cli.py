@@ -694,7 +694,8 @@ they cannot be used).
 
 ## `recovery files --json` without `--at`: one object per snapshot
 
-`number`, `since_ms` (when the snapshot reached a vault), `files` and `bytes`. Compared with the previous snapshot:
+`number`, `since_ms` (when the snapshot reached a vault), `taken_ms` (when it was taken, which a thief can forge),
+`files` and `bytes`. Compared with the previous snapshot:
 `added`, `changed`, `removed`, and `cliff` (true if more than a tenth of the files were changed or removed).
 
 ## `node`: one object, when it is ready

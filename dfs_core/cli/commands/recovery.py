@@ -20,7 +20,7 @@ import click
 from dfs_core.cli.commands.force_quorum import REPEAT_REVOCATIONS, force_majority, lift
 from dfs_core.cli.commands.node import capacity_option, data_dir_option, how_to_start, listen_option, zone_option
 from dfs_core.cli.commands.recovery_chunks import import_chunks, rejoin
-from dfs_core.cli.commands.recovery_files import files
+from dfs_core.cli.commands.recovery_files import files, last_ms
 from dfs_core.cli.options import (
     PATH,
     WholeNumber,
@@ -249,7 +249,7 @@ def restore(
         listen=listen,
         zone=zone,
         capacity=capacity,
-        at_ms=int(at.timestamp() * 1000) + 999 if at else None,
+        at_ms=last_ms(at) if at else None,
         ignores_full_nodes=ignore_full_nodes,
         progress=PeriodicProgress("earlier snapshot", "examined"),
     )

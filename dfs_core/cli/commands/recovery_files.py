@@ -78,9 +78,9 @@ def files(
     so also name a running node. From such a catalog, only the files that the running cluster lacks or has in an older
     version are written.
 
-    Without --at, it lists the catalog snapshots on the vaults, each with its arrival time, its number of files, and the
-    changes since the previous line. With --at, it shows the folders of that snapshot. With --at and --to, it writes the
-    files.
+    Without --at, it lists the catalog snapshots on the vaults in the order in which they were taken, each with its
+    arrival time, its number of files, and the changes since the previous line. With an arrival time as --at, it shows
+    the folders of that snapshot. With --at and --to, it writes the files.
 
     Existing files are never overwritten. After an interruption, run the same command again.
     """
@@ -97,17 +97,29 @@ class NextCommand:
         self._sheet = words[0] if len(words) == 1 and Path(words[0]).is_file() else "SHEET"
         self._places, self._keys, self._everything = places, keys, everything
 
-    def __call__(self, at: VaultSnapshot, *, to: str) -> str:
+    def __call__(self, at: str, *, to: str) -> str:
         words = ["dfs-core", "recovery", "files", self._sheet]
         words += [word for place in self._places for word in ("--from", place)]
         words += [word for key in self._keys for word in ("--only", key)]
         words += ["--all"] * self._everything
-        return shell_line([*words, "--at", arrival_time(at), "--to", to])
+        return shell_line([*words, "--at", at, "--to", to])
 
 
-def arrival_time(snapshot: VaultSnapshot) -> str:
-    """Format the time at which a snapshot reached the vault, in local time and in the format that --at accepts."""
-    return f"{datetime.fromtimestamp(snapshot.since_ms // 1000):%Y-%m-%d %H:%M:%S}"
+def last_ms(at: datetime) -> int:
+    """Return the last millisecond that the value of --at covers: a whole second, unless it is given in milliseconds."""
+    is_exact = at.microsecond and at.microsecond % 1000 == 0
+    return round(at.timestamp() * 1000) + (0 if is_exact else 999)
+
+
+def arrival_time(snapshot: VaultSnapshot, snapshots: VaultSnapshots) -> str:
+    """Format the time at which a snapshot reached the vault, with the precision that --at needs to select it."""
+    second, ms = divmod(snapshot.since_ms, 1000)
+    is_ambiguous = snapshots.until(1000 * second + 999)[0] != snapshot
+    return _local_time(snapshot.since_ms) + f".{ms:03}" * is_ambiguous
+
+
+def _local_time(wall_ms: int) -> str:
+    return f"{datetime.fromtimestamp(wall_ms // 1000):%Y-%m-%d %H:%M:%S}"
 
 
 async def _run(
@@ -150,15 +162,21 @@ async def _run(
             if at is None:
                 examined = [] if as_json else await examine_catalogs(snapshots, compare_catalog)
                 return await _list_snapshots(snapshots, examined, next_command, as_json=as_json)
-            snapshot, unusable = await snapshots.newest_until(int(at.timestamp() * 1000) + 999)
+            snapshot, unusable = await snapshots.newest_until(last_ms(at))
             for why in unusable:
                 say(f"not usable: {why}")
-            say(f"using {snapshot.source or f'the snapshot that reached a vault on {arrival_time(snapshot)}'}")
+            arrived = arrival_time(snapshot, snapshots)
+            say(f"using {snapshot.source or f'the snapshot that reached a vault on {arrived}'}")
             # A vault's snapshot is meant to replace newer versions, such as those of ransomware.
             compares = snapshot.source and not everything
             async with _client_of(sheet, await snapshots.catalog(snapshot), chunks, temp_dir) as client:
                 return await _read_snapshot(
-                    client, snapshot, target, keys, next_command, compare if compares else None, as_json=as_json
+                    client,
+                    next_command(arrived, to="back"),
+                    target,
+                    keys,
+                    compare if compares else None,
+                    as_json=as_json,
                 )
 
 
@@ -225,20 +243,21 @@ async def _list_snapshots(
     from dfs_core.cli.commands.recovery_catalogs import best_catalog, warning_about
 
     line = StatusLine()
-    found = await snapshots.overview(lambda state: line.show(f"reading the snapshot of {arrival_time(state)}"))
+    found = await snapshots.overview(lambda state: line.show(f"reading the snapshot of {_local_time(state.taken_ms)}"))
     line.remove()
     if as_json:
         for each in found:
             changes = each.since._asdict() if each.since else {}
             state: dict[str, object] = {"number": each.state.number, "since_ms": each.state.since_ms}
+            state |= {"taken_ms": each.state.taken_ms}
             state |= {"catalog": each.state.source} if each.state.source else {}
             out(json.dumps({**state, **each.totals._asdict(), **changes, "cliff": each.is_mass_change}))
         return 0
     if not found:
         raise IntegrityError("these vaults have no complete catalog snapshot: add the other vaults with --from")
     notes = {each.state: each.note for each in catalogs}
-    rows = (_row(each, notes.get(each.state, "")) for each in found)
-    out_table(("ARRIVED", "FILES", "SIZE", "SINCE THE LINE ABOVE"), rows, right=frozenset((1, 2)))
+    rows = (_row(each, arrival_time(each.state, snapshots), notes.get(each.state, "")) for each in found)
+    out_table(("ARRIVED", "TAKEN", "FILES", "SIZE", "SINCE THE LINE ABOVE"), rows, right=frozenset((2, 3)))
     cliffs = [index for index, each in enumerate(found) if each.is_mass_change]
     best = best_catalog(catalogs) if catalogs else found[cliffs[-1] - 1 if cliffs else -1].state
     if warning := warning_about(catalogs):
@@ -248,12 +267,12 @@ async def _list_snapshots(
             f"in a line marked '{LOOK_HERE}', many files were removed or replaced. If that was not you, use the"
             " snapshot in the line above it"
         )
-    say("next: choose a line and pass its time to --at. For example, this writes the files to the directory 'back':")
-    out(next_command(best, to="back"))
+    say("next: choose a line and pass its ARRIVED time to --at. For example, this writes the files to 'back':")
+    out(next_command(arrival_time(best, snapshots), to="back"))
     return 0
 
 
-def _row(each: SnapshotComparison, note: str) -> tuple[str, str, str, str]:
+def _row(each: SnapshotComparison, arrived: str, note: str) -> tuple[str, ...]:
     changes = []
     if each.since is not None:
         words = (("new", each.since.added), ("changed", each.since.changed), ("removed", each.since.removed))
@@ -265,15 +284,14 @@ def _row(each: SnapshotComparison, note: str) -> tuple[str, str, str, str]:
         LOOK_HERE * each.is_mass_change,
     )
     text = "  ".join(filter(None, notes))
-    return arrival_time(each.state), f"{each.totals.files:,}", format_size(each.totals.bytes), text
+    return arrived, _local_time(each.state.taken_ms), f"{each.totals.files:,}", format_size(each.totals.bytes), text
 
 
 async def _read_snapshot(
     client: Client,
-    snapshot: VaultSnapshot,
+    next_command: str,
     target: Path | None,
     keys: Sequence[str],
-    next_command: NextCommand,
     compare: Callable[[Client], Awaitable[Comparison | None]] | None,
     *,
     as_json: bool,
@@ -286,7 +304,7 @@ async def _read_snapshot(
             await list_folder(client, key, None, as_json=as_json)
         if not as_json:
             say("next: write the files to a new directory; add --only KEY to select a file or folder:")
-            out(next_command(snapshot, to="back"))
+            out(next_command)
         return 0
     report = RetrieveReport()
     comparison = await compare(client) if compare else None

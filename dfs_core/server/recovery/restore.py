@@ -424,7 +424,7 @@ async def _snapshots_until(
     """Return the snapshots that existed at the requested time, newest first. Raises NotFound if there are none."""
     snapshots = VaultSnapshots(sheet, VaultSources([vaults]), directory)
     await snapshots.find_snapshots(request.progress)
-    if found := [state for state in reversed(snapshots.snapshots) if state.since_ms <= (request.at_ms or 0)]:
+    if found := snapshots.until(request.at_ms or 0):
         return found
     raise NotFound(
         "these nodes have no snapshot as old as the requested time: 'dfs-core recovery files' lists the available ones"

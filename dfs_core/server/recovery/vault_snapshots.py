@@ -3,7 +3,8 @@
 A snapshot is stored as chunks, and is read starting from its root chunk. No snapshot pointer, signature or member list
 is trusted, because anyone with the cluster's secrets can forge them. What counts is the vault's own record of when a
 root arrived: **a snapshot that has been on the vault since time T contains nothing that was done after T.** A forged
-snapshot can be recognised by comparing it with the previous one.
+snapshot can be recognised by comparing it with the previous one. Its own number and time only decide its place in the
+list, and never whether it existed at some time.
 
 Decrypting a root requires its snapshot number, which has to be found by trial. Numbers increase, so those just above
 the last known one are tried first. The oldest roots are processed first, because an attacker can add false roots but
@@ -13,11 +14,10 @@ cannot backdate them.
 from __future__ import annotations
 
 import asyncio
-import itertools
 import shutil
 import struct
 from collections import OrderedDict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -57,6 +57,7 @@ class VaultSnapshot:
     epoch: int
     size: int  # of its catalog
     since_ms: int  # when its root arrived; if that is unknown, when it was taken, by the clock of the node that took it
+    taken_ms: int  # when it was taken, by the clock of the node that took it; unlike `since_ms`, this can be forged
     source: str = ""  # if it is a catalog in a data directory: its path. `since_ms` is then its newest version's time
 
     def __str__(self) -> str:
@@ -134,7 +135,7 @@ class VaultSnapshots:
         root = Address.of(bytes(source))
         path = self._work_dir / f"catalog-{len(self._copied)}-{root.short}.sqlite"
         if since_ms := await asyncio.to_thread(copy_catalog, source, path):
-            self._copied[VaultSnapshot(root, 0, 0, 0, since_ms, str(source))] = path
+            self._copied[VaultSnapshot(root, 0, 0, 0, since_ms, since_ms, str(source))] = path
 
     @property
     def catalogs(self) -> list[VaultSnapshot]:
@@ -148,16 +149,6 @@ class VaultSnapshots:
                 if not await asyncio.to_thread(files_only_in, self._copied[catalog], self._copied[later]):
                     return True
         return False
-
-    def _list_catalogs(self) -> None:
-        """Add the copied catalogs to `snapshots`, each in a second of its own so that --at can select it."""
-        taken = {state.since_ms // 1000 for state in self.snapshots}
-        copied, self._copied = self._copied, {}
-        for state, path in copied.items():
-            second = next(second for second in itertools.count(state.since_ms // 1000) if second not in taken)
-            taken.add(second)
-            self._copied[replace(state, since_ms=1000 * second)] = path
-        self.snapshots += self._copied
 
     async def find_snapshots(self, progress: Callable[[int, int], None] = lambda done, roots: None) -> None:
         """Find all snapshots that the sheet can decrypt, and list them in `snapshots` with the added catalogs.
@@ -185,9 +176,11 @@ class VaultSnapshots:
                     continue
                 last = number if number < NUMBERS_MAX else last
                 since_ms = arrival.arrived_ms or content.taken_ms
-                self.snapshots.append(VaultSnapshot(arrival.root, number, epoch, content.size, since_ms))
-        self._list_catalogs()
-        self.snapshots.sort(key=lambda state: (state.since_ms, state.number))
+                taken_ms = min(content.taken_ms or since_ms, since_ms)
+                self.snapshots.append(VaultSnapshot(arrival.root, number, epoch, content.size, since_ms, taken_ms))
+        arrived = _with_unique_times([*self.snapshots, *self._copied])
+        self._copied = {arrived[state]: path for state, path in self._copied.items()}
+        self.snapshots = _in_order_taken(arrived.values())
         if not self.snapshots:
             raise NotFound(self._why_none(len(arrivals)))
 
@@ -294,26 +287,64 @@ class VaultSnapshots:
                 found.append(compared)
         return found
 
+    def until(self, at_ms: int) -> list[VaultSnapshot]:
+        """Return the snapshots that had arrived at `at_ms`, newest first.
+
+        One that arrived in exactly that millisecond comes before all others, so that each snapshot can be selected.
+        """
+        arrived = [state for state in reversed(self.snapshots) if state.since_ms <= at_ms]
+        return sorted(arrived, key=lambda state: state.since_ms != at_ms)
+
     async def newest_until(self, at_ms: int) -> tuple[VaultSnapshot, list[str]]:
-        """Return the newest usable snapshot that existed at `at_ms`, and the reasons why newer ones were skipped.
+        """Return the first usable snapshot of `until(at_ms)`, and the reasons why others were skipped.
 
         Raises NotFound if there is none.
         """
         skipped: list[str] = []
-        for state in reversed(self.snapshots):
-            if state.since_ms <= at_ms:
-                try:
-                    await self.catalog(state)
-                except StoreFull:
-                    raise
-                except DfsError as error:
-                    skipped.append(f"{state}: {error}")
-                    continue
-                return state, skipped
-        first = datetime.fromtimestamp(self.snapshots[0].since_ms / 1000)
+        for state in self.until(at_ms):
+            try:
+                await self.catalog(state)
+            except StoreFull:
+                raise
+            except DfsError as error:
+                skipped.append(f"{state}: {error}")
+                continue
+            return state, skipped
+        first = datetime.fromtimestamp(min(state.since_ms for state in self.snapshots) / 1000)
         raise NotFound(
-            f"no usable snapshot is as old as the requested time: the oldest is from {first:%Y-%m-%d %H:%M:%S}"
+            f"no usable snapshot had arrived by the requested time: the first arrived on {first:%Y-%m-%d %H:%M:%S}"
         )
+
+
+def _with_unique_times(states: Iterable[VaultSnapshot]) -> dict[VaultSnapshot, VaultSnapshot]:
+    """Map each snapshot, in order of arrival, to a copy whose `since_ms` is unique. No time becomes earlier.
+
+    Whole seconds are avoided, because --at takes such a time to mean the end of that second.
+    """
+    found, last_ms = {}, 0
+    for state in sorted(states, key=lambda state: (state.since_ms, state.number)):
+        last_ms = max(state.since_ms, last_ms + 1)
+        last_ms += last_ms % 1000 == 0
+        found[state] = replace(state, since_ms=last_ms)
+    return found
+
+
+def _in_order_taken(arrived: Iterable[VaultSnapshot]) -> list[VaultSnapshot]:
+    """Sort snapshots that are in order of arrival, oldest state first. A new vault receives old snapshots in any order.
+
+    A snapshot moves ahead of another only if its number and its own time agree on that. Neither a wrong clock nor a
+    number that was forged or used twice can therefore make a newer snapshot look old.
+    """
+    ordered: list[VaultSnapshot] = []
+    for state in arrived:
+        place = len(ordered)
+        while place and not state.source:
+            other = ordered[place - 1]
+            if state.taken_ms > other.taken_ms or (not other.source and state.number >= other.number):
+                break
+            place -= 1
+        ordered.insert(place, state)
+    return ordered
 
 
 def overview_indexes(count: int) -> list[int]:

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shlex
 from datetime import datetime
 from random import Random
@@ -152,6 +153,30 @@ def test_at_selects_the_snapshot_and_nothing_is_overwritten(run, vault, tmp_path
     again = run("recovery", "files", *vault.arguments, "--at", moment, "--to", str(tmp_path / "to1"))
     assert again.code == 5 and "not overwritten" in again.err
     assert (tmp_path / "to1" / "a").read_bytes() == b"first"
+
+
+@pytest.mark.parametrize("minutes", [(5, 5, 5, 5), (1, 2, 9, 4)], ids=["in one second", "one late"])
+def test_snapshots_are_listed_in_the_order_taken_and_each_can_be_selected(run, vault, tmp_path, minutes):
+    for number, minute in enumerate(minutes):
+        vault.store({f"{number}": b"x"})
+        vault.snapshot(minute, taken_ms=1000 * (BEGAN_S + number))
+    listed = run("recovery", "files", *vault.arguments).out
+    assert "removed" not in listed
+    times = re.findall(r"(?m)^\d\S+ \S+", listed)
+    assert len(times) == 4
+    for files, time in enumerate(times, 1):
+        assert run("recovery", "files", *vault.arguments, "--at", time, "--to", str(tmp_path / f"{files}")).code == 0
+        assert len(contents(tmp_path / f"{files}")) == files
+
+
+def test_a_backdated_snapshot_is_not_used_for_a_time_before_its_arrival(run, vault, tmp_path):
+    vault.store({"a": b"real"})
+    vault.snapshot(1, taken_ms=1000 * BEGAN_S)
+    vault.store({"a": b"forged"})
+    vault.snapshot(9, taken_ms=1000 * BEGAN_S + 1)
+    before = f"{datetime.fromtimestamp(BEGAN_S + 5 * MINUTE_S):%Y-%m-%d %H:%M:%S}"
+    assert run("recovery", "files", *vault.arguments, "--at", before, "--to", str(tmp_path / "to")).code == 0
+    assert contents(tmp_path / "to") == {"a": b"real"}
 
 
 def test_one_folder_and_one_file_of_many_can_be_chosen(run, vault, tmp_path):
