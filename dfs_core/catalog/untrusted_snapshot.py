@@ -123,6 +123,7 @@ def count_lost_files(abandoned: Path, current: Path, first_lost: int | None) -> 
     Versions numbered below `first_lost` are common to both, so one that `current` lacks was deleted on purpose. After a
     rollback, the common part ends earlier, at the first number that the catalogs use for different versions. If
     `first_lost` is None, `current` has skipped no numbers, and the first one that it has not used yet applies.
+    A file that was stored again with the same content is not lost.
     """
     with _opened(abandoned) as connection:
         connection.execute("ATTACH ? AS later", (f"{current.absolute().as_uri()}?mode=ro",))
@@ -135,8 +136,10 @@ def count_lost_files(abandoned: Path, current: Path, first_lost: int | None) -> 
             (first_lost,),
         ).fetchone()
         (files,) = connection.execute(
-            f"SELECT count(*) FROM main.current JOIN main.version USING (key, number) WHERE {_IS_FILE} AND number >= ?"
-            " AND version_id NOT IN (SELECT version_id FROM later.version)",
+            f"SELECT count(*) FROM main.current JOIN main.version AS old USING (key, number) WHERE {_IS_FILE}"
+            " AND number >= ?1 AND version_id NOT IN (SELECT version_id FROM later.version)"
+            " AND NOT EXISTS (SELECT 1 FROM later.version AS new WHERE new.key = old.key AND new.number >= ?1"
+            " AND NOT new.removed AND length(new.content_token) AND new.content_token = old.content_token)",
             (min(first_lost, diverged),),
         ).fetchone()
     return int(files)

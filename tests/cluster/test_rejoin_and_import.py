@@ -267,13 +267,15 @@ async def test_a_rejoined_node_reports_lost_files_and_lift_then_needs_confirmati
     other = await world.join("full")
     await until(lambda: other.full.consensus.leader is not None)
     shutil.copytree(world.place / "n1", world.place / "backup", ignore=shutil.ignore_patterns("*.sock"))
-    await (await world.client_of(other)).store("late", b"late")
+    for key in ("late", "stored again"):
+        await (await world.client_of(other)).store(key, b"late")
     async with world.stopped():
         await world.stop(other)
         shutil.rmtree(world.place / "n1")
         (world.place / "backup").rename(world.place / "n1")
         force = ("recovery", "force-quorum", "--destroyed", str(other.node_id), "--last-voter")
         assert (await world.run(*force, folder="n1"))[0] == 0
+    await world.node.store("stored again", b"late")
     code, output = await world.run("recovery", "rejoin", await world.node.invite("full", 600), "--yes", folder="n2")
     assert code == 0 and "recovery files" not in output, output
     other = await world.start("n2")

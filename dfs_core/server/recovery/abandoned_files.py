@@ -89,6 +89,7 @@ class AbandonedFiles:
             name = path.relative_to(self._data_dir).as_posix()
             if name == CATALOG_NAME or name in self._counts:
                 continue
+            await self._context.consensus.catch_up()  # the newest entries may store the files again
             try:
                 while (files := await asyncio.to_thread(self._compare, path)) is None:
                     await self._context.clock.sleep(RETRY_S)
