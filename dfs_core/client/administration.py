@@ -304,14 +304,14 @@ class AdministrationCalls(Calls):
                 return
             key, version = page.key, page.version
 
-    async def unreadable_keys(self, prefix: str = "") -> AsyncIterator[KeyEntry]:
+    async def unreadable_keys(self, prefix: str = "", *, recount: bool = False) -> AsyncIterator[KeyEntry]:
         """Yield the current versions under `prefix` that cannot be read, in key order.
 
         Such a version has a chunk that is lost or only on offline nodes. To repair the file, store an intact original
         under the same key. If `health` counts no such chunks, this takes one request; otherwise the holders of every
-        chunk under `prefix` are queried.
+        chunk under `prefix` are queried. With `recount` they always are, because `health` may be some seconds old.
         """
-        if all_readable((await self.health()).report):
+        if not recount and all_readable((await self.health()).report):
             return
         after = ""
         while True:

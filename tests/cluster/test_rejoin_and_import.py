@@ -13,7 +13,8 @@ from unittest.mock import patch
 
 import pytest
 
-from dfs_core.encoding.admin_messages import MemberChange
+from dfs_core.client.administration import all_readable
+from dfs_core.encoding.admin_messages import GetHealth, MemberChange
 from dfs_core.errors import Expelled
 from dfs_core.limits import GIB
 from dfs_core.model.ids import Address
@@ -168,6 +169,18 @@ async def test_import_needs_only_the_chunks_and_verifies_them(own_world, in_buck
     code, output = await world.run("recovery", "import", str(directory))
     assert code == 0 and " 1 imported" in output, output
     assert await readable(world)
+
+
+async def test_import_does_not_trust_a_health_report_from_before_a_node_stopped(own_world):
+    world = own_world
+    await world.client.change_setting("copies", 1)
+    other = await world.join("vault")
+    await world.client.store("large", FILES["large"])
+    world.answers[GetHealth] = await answer_when(world.client.health, lambda found: all_readable(found.report))
+    await world.stop(other)
+    (world.place / "empty/chunks").mkdir(parents=True)
+    code, output = await world.run("recovery", "import", str(world.place / "empty"))
+    assert code == 1 and "still unreadable: large" in output, output
 
 
 async def test_files_that_only_a_former_catalog_lists_are_read_with_chunks_from_a_running_node(own_world, monkeypatch):

@@ -148,7 +148,7 @@ async def import_chunks(client: Client, directory: Path, as_json: bool) -> int:
         line.remove()
     lost: list[str] = []
     lost_files = 0
-    async for entry in client.unreadable_keys():
+    async for entry in client.unreadable_keys(recount=True):
         lost_files += 1
         lost += [entry.key] * (lost_files <= LOST_LISTED_MAX)
     if as_json:
