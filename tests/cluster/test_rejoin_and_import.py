@@ -270,6 +270,7 @@ async def test_the_catalog_with_the_lost_files_is_suggested_and_not_one_from_an_
     assert output.splitlines()[-1] == offline
     code, output = await world.run(*shlex.split(offline)[1:])
     assert code == 0 and os.listdir("back") == ["lost"], output
+    assert re.findall("so repeat it: (.*)", output) == ["deleted"]
 
 
 async def test_a_rejoined_node_reports_lost_files_and_lift_then_needs_confirmation(own_world, monkeypatch):

@@ -34,9 +34,15 @@ class ExaminedCatalog:
         return [entry for entry in self.comparison.missing if not is_folder_key(entry.key)]
 
     @property
+    def undeleted(self) -> int:
+        """The number of files that this catalog has removed, and that are back in the cluster."""
+        return len(self.comparison.undeleted) if self.comparison else 0
+
+    @property
     def note(self) -> str:
         """The remark for this catalog's line in the table of snapshots."""
-        return f"the cluster lacks {counted(len(self.lost), 'file')}" if self.lost else ""
+        lacking = [counted(n, noun) for n, noun in ((len(self.lost), "file"), (self.undeleted, "removal")) if n]
+        return f"the cluster lacks {' and '.join(lacking)}" if lacking else ""
 
 
 async def examine_catalogs(
@@ -58,7 +64,7 @@ def best_catalog(catalogs: Sequence[ExaminedCatalog]) -> VaultSnapshot:
 
     def rank(each: ExaminedCatalog) -> tuple[int, ...]:
         newest_lost = max((entry.log_ms for entry in each.lost), default=-1)
-        return newest_lost, not each.is_continued, _is_replaced(Path(each.state.source))
+        return newest_lost, bool(each.undeleted), not each.is_continued, _is_replaced(Path(each.state.source))
 
     return max(reversed(catalogs), key=rank).state
 

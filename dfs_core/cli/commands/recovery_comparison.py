@@ -27,6 +27,7 @@ class Comparison:
 
     missing: list[KeyEntry] = field(default_factory=list)  # absent or older there; includes their directories
     superseded: list[str] = field(default_factory=list)  # replaced or removed there at a later time
+    undeleted: list[str] = field(default_factory=list)  # removed or renamed in the catalog, but still present there
     same: int = 0
 
 
@@ -75,8 +76,7 @@ async def _compare(catalog: Client, keys: Sequence[str], lister: Lister) -> Comp
             after = entries[-1].key
             for old in entries:
                 now = newest.get(old.key)
-                # Numbers alone do not tell, because two histories use the same ones.
-                if now is None or (now.version < old.version and now.log_ms <= old.log_ms):
+                if now is None or _is_older(now, old):
                     missing[old.key] = old
                 elif is_folder_key(old.key):
                     directories[old.key.rpartition("/")[0]] = old
@@ -84,6 +84,7 @@ async def _compare(catalog: Client, keys: Sequence[str], lister: Lister) -> Comp
                     found.same += 1
                 else:
                     found.superseded.append(old.key)
+        found.undeleted += await _undeleted(catalog, key.strip("/"), lister)
     for key in list(missing):  # their directories must keep their permissions
         while key := key.rpartition("/")[0]:
             if key in directories:
@@ -92,11 +93,29 @@ async def _compare(catalog: Client, keys: Sequence[str], lister: Lister) -> Comp
     return found
 
 
-async def _pages(catalog: Client, key: str) -> AsyncIterator[list[KeyEntry]]:
-    """Yield the entries of the file or folder `key`, or all entries if it is empty. No page is empty."""
+def _is_older(one: KeyEntry, other: KeyEntry) -> bool:
+    """Return whether the version `one` precedes `other`. Numbers alone do not tell: two histories use the same ones."""
+    return one.version < other.version and one.log_ms <= other.log_ms
+
+
+async def _undeleted(catalog: Client, key: str, lister: Lister) -> list[str]:
+    """Return the files at or below `key` that `catalog` has removed, and whose removal the cluster has lost."""
+    found, after = [], ""
+    async for removals in _pages(catalog, key, removed=True):
+        newest = await _newest_versions(lister, after, removals)
+        after = removals[-1].key
+        for removal in removals:
+            now = newest.get(removal.key)
+            if now and not now.removed and not is_folder_key(now.key) and _is_older(now, removal):
+                found.append(now.key)
+    return found
+
+
+async def _pages(catalog: Client, key: str, *, removed: bool = False) -> AsyncIterator[list[KeyEntry]]:
+    """Yield the current or `removed` entries of the file or folder `key`, or all if it is empty. No page is empty."""
     after, exists = "", False
     while True:
-        page = await catalog.page_keys(key, after, folders=True)
+        page = await catalog.page_keys(key, after, removed=removed, folders=True)
         if entries := [
             each for each in page.entries if not key or to_nfc(f"{each.key}/").startswith(to_nfc(f"{key}/"))
         ]:
@@ -104,7 +123,7 @@ async def _pages(catalog: Client, key: str) -> AsyncIterator[list[KeyEntry]]:
             yield entries
         if not (after := page.after):
             break
-    if key and not exists:
+    if key and not exists and not removed:
         raise KeyNotFound(key, "omit --to to list the available files")
 
 

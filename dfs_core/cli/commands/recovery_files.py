@@ -334,6 +334,8 @@ async def _download_missing(client: Client, comparison: Comparison, target: Path
         say(f"skipped, because the cluster has replaced or removed it since: {printable(key)}")
     if comparison.superseded:
         say("to look at a skipped file, add --all --only KEY, and give another directory with --to")
+    for key in comparison.undeleted:
+        say(f"the cluster has lost the removal or renaming of this file, so repeat it: {printable(key)}")
 
 
 async def _download(client: Client, key: str, target: Path, report: RetrieveReport) -> None:
