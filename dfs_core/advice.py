@@ -55,6 +55,10 @@ REJOIN_HERE = Advice(
     "to make it a new member that keeps its chunks, run 'dfs-core invite' on a full node (for a vault, add --role"
     " vault), then 'dfs-core recovery rejoin INVITATION{option}' here"
 )
+FIND_LOST_FILES = Advice(
+    "if a forced recovery removed it, it may have files that the cluster lacks: 'dfs-core recovery files SHEET --from"
+    " {folder} --from NODE', with the address of a running node as NODE, shows them"
+)
 REJOIN_AGAIN = Advice("run 'dfs-core recovery rejoin INVITATION{option}' again, with the same invitation or a new one")
 FORCE_FIRST = Advice(
     "first stop the other full node, run 'dfs-core recovery force-quorum --destroyed {node}' there and start it again"

@@ -13,7 +13,15 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from dfs_core.advice import FORCE_FIRST, REJOIN_AGAIN, REJOIN_HERE, advice_in, strip_advice, with_advice
+from dfs_core.advice import (
+    FIND_LOST_FILES,
+    FORCE_FIRST,
+    REJOIN_AGAIN,
+    REJOIN_HERE,
+    advice_in,
+    strip_advice,
+    with_advice,
+)
 from dfs_core.disk import fsync
 from dfs_core.disk.damage_tolerant_open import open_file, read_small
 from dfs_core.util.format import shell_word
@@ -60,8 +68,10 @@ def rejection_message(data_dir: Path, reason: str) -> str:
     The advice in `reason` is replaced, because the peer knows no paths and may run a release without `recovery rejoin`.
     """
     forced = advice_in(reason).partition("--destroyed ")[2].partition("'")[0]
+    folder, has_catalog = shell_word(str(data_dir)), os.path.lexists(data_dir / "catalog.sqlite")
     return with_advice(
         f"the cluster has permanently rejected this node: {strip_advice(reason)}. Its data stays on the disk",
         FORCE_FIRST(node=forced) if forced else "",
-        REJOIN_HERE(option=f" --data-dir {shell_word(str(data_dir))}"),
+        REJOIN_HERE(option=f" --data-dir {folder}"),
+        FIND_LOST_FILES(folder=folder) if has_catalog and not forced else "",
     )

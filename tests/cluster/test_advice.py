@@ -38,7 +38,7 @@ from dfs_core.local.service import ServiceState
 from dfs_core.local.state import ClusterRecord, NodeRecord
 from dfs_core.model.health import STATES
 from dfs_core.model.ids import Address
-from dfs_core.rejection_mark import REJOINING_NAME
+from dfs_core.rejection_mark import REJOINING_NAME, mark_rejected, why_rejected
 from dfs_core.replication.chunks import chunk_transfer
 from dfs_core.replication.log import rollback_detection
 from dfs_core.replication.log.consensus import Consensus
@@ -281,7 +281,7 @@ async def test_a_witness_that_lost_its_votes_is_replaced(own_world):
         await until_output(own_world, "HEALTHY")
 
 
-@covers(advice.FORCE, advice.FORCE_AGAIN, advice.LIFT, advice.REJOIN_HERE, advice.SEE_HEALTH)
+@covers(advice.FIND_LOST_FILES, advice.FORCE, advice.FORCE_AGAIN, advice.LIFT, advice.REJOIN_HERE, advice.SEE_HEALTH)
 async def test_a_node_continues_alone_if_the_other_one_is_lost(own_world):
     lost = await own_world.join("full")
     await run_command(own_world, "dfs-core settings copies 2")
@@ -310,6 +310,13 @@ async def test_a_node_continues_alone_if_the_other_one_is_lost(own_world):
     settings.write_text(re.sub(r"(?m)^bootstrap.*$", f'bootstrap = ["{address}"]', settings.read_text()))
     old = await own_world.start("n2")
     invite, rejoin = await until_advice(own_world, advice.REJOIN_HERE, "status", at=old, option="")
+    mark_rejected(old.data_dir, await old.expelled())  # as its process does
+    printed = pattern_of(advice.FIND_LOST_FILES).search(why_rejected(old.data_dir))
+    assert printed
+    _seen.add(advice.FIND_LOST_FILES)
+    (sheet := own_world.place / "sheet.txt").write_text(own_world.founded.recovery_sheet)
+    files = printed[0].split("'")[1].replace("SHEET", str(sheet)).replace("NODE", str(address))
+    assert "n2/catalog.sqlite" in await run_command(own_world, files)
     await rejoin_and_start(own_world, old, invite, rejoin)
 
 
