@@ -64,6 +64,7 @@ _DATABASES = (
 # Created by file systems and file managers, so they do not make a directory non-empty.
 IGNORED_NAMES = {"lost+found", ".DS_Store"}
 _LEFTOVERS = {OPERATOR_NAME}  # files that an interrupted creation may have left
+_STAMPS = {"node.stamp", "node.stamp.new"}  # a running node recreates them if its directory is emptied
 _OWN = {LOCK_NAME, UNFINISHED_NAME, *SUBDIRECTORIES, *_DATABASES}
 _NAME = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,63}")
 _FILE = re.compile(  # names that must be regular files, and that are recreated if missing
@@ -449,7 +450,7 @@ def _check_unused(path: Path) -> None:
         raise StoreError(
             f"{path} is already a data directory; nothing was changed. {next_step[0].upper()}{next_step[1:]}"
         )
-    allowed = {*IGNORED_NAMES, "node.toml"} | (_OWN | _LEFTOVERS if UNFINISHED_NAME in names else {LOCK_NAME})
+    allowed = {*IGNORED_NAMES, *_STAMPS, "node.toml"} | (_OWN | _LEFTOVERS if UNFINISHED_NAME in names else {LOCK_NAME})
     foreign = sorted(names - allowed)
     if foreign:
         raise StoreError(f"{path} is not empty (it contains {foreign[0]!r}); choose a new or empty directory")

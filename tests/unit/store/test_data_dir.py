@@ -10,8 +10,10 @@ from pathlib import Path
 
 import pytest
 
+from dfs_core.catalog.log_end_marker import LogPosition
 from dfs_core.errors import StoreError, StoreFull
 from dfs_core.model.ids import ClusterId, NodeId
+from dfs_core.replication.log.stamp_file import StampFile
 from dfs_core.store import data_dir as module
 from dfs_core.store.data_dir import DataDir, Marker
 from tests.support.crash_disk import RecordingDisk, make_tree, states_after
@@ -64,6 +66,14 @@ def test_a_node_is_not_created_in_a_directory_that_is_already_used(tmp_path, pat
     with pytest.raises(StoreError, match=words):
         DataDir.create(path)
     assert everything_in(tmp_path) == there
+
+
+def test_a_node_is_created_in_a_directory_that_was_emptied_under_a_running_node(path):
+    path.mkdir(parents=True)
+    StampFile(path, MARKER.node).write(LogPosition(1, 1, False))
+    assert any(path.iterdir())
+    DataDir.create(path).close()
+    assert (path / "chunks").is_dir()
 
 
 @pytest.mark.parametrize(
