@@ -101,6 +101,7 @@ async def build_node_parts(
         links=lambda node: later.get().context.peers.links(node),
         check=rollback_check.check_hello,
     )
+    after_mesh = await stack.enter_async_context(AsyncExitStack())  # for the log, which each handshake reads
     mesh = _build_mesh(local, environment, screening, later, dispatcher)
     stack.push_async_callback(mesh.close)
     address_book = AddressBook(await asyncio.to_thread(local.state.address_records), mesh.set_addresses)
@@ -122,7 +123,7 @@ async def build_node_parts(
     opened = _open_replica(context, local, environment, reserve.release if reserve else lambda: None)
     replica = opened if isinstance(opened, LogReplica) else None
     if replica is not None:
-        stack.push_async_callback(replica.close)
+        after_mesh.push_async_callback(replica.close)
     chunk_service = ChunkService(
         context,
         info=info,
@@ -158,7 +159,7 @@ async def build_node_parts(
             context, data_dir, opened, partial(_rescue_catalog, local, pointers, chunk_service)
         )
     else:
-        role = witness_role = WitnessRole(context, local, environment, stack)
+        role = witness_role = WitnessRole(context, local, environment, after_mesh)
         await witness_role.start()
 
     links = LinksApi(context)

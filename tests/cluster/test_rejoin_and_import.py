@@ -324,3 +324,13 @@ async def test_lost_and_remove_tell_where_the_chunks_of_a_rejoining_node_are(own
     preview = await world.client.preview_layout(removal)
     assert not (preview.lost_unknown or preview.lost_files or preview.removal_refused)
     assert preview.lost_chunks == 0
+
+
+async def test_a_stopping_node_shakes_no_hands_after_closing_its_log(own_world, monkeypatch):
+    other = await own_world.join("full")
+    await until(lambda: other.full.consensus.leader is not None)
+    log, peers, links = other.full.replica.log, other.context.peers, []
+    close = log.close
+    monkeypatch.setattr(log, "close", lambda: (links.append(peers.link(own_world.node.node_id)), close()))
+    await own_world.stop(other)
+    assert links == [None]
