@@ -17,8 +17,9 @@ is running, and the command makes it abandon the old log before it ends (`await_
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Sequence
-from contextlib import closing, suppress
+import logging
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -46,6 +47,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.node_names import resolve_node
 from dfs_core.model.raft_types import COMMAND, CONFIGURATION, Configuration, LogEntry
+from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.member_list import members_in
 from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.server.api.node_names import NameRegistry, saved_names
@@ -56,6 +58,7 @@ from dfs_core.server.members.abandoned_log import apply_whole_log, forget_rejoin
 from dfs_core.server.members.heartbeat import save_members
 from dfs_core.server.node import Node
 from dfs_core.server.node_dependencies import Environment
+from dfs_core.server.peer_events import LOST_LINK
 from dfs_core.server.quorum_survey import QuorumSurvey, UnreadableFile, open_survey
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.node_state import NodeState
@@ -444,10 +447,25 @@ async def await_voters(data_dir: Path, plan: Plan, environment: Environment) -> 
         return ()
     clock, start = environment.clock, environment.clock.now()
     awaited = tuple(node for node in plan.voters if node not in plan.outdated)
-    with suppress(DfsError):  # starting the node shows the error
+    with suppress(DfsError), _without_lost_links():  # starting the node shows the error
         async with Node(NodeConfig.load(data_dir), replace(environment, local_clients=False)) as node:
             while awaited and clock.now() - start < REJOIN_WAIT_S:
                 await clock.sleep(0.1)
                 rejoined = {each for each, report in node.context.reports.items() if report.log_term}
                 awaited = tuple(each for each in awaited if each not in rejoined)
     return (*awaited, *(node for node in plan.voters if node in plan.outdated))
+
+
+@contextmanager
+def _without_lost_links() -> Iterator[None]:
+    """Keep lost links out of the command's output. They are expected, because a survivor restarts to rejoin."""
+
+    def is_shown(record: logging.LogRecord) -> bool:
+        return not record.getMessage().startswith(LOST_LINK)
+
+    logger = logging.getLogger(EventBus.__module__)
+    logger.addFilter(is_shown)
+    try:
+        yield
+    finally:
+        logger.removeFilter(is_shown)

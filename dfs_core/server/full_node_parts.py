@@ -248,7 +248,7 @@ def build_full_parts(
         fence=chunks.fence,
         state=local.state,
         list_orphans=audit.audit.orphans,
-        forbidden=lambda: recovery.gc_pause_reason,
+        forbidden=lambda: local.info.names.in_text(recovery.gc_pause_reason),
     )
     expiry = ExpiryWorker(context, reader, lambda: recovery.gc_pause_reason)
     workers: list[Worker] = [audit.audit, expiry, MarkOutWorker(context), level_worker, gc.worker]

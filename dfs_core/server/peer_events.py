@@ -31,6 +31,8 @@ from dfs_core.server.witness_role import WitnessRole
 from dfs_core.transport.hello import HelloFields
 from dfs_core.transport.link import Link
 
+LOST_LINK = "lost the link to "
+
 
 @dataclass(frozen=True, kw_only=True)
 class PeerEvents:
@@ -82,7 +84,7 @@ class PeerEvents:
     def lost(self, node: NodeId, reason: str) -> None:
         self.context.events.publish(PeerLost(str(node), reason))
         # The dashboard's timeline parses this text, and the one in `connected`.
-        self.context.events.record("warning", f"lost the link to {node.short}: {reason}")
+        self.context.events.record("warning", f"{LOST_LINK}{node.short}: {reason}")
 
     def notified(self, link: Link, message: msgspec.Struct) -> None:
         """Handle a one-way message of a peer."""

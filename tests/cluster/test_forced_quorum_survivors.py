@@ -164,6 +164,18 @@ def test_a_surviving_voter_forms_no_majority_with_lost_voters_that_return(tmp_pa
     run_scenario(3, tmp_path, scenario, nodes=5)
 
 
+def test_force_quorum_does_not_warn_of_a_survivor_that_restarts_to_rejoin(tmp_path, caplog):
+    async def scenario(cluster: SimCluster) -> None:
+        (left, other, *dead), _ = await filled(cluster)
+        await kill(cluster, left, *dead)
+        await asyncio.sleep(1.0)
+        caplog.clear()
+        assert not (await cluster.force_quorum(left, dead)).silent
+        assert "lost the link" not in caplog.text
+
+    run_scenario(3, tmp_path, scenario, nodes=5)
+
+
 def test_a_survivor_that_was_offline_rejoins_later_and_keeps_lost_files_safe_until_lift(tmp_path):
     """It misses two forced recoveries and a lift. Files that were deleted on purpose since then raise no alarm."""
 

@@ -295,6 +295,8 @@ async def test_a_rejoined_node_reports_lost_files_and_lift_then_needs_confirmati
     other = await world.start("n2")
     alarms = world.node.full.recovery.abandoned_files.alarms
     await until(lambda: "knows 1 file" in "".join(alarms()))
+    assert f"{(await other.status()).name}" in (output := (await world.run("collect"))[1]), output
+    assert other.node_id.short not in output
     code, output = await world.run("recovery", "lift", given="no terminal")
     assert code == 2 and "--yes" in output and alarms(), output
     assert (await world.run("recovery", "lift", "--yes", given="no terminal"))[0] == 0
