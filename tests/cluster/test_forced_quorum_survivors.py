@@ -166,7 +166,7 @@ def test_a_surviving_voter_forms_no_majority_with_lost_voters_that_return(tmp_pa
 
 def test_force_quorum_does_not_warn_of_a_survivor_that_restarts_to_rejoin(tmp_path, caplog):
     async def scenario(cluster: SimCluster) -> None:
-        (left, other, *dead), _ = await filled(cluster)
+        (left, _, *dead), _ = await filled(cluster)
         await kill(cluster, left, *dead)
         await asyncio.sleep(1.0)
         caplog.clear()

@@ -269,7 +269,7 @@ async def test_the_catalog_with_the_lost_files_is_suggested_and_not_one_from_an_
     assert re.findall(r"\((\S+)\)  the cluster lacks (\d+)", output) == [("old/catalog.sqlite", "1")], output
     assert output.splitlines()[-1] == offline
     code, output = await world.run(*shlex.split(offline)[1:])
-    assert code == 0 and os.listdir("back") == ["lost"], output
+    assert code == 0 and [*Path("back").iterdir()] == [Path("back/lost")], output
     assert re.findall("so repeat it: (.*)", output) == ["deleted"]
 
 
