@@ -13,7 +13,8 @@ from unittest.mock import patch
 
 import pytest
 
-from dfs_core.encoding.admin_messages import MemberChange
+from dfs_core.client.administration import all_readable
+from dfs_core.encoding.admin_messages import GetHealth, MemberChange
 from dfs_core.errors import Expelled
 from dfs_core.limits import GIB
 from dfs_core.model.ids import Address
@@ -170,6 +171,18 @@ async def test_import_needs_only_the_chunks_and_verifies_them(own_world, in_buck
     assert await readable(world)
 
 
+async def test_import_does_not_trust_a_health_report_from_before_a_node_stopped(own_world):
+    world = own_world
+    await world.client.change_setting("copies", 1)
+    other = await world.join("vault")
+    await world.client.store("large", FILES["large"])
+    world.answers[GetHealth] = await answer_when(world.client.health, lambda found: all_readable(found.report))
+    await world.stop(other)
+    (world.place / "empty/chunks").mkdir(parents=True)
+    code, output = await world.run("recovery", "import", str(world.place / "empty"))
+    assert code == 1 and "still unreadable: large" in output, output
+
+
 async def test_files_that_only_a_former_catalog_lists_are_read_with_chunks_from_a_running_node(own_world, monkeypatch):
     """Takes over a second, because nodes connect and count their copies."""
     world, directory = own_world, own_world.place / "n2"
@@ -233,6 +246,33 @@ async def test_the_printed_commands_store_every_missing_file_and_undo_no_change(
     assert {key: await world.node.retrieve(key) for key in keys} == expected
 
 
+async def test_the_catalog_with_the_lost_files_is_suggested_and_not_one_from_an_earlier_rejoin(own_world, monkeypatch):
+    world, no_sockets = own_world, shutil.ignore_patterns("*.sock")
+    monkeypatch.chdir(world.place)
+    Path("sheet.txt").write_text(world.founded.recovery_sheet)
+    for key in ("purged", "deleted"):
+        await world.client.store(key, b"1")
+    async with world.stopped():
+        shutil.copytree("n1", "former-1", ignore=shutil.ignore_patterns("*.sock", "chunks"))
+    assert (await world.run("rm", "--purge", "purged"))[0] == 0
+    async with world.stopped():
+        shutil.copytree("n1", "backup", ignore=no_sockets)
+    await world.node.store("lost", b"lost")
+    assert (await world.run("rm", "deleted"))[0] == 0
+    listing = ("recovery", "files", "sheet.txt", "--from", "old")
+    async with world.stopped():
+        Path("n1").rename("old")
+        Path("former-1").rename("old/former-1")
+        Path("backup").rename("n1")
+        offline = (await world.run(*listing))[1].splitlines()[-1]
+    _, output = await world.run(*listing)
+    assert re.findall(r"\((\S+)\)  the cluster lacks (\d+)", output) == [("old/catalog.sqlite", "1")], output
+    assert output.splitlines()[-1] == offline
+    code, output = await world.run(*shlex.split(offline)[1:])
+    assert code == 0 and [*Path("back").iterdir()] == [Path("back/lost")], output
+    assert re.findall("so repeat it: (.*)", output) == ["deleted"]
+
+
 async def test_a_rejoined_node_reports_lost_files_and_lift_then_needs_confirmation(own_world, monkeypatch):
     """Takes over a second, because nodes connect and exchange reports."""
     monkeypatch.setattr("dfs_core.server.quorum_survey.SURVIVOR_WAIT_S", 0.0)
@@ -241,18 +281,22 @@ async def test_a_rejoined_node_reports_lost_files_and_lift_then_needs_confirmati
     other = await world.join("full")
     await until(lambda: other.full.consensus.leader is not None)
     shutil.copytree(world.place / "n1", world.place / "backup", ignore=shutil.ignore_patterns("*.sock"))
-    await (await world.client_of(other)).store("late", b"late")
+    for key in ("late", "stored again"):
+        await (await world.client_of(other)).store(key, b"late")
     async with world.stopped():
         await world.stop(other)
         shutil.rmtree(world.place / "n1")
         (world.place / "backup").rename(world.place / "n1")
         force = ("recovery", "force-quorum", "--destroyed", str(other.node_id), "--last-voter")
         assert (await world.run(*force, folder="n1"))[0] == 0
+    await world.node.store("stored again", b"late")
     code, output = await world.run("recovery", "rejoin", await world.node.invite("full", 600), "--yes", folder="n2")
     assert code == 0 and "recovery files" not in output, output
     other = await world.start("n2")
     alarms = world.node.full.recovery.abandoned_files.alarms
     await until(lambda: "knows 1 file" in "".join(alarms()))
+    assert f"{(await other.status()).name}" in (output := (await world.run("collect"))[1]), output
+    assert other.node_id.short not in output
     code, output = await world.run("recovery", "lift", given="no terminal")
     assert code == 2 and "--yes" in output and alarms(), output
     assert (await world.run("recovery", "lift", "--yes", given="no terminal"))[0] == 0
@@ -282,3 +326,13 @@ async def test_lost_and_remove_tell_where_the_chunks_of_a_rejoining_node_are(own
     preview = await world.client.preview_layout(removal)
     assert not (preview.lost_unknown or preview.lost_files or preview.removal_refused)
     assert preview.lost_chunks == 0
+
+
+async def test_a_stopping_node_shakes_no_hands_after_closing_its_log(own_world, monkeypatch):
+    other = await own_world.join("full")
+    await until(lambda: other.full.consensus.leader is not None)
+    log, peers, links = other.full.replica.log, other.context.peers, []
+    close = log.close
+    monkeypatch.setattr(log, "close", lambda: (links.append(peers.link(own_world.node.node_id)), close()))
+    await own_world.stop(other)
+    assert links == [None]
