@@ -22,7 +22,7 @@ from dfs_core.gateway.objects import Objects
 from dfs_core.gateway.operation_table import ACTIONS, BUCKET, OBJECT, SETTABLE
 from dfs_core.gateway.public_access import PublicAccess
 from dfs_core.gateway.request import Operation, S3Request, S3Response, access_denied
-from dfs_core.gateway.request_key_scope import scope_of, scoped_client, set_scope
+from dfs_core.gateway.request_object_scope import scope_of, scoped_client, set_scope
 
 _MINIO_HEADERS = ("x-minio-force-delete", "x-minio-extract")  # MinIO: recursive delete; read inside zip files
 _FROM_CACHE = ("", "delete", "location", "uploads", "versions")  # subresources that may use a cached bucket

@@ -32,7 +32,7 @@ from dfs_core.gateway.listing import Listings
 from dfs_core.gateway.object_lock import ObjectLocks, may_bypass, requested_lock
 from dfs_core.gateway.public_access import PublicAccess
 from dfs_core.gateway.request import S3Request, S3Response, access_denied, s3_error, with_failover
-from dfs_core.gateway.request_key_scope import extend_scope
+from dfs_core.gateway.request_object_scope import extend_scope
 from dfs_core.gateway.s3_xml import Value
 from dfs_core.gateway.tags import TAGGING, read_tags, tag_set, written_tags
 from dfs_core.gateway.upload_retry_buffer import ReplayBuffer

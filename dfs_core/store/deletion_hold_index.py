@@ -259,9 +259,9 @@ class DeletionHoldIndex(SharedDatabase):
                     self.arrival_files.add(root, arrival)
 
     def reconcile_arrival_files(self) -> dict[Address, RootArrival]:
-        """Bring the backup files in snapshots/ up to date with this index, by writing those that are missing.
+        """Write the missing arrival files. Each records when one catalog snapshot arrived, in case this index is lost.
 
-        Returns the snapshot roots that are recorded only in those files, for the caller to add to the index.
+        Returns the arrivals that have a file but are not in the index, by the address of the snapshot's first chunk.
         """
         on_disk = self.arrival_files.read()
         with self.reading():

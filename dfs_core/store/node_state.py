@@ -127,9 +127,9 @@ class NodeState:
                 self._write_backup()
 
     def _restore_from_backup(self) -> _Backup:
-        """Read `state.copy`, and restore from it whatever is missing or outdated in the database.
+        """Restore whatever is missing or outdated in the database from the backup file `state.copy`.
 
-        Returns an empty backup if the file is missing or damaged.
+        Returns the content of that file, or an empty backup if the file is missing or damaged.
         """
         try:
             data = read_small(self._backup_path, _BACKUP_BYTES_MAX)

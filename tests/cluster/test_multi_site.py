@@ -15,7 +15,7 @@ from dfs_core.model.round_trips import FAR_S
 from dfs_core.replication.files.batch_writer import NewFile, write_batch
 from dfs_core.replication.files.writer import UploadRequest
 from dfs_core.replication.log import leader_transfer
-from dfs_core.replication.log.entry_forwarding import EntryForwarder
+from dfs_core.replication.log.follower_relay import EntryForwarder
 from dfs_core.transport import mesh
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.simulation.scenarios import run_scenario

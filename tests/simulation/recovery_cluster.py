@@ -22,8 +22,8 @@ from dfs_core.server.node import Node
 from dfs_core.server.recovery import restore, secret_and_snapshot_upkeep, surviving_nodes
 from dfs_core.server.recovery.directory_catalogs import catalogs_in, copy_catalog
 from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources
-from dfs_core.store.chunk_salvage import FoundChunk
 from dfs_core.store.data_dir import DataDir
+from dfs_core.store.offline_chunk_scan import FoundChunk
 from dfs_core.transport.listener import LinkCallbacks
 from tests.simulation.cluster import CAPACITY_BYTES, NodeDied, SimCluster, SimNode, address_of
 from tests.simulation.simulation import SurvivingChunks

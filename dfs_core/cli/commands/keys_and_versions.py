@@ -344,12 +344,13 @@ def restore(
     This creates a new version, so the replaced one stays in the history. No data is copied.
 
     With -r, all deleted files below KEY/ come back, also those that were deleted before the last 'rm -r', unless you
-    give --since. Existing keys are not changed. It leaves out the old names of renamed files, journals and lock files
-    that were not removed together with their main file, and the files of a .git, .hg, .svn or .bzr directory or a bare
-    git repository that were not removed together with that repository.
+    give --since. Existing keys are not changed, and the old names of renamed files do not come back. A journal or lock
+    file comes back only if it was deleted together with its main file. Likewise, the internal files of a git,
+    Mercurial, Subversion or Bazaar repository come back only if they were deleted together with that repository.
 
     With -r and --at, every file below KEY/ gets the content that it had at that time. Keys that were added later are
-    kept, unless --delete is given. Renamed files and folders then move back, with their number of copies.
+    kept, unless --delete is given. With --delete, renamed files and folders also move back, and keep their number of
+    copies.
 
     Example: dfs-core restore -r Pictures --at 2d
     """

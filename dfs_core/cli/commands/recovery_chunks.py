@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from dfs_core.client import Client
     from dfs_core.model.ids import Address
     from dfs_core.server.recovery.rejoin import RejoinResult
-    from dfs_core.store.chunk_salvage import FoundChunk
+    from dfs_core.store.offline_chunk_scan import FoundChunk
 
 LOST_LISTED_MAX = 1000  # files that are still unreadable; any others are only counted
 

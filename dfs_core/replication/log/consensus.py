@@ -87,7 +87,7 @@ from dfs_core.model.raft_types import (
 )
 from dfs_core.model.raft_witness import committed_here, shared_position
 from dfs_core.model.round_trips import FAR_S
-from dfs_core.replication.log.entry_forwarding import EntryCipher, EntryForwarder
+from dfs_core.replication.log.follower_relay import EntryCipher, EntryForwarder
 from dfs_core.replication.log.outbox import RaftOutbox
 from dfs_core.replication.log.proposals import EXTRA_SUBMITTERS, Proposals
 from dfs_core.replication.log.read_index import ReadConfirmer

@@ -25,7 +25,7 @@ from dfs_core.limits import (
     WAN_ENTRY_BYTES,
 )
 from dfs_core.model.ids import NodeId
-from dfs_core.replication.log.entry_forwarding import QUEUE_POLL_S, QUEUED_BYTES
+from dfs_core.replication.log.follower_relay import QUEUE_POLL_S, QUEUED_BYTES
 from dfs_core.transport.mesh import Mesh
 
 _log = logging.getLogger(__name__)

@@ -82,7 +82,7 @@ def _checked_command(command: str) -> str:
     except ValueError as error:
         raise InvalidInput(f"cannot parse the mail command: {str(error).lower()}") from None
     if len(words) == 1 and "@" in words[0] and not _MAILBOX.fullmatch(command):
-        raise InvalidInput("the receiver is neither a valid mail address nor a command that sends mail")
+        raise InvalidInput("invalid mail address: give an address like you@example.org, or a command that sends mail")
     return command
 
 

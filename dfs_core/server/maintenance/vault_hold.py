@@ -173,8 +173,8 @@ class VaultHold:
         }
         if offered > ceiling:
             found["capacity"] = with_advice(
-                f"the layout gives this vault a capacity of {offered >> 20:,} MiB, but it stores at most"
-                f" {ceiling >> 20:,} MiB",
+                f"the layout gives this vault a capacity of {offered >> 20:,} MiB, but the vault's own"
+                f" configuration allows only {ceiling >> 20:,} MiB",
                 FIT_CAPACITY(node=self._info.node.short, mib=ceiling >> 20),
             )
         for kind, text in found.items():

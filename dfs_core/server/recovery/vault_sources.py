@@ -13,9 +13,14 @@ from typing import Protocol
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.model.ids import Address, ClusterId
 from dfs_core.server.config import CONFIG_NAME, OBJECTS_NAME, chunks_setting
-from dfs_core.store.chunk_salvage import CHUNK_DIRECTORIES, FoundChunk, chunks_in_directory, chunks_in_object_storage
 from dfs_core.store.data_dir import marker_of
 from dfs_core.store.object_url import ObjectUrl
+from dfs_core.store.offline_chunk_scan import (
+    CHUNK_DIRECTORIES,
+    FoundChunk,
+    chunks_in_directory,
+    chunks_in_object_storage,
+)
 from dfs_core.store.vault_reader import BucketVaultReader, VaultReader, open_vault_reader
 
 

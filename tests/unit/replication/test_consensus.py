@@ -27,7 +27,7 @@ from dfs_core.model.raft_types import Configuration
 from dfs_core.replication.log import consensus
 from dfs_core.replication.log import proposals as proposals_module
 from dfs_core.replication.log.consensus import demotion_for_removal
-from dfs_core.replication.log.entry_forwarding import QUEUED_BYTES
+from dfs_core.replication.log.follower_relay import QUEUED_BYTES
 from dfs_core.replication.log.proposals import COMMAND_OVERHEAD_BYTES, EXTRA_SUBMITTERS, RESUBMIT_S, Proposals
 from tests.simulation.loop import VirtualLoop
 from tests.support.clock import ManualClock

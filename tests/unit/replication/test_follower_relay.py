@@ -12,7 +12,7 @@ from dfs_core.errors import RemoteProtocolError
 from dfs_core.limits import MESSAGE_BYTES_MAX
 from dfs_core.model.raft_types import AppendEntries, Envelope, LogEntry
 from dfs_core.replication.log import outbox
-from dfs_core.replication.log.entry_forwarding import EntryForwarder
+from dfs_core.replication.log.follower_relay import EntryForwarder
 from dfs_core.replication.log.outbox import RaftOutbox
 
 from .chunk_world import node_id
