@@ -68,7 +68,10 @@ def storing_vaults(cluster: SimCluster) -> list[SimNode]:
 async def snapshot_catalog(cluster: SimCluster) -> None:
     """Take a catalog snapshot and wait until every vault that stores chunks has a pointer to it."""
     node = cluster.full_nodes[0]
-    await cluster.until(lambda: node.ready.full.catalog.layout().vault_copies > 0, "copies belong on vaults", WITHIN_S)
+    full = node.ready.full
+    await cluster.until(lambda: full.catalog.layout().vault_copies > 0, "copies belong on vaults", WITHIN_S)
+    # A vault that has just returned is in the catalog's layout a moment before uploads use it.
+    await cluster.until(lambda: full.writer.chunks.layout() == full.catalog.layout(), "uploads use it", WITHIN_S)
     try:
         await cluster.ask(node, node.ready.full.recovery.snapshot_worker.take())
     except Refused:  # the leader was taking its periodic snapshot
