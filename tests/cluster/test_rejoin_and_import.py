@@ -246,6 +246,22 @@ async def test_the_printed_commands_store_every_missing_file_and_undo_no_change(
     assert {key: await world.node.retrieve(key) for key in keys} == expected
 
 
+@pytest.mark.parametrize("names_node", [True, False], ids=["named node", "local node"])
+async def test_recovery_files_waits_for_an_election(own_world, monkeypatch, names_node):
+    world = own_world
+    monkeypatch.chdir(world.place)
+    Path("sheet.txt").write_text(world.founded.recovery_sheet)
+    await world.client.store("kept", b"1")
+    async with world.stopped():
+        shutil.copytree("n1", "old", ignore=shutil.ignore_patterns("*.sock"))
+    _, listing = await world.run("recovery", "files", "sheet.txt", "--from", "old")
+    source = ["--from", str(world.node.ready_line["listen"])] * names_node
+    with world.without_leader() as has_leader:
+        has_leader.side_effect = lambda leader_wait_s=0.0: leader_wait_s >= 2.0  # the election takes that long
+        code, output = await world.run(*shlex.split(listing.splitlines()[-1])[1:], *source, folder="old" * names_node)
+    assert code == 0 and "no running cluster" not in output and not Path("back/kept").exists(), output
+
+
 async def test_the_catalog_with_the_lost_files_is_suggested_and_not_one_from_an_earlier_rejoin(own_world, monkeypatch):
     world, no_sockets = own_world, shutil.ignore_patterns("*.sock")
     monkeypatch.chdir(world.place)

@@ -49,10 +49,11 @@ async def examine_catalogs(
     snapshots: VaultSnapshots, compare: Callable[[VaultSnapshot], Awaitable[Comparison | None]]
 ) -> list[ExaminedCatalog]:
     """Examine the catalogs in `snapshots` in the order of their use. `compare` compares one with the cluster."""
-    found = []
+    found: list[ExaminedCatalog] = []
     for state in snapshots.catalogs:
+        is_unreachable = found and found[-1].comparison is None  # do not wait for a leader once per catalog
         try:
-            comparison = await compare(state)
+            comparison = None if is_unreachable else await compare(state)
         except KeyNotFound:  # it lacks a key that the user has selected
             comparison = Comparison()
         found.append(ExaminedCatalog(state, await snapshots.is_continued(state), comparison))

@@ -40,8 +40,8 @@ async def compare_with_cluster(
 ) -> Comparison | None:
     """Compare the files and folders `keys` (all if empty) of `catalog` with those of the running cluster.
 
-    Asks the full nodes `nodes`, and then this machine's node. Returns None if no answer is confirmed by a majority.
-    Raises KeyNotFound if `catalog` lacks one of `keys`.
+    Asks the full nodes `nodes`, and then this machine's node. Each waits a few seconds for a leader. Returns None if
+    no answer is confirmed by a majority. Raises KeyNotFound if `catalog` lacks one of `keys`.
     """
     async with AsyncExitStack() as stack:
         listers: list[Lister] = [
@@ -52,7 +52,11 @@ async def compare_with_cluster(
         with suppress(DfsError):
             local = await stack.enter_async_context(await connected(NodeSelector(None, None)))
             if (await local.status()).cluster == str(cluster):
-                listers.append(lambda asked: local.page_keys(after=asked.after, removed=asked.removed, folders=True))
+                listers.append(
+                    lambda asked: local.page_keys(
+                        after=asked.after, removed=asked.removed, folders=True, patient=asked.patient
+                    )
+                )
         for lister in listers:
             try:
                 return await _compare(catalog, keys, lister)
@@ -141,7 +145,7 @@ async def _newest_versions(lister: Lister, after: str, entries: Sequence[KeyEntr
     for removed in (False, True):
         position = after
         while position < entries[-1].key:
-            page = await lister(ListKeys(after=position, removed=removed))
+            page = await lister(ListKeys(after=position, removed=removed, patient=True))
             if page.stale:
                 raise NoMajority([])
             found |= {each.key: each for each in page.entries if each.key in wanted}
