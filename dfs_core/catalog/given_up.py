@@ -1,4 +1,4 @@
-"""Keep catalogs whose history the cluster has given up, and count the files that only they still list.
+"""Keep catalogs whose history the cluster has given up, and find the files that only they still list.
 
 Such a catalog stays in the data directory as `catalog.given-up-N.sqlite`, where `recovery files` can read it.
 """
@@ -12,7 +12,7 @@ from pathlib import Path
 
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.catalog.snapshot import write_snapshot
-from dfs_core.catalog.untrusted_snapshot import count_lost_files
+from dfs_core.catalog.untrusted_snapshot import lost_keys
 from dfs_core.db.connection import fsync_directory
 from dfs_core.disk.io_error_classification import translate_os_errors
 
@@ -31,25 +31,29 @@ def free_number(data_dir: Path) -> int:
     return next(number for number in count(1) if not any(data_dir.glob(f"*.given-up-{number}.sqlite*")))
 
 
-def files_only_in(old: Path, new: Path) -> int:
-    """Count the files in the catalog `old` that the later catalog `new` never had. Does blocking I/O.
+def files_only_in(old: Path, new: Path) -> set[str]:
+    """Return the keys of the files in the catalog `old` that the later catalog `new` never had. Does blocking I/O.
 
-    The result is 0 if `new` continues the history of `old`, whatever was deleted since.
+    The result is empty if `new` continues the history of `old`, whatever was deleted since.
     """
     with closing(CatalogReader(old)) as before, closing(CatalogReader(new)) as after:
         known = {each.last for each in before.counts().lost}
         firsts = [each.first for each in after.counts().lost if each.last not in known]
-    return count_lost_files(old, new, min(firsts, default=None))
+    return lost_keys(old, new, min(firsts, default=None))
 
 
-def keep_copy(catalog: Path) -> None:
-    """Durably copy `catalog`, which may be in use, to the next free given-up name. Raises StoreError on failure."""
+def keep_copy(catalog: Path) -> Path:
+    """Durably copy `catalog`, which may be in use, to the next free given-up name, and return that path.
+
+    Raises StoreError on failure.
+    """
     copy = catalog.parent / "tmp" / catalog.name
     with translate_os_errors(catalog):
         copy.parent.mkdir(exist_ok=True)
         write_snapshot(catalog, copy)
-        copy.rename(given_up_path(catalog, free_number(catalog.parent)))
+        kept = copy.rename(given_up_path(catalog, free_number(catalog.parent)))
     fsync_directory(catalog.parent)
+    return kept
 
 
 def keep_if_other_history(catalog: Path, snapshot: Path) -> None:

@@ -117,8 +117,8 @@ def difference(before: Path, after: Path) -> Difference:
     return Difference(files - common, common - int(same), earlier_files - common)
 
 
-def count_lost_files(abandoned: Path, current: Path, first_lost: int | None) -> int:
-    """Count the files in the catalog of an abandoned log that the catalog `current` never had. Does blocking I/O.
+def lost_keys(abandoned: Path, current: Path, first_lost: int | None) -> set[str]:
+    """Return the keys of the files in the catalog `abandoned` that the catalog `current` never had. Does blocking I/O.
 
     Versions numbered below `first_lost` are common to both, so one that `current` lacks was deleted on purpose. After a
     rollback, the common part ends earlier, at the first number that the catalogs use for different versions. If
@@ -135,14 +135,14 @@ def count_lost_files(abandoned: Path, current: Path, first_lost: int | None) -> 
             " WHERE old.version_id <> new.version_id",
             (first_lost,),
         ).fetchone()
-        (files,) = connection.execute(
-            f"SELECT count(*) FROM main.current JOIN main.version AS old USING (key, number) WHERE {_IS_FILE}"
+        rows = connection.execute(
+            f"SELECT key FROM main.current JOIN main.version AS old USING (key, number) WHERE {_IS_FILE}"
             " AND number >= ?1 AND version_id NOT IN (SELECT version_id FROM later.version)"
             " AND NOT EXISTS (SELECT 1 FROM later.version AS new WHERE new.key = old.key AND new.number >= ?1"
             " AND NOT new.removed AND length(new.content_token) AND new.content_token = old.content_token)",
             (min(first_lost, diverged),),
-        ).fetchone()
-    return int(files)
+        )
+        return {key for (key,) in rows}
 
 
 def has_given_up(path: Path, other: Path) -> bool:

@@ -4,6 +4,7 @@ The new log has this node as its only voter, a higher generation number, and an 
 have used. Only the full nodes that the user names as destroyed are removed. The others stay members, and rejoin with
 their chunks (`members/abandoned_log.py`). The new catalog contains every entry of this node's log, committed or not,
 because it may be an acknowledged file. If a survivor has applied entries that this log lacks, its catalog is used.
+Files in entries that a survivor has not applied are reported when it rejoins (`recovery/abandoned_files.py`).
 
     prepare the catalog in tmp/ → ask the user → write `log.next` → install the catalog → make `log.next` the log
 
@@ -384,7 +385,8 @@ def begin_generation(data_dir: Path, plan: Plan, token: Callable[[int], bytes]) 
     begin_log(data_dir / NEXT_LOG_NAME, index=base_index, term=plan.term, founder=me, entries=entries)
     move_catalog(prepared, base_index, me, generation)
     if plan.source is not None:  # after a rollback, each of the two catalogs may have files that the other lacks
-        keep_copy(catalog)
+        with closing(Applier(keep_copy(catalog))) as applier, closing(LogStore(data_dir / LOG_NAME)) as log:
+            apply_whole_log(log, applier)
     with closing(Applier(catalog)) as applier:
         applier.install(prepared)
     delete_catalog(prepared)

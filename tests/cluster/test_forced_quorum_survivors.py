@@ -2,18 +2,22 @@
 
 import asyncio
 import shutil
+from contextlib import closing
 from random import Random
 
 import pytest
 
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.query import CatalogReader
+from dfs_core.catalog.snapshot import write_snapshot
+from dfs_core.catalog.untrusted_snapshot import delete_catalog
 from dfs_core.encoding.commands import GrantAccess, Remove, RevokeAccess, SetMember
 from dfs_core.errors import DfsError, InvalidInput
 from dfs_core.model.raft_types import NOOP, LogEntry
 from dfs_core.server import force_quorum, quorum_survey
 from dfs_core.server.members import abandoned_log
 from dfs_core.server.quorum_survey import QuorumSurvey
+from dfs_core.server.recovery.directory_catalogs import catalogs_in, copy_catalog
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.simulation.scenarios import run_scenario
 
@@ -212,6 +216,71 @@ def test_a_survivor_that_was_offline_rejoins_later_and_keeps_lost_files_safe_unt
         assert not left.ready.full.recovery.gc_pause_reason and not await alarms(laptop)
 
     run_scenario(4, tmp_path, scenario, intermittent=1)
+
+
+async def store_only_in_log(cluster: SimCluster, node: SimNode, *others: SimNode) -> None:
+    """Store LATE and cut the power of `others` and `node`, whose catalog has not reached the disk yet."""
+    catalog, early = node.data_dir / "catalog.sqlite", node.data_dir.parent / "early.sqlite"
+    write_snapshot(catalog, early)
+    await store(cluster, node, LATE)
+    await kill(cluster, node, *others)
+    delete_catalog(catalog)
+    early.rename(catalog)
+
+
+def recoverable(node: SimNode) -> set[str]:
+    """Return the keys that `recovery files` finds in the catalogs that `node` has set aside."""
+    found, copy = set(), node.data_dir.parent / "copy.sqlite"
+    for path in catalogs_in(node.data_dir)[:-1]:
+        copy_catalog(path, copy)
+        with closing(CatalogReader(copy)) as catalog:
+            found |= {version.key for version in catalog.list()}
+        delete_catalog(copy)
+    return found
+
+
+def test_a_file_that_is_only_in_the_log_of_a_survivor_is_reported_once_and_can_be_recovered(tmp_path):
+    async def scenario(cluster: SimCluster) -> None:
+        (left, *dead), (learner,) = await filled(cluster)
+        await kill(cluster, left)
+        await cluster.until(lambda: any(each.ready.full.consensus.leads for each in dead), "there is a leader", 20.0)
+        await store_only_in_log(cluster, learner, *dead)
+        await cluster.start(learner)
+        assert (await cluster.force_quorum(left, dead)).source is None
+        await cluster.start(left)
+        await until_alarm(left, "knows 1 file that the cluster lost")
+        assert left.ready.full.recovery.gc_pause_reason and "late" in recoverable(learner)
+        await kill(cluster, learner)
+        shutil.copy(*(learner.data_dir / f"catalog.given-up-{number}.sqlite" for number in (1, 2)))
+        await cluster.start(learner)
+        await rejoined(cluster, left, learner)
+        await asyncio.sleep(3.0)
+        assert "knows 1 file" in await alarms(learner)
+
+    run_scenario(1, tmp_path, scenario, nodes=4)
+
+
+def test_a_forced_node_that_adopts_another_history_keeps_the_files_that_are_only_in_its_log(tmp_path):
+    async def scenario(cluster: SimCluster) -> None:
+        (voter,), (left, other) = await filled(cluster)
+        await kill(cluster, voter, other)
+        shutil.copytree(voter.data_dir, tmp_path / "backup")
+        await cluster.start(voter)
+        await rejoined(cluster, voter, left, generation=0)
+        await store_only_in_log(cluster, left, voter)
+        shutil.rmtree(voter.data_dir)
+        (tmp_path / "backup").rename(voter.data_dir)
+        await cluster.start(voter)
+        await cluster.start(other)
+        await rejoined(cluster, voter, other, generation=0)
+        await store(cluster, other, {f"other {number}": b"other" for number in range(5)})
+        await kill(cluster, voter)
+        assert (await cluster.force_quorum(left, [voter], last_voter=True)).source == other.node_id
+        await cluster.start(left)
+        assert "late" in recoverable(left)
+        await until_alarm(left, "knows 1 file that the cluster lost")
+
+    run_scenario(1, tmp_path, scenario, nodes=1, intermittent=2)
 
 
 @pytest.mark.parametrize("moved", [1, 2])

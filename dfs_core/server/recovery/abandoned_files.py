@@ -114,12 +114,19 @@ class AbandonedFiles:
     def _compare(self, path: Path) -> int | None:
         """Count the files that the old catalog at `path` lists but the current catalog lacks.
 
-        Returns None while the current catalog is still behind the old one in the log.
+        Files that are already counted for another old catalog are left out. Returns None while the current catalog is
+        still behind the old one in the log.
         """
         with closing(CatalogReader(path)) as old:
             if self._context.catalog.applied()[0] < old.applied()[0]:
                 return None
-        return files_only_in(path, self._data_dir / CATALOG_NAME)
+        current = self._data_dir / CATALOG_NAME
+        lost = files_only_in(path, current)
+        for name, files in self._counts.items():
+            if files and lost:
+                with suppress(StoreError):  # a deleted or damaged catalog must not hide the files of this one
+                    lost -= files_only_in(self._data_dir / name, current)
+        return len(lost)
 
     def _reported(self) -> dict[NodeId, int]:
         """Return the number of lost files that each other full node reports, omitting nodes that report none."""
