@@ -121,7 +121,8 @@ that are missing locally.
 - A key is 1 to 4096 bytes of UTF-8 without NUL. None of its parts may be empty, `.` or `..`. If a file name has a byte
   that is not valid UTF-8, the key has `‛x` and two hex digits instead; `retrieve` restores the original byte.
 - Symlinks to files are followed. Inside a directory, symlinks to directories, broken symlinks, sockets, pipes and
-  devices are reported and not stored. `--links keep` stores all symlinks as symlinks.
+  devices are reported and not stored. `--links keep` stores all symlinks as symlinks. A symlink that
+  dfs itself has retrieved is never followed.
 - `store -r` skips files that are already stored with the same content. `store FILE` always creates a new version, but
   does not send chunks that the cluster already has.
 - `sync FOLDER KEY` maps names like `store -r` and `retrieve -r`, except that the directory's own name is not part of
@@ -307,6 +308,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
             "by node id, the number of files that the cluster lost in a forced recovery or a rollback, but that an old"
             " catalog of that node lists; `recovery lift` empties it"
         ),
+        "last_version": "the highest version number that the cluster has assigned; -1 if unknown",
         "unfinished_moves": (
             "the newest 32 folder moves that have not ended: `source`, `target`, `started_by` (a node's or operator's"
             " name), `started_ms` and `running` (false if the move was interrupted)"
@@ -581,8 +583,8 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "id": "id of the synced folder",
         "state": (
             "`starting`, `same` (in sync), `working` (comparing or transferring changes), `waits` (for your"
-            " confirmation), `trouble` (an error occurred; it is retried automatically), `paused` or `stopped` (the"
-            " sync service is not running)"
+            " confirmation), `trouble` (the folder or some files failed; they are retried automatically), `paused` or"
+            " `stopped` (the sync service is not running)"
         ),
         "since_ms": "when it entered this state, in milliseconds since 1970",
         "run_ms": "when the last run ended; 0 if there was none",
@@ -602,6 +604,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "notes": "remarks about the whole folder, such as directories that cannot be watched for changes",
         "recent": "the most recent actions: `at_ms`, `act` and `name`",
         "wish_ms": "time of the user's last request (such as a confirmation) that the sync service has carried out",
+        "unwatched": "number of directories in which changes are noticed only by a check every 30 s or more",
     },
     LocalNode: {
         "name": "n1, n2, …",

@@ -36,6 +36,7 @@ from typing import TYPE_CHECKING, NamedTuple, Self, TypeVar
 import msgspec
 
 from dfs_core.client import batch, download, upload
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.administration import AdministrationCalls
 from dfs_core.client.connection import (
     Connecting,
@@ -699,6 +700,7 @@ class Client(HistoryCalls, AdministrationCalls):
         afterwards: Afterwards | None = None,
         at: datetime | None = None,
         replaces: os.stat_result | None = None,
+        mode: int = 0,
     ) -> Retrieved:
         """Download a file to `path`, which is replaced atomically at the end.
 
@@ -709,7 +711,8 @@ class Client(HistoryCalls, AdministrationCalls):
         `if_exists` says what to do if a file exists at `path` or appears during the download. With `follow=False`, a
         symlink at `path` is itself replaced, instead of the file that it points to. `replaces` is an earlier stat
         result of the existing file; if given, the file is replaced only if it has not changed since. `afterwards`
-        fsyncs directories and deletes leftover temporary files; callers that download many files should share one.
+        fsyncs directories and deletes leftover temporary files; callers that download many files should share one. With
+        REPLACE, a nonzero `mode` takes the place of the stored permissions of a whole file.
 
         Raises KeyNotFound or VersionNotFound if the file does not exist, and FileThere if `if_exists` or `replaces`
         forbids replacing the file at `path`. Raises IntegrityError if the data does not match the stored hash; nothing
@@ -719,7 +722,7 @@ class Client(HistoryCalls, AdministrationCalls):
         overwrites = not version and if_exists is IfExists.REPLACE and await asyncio.to_thread(_is_replaceable, path)
         with confirmed_if(overwrites):
             request = await self._download_request(name, version, start, end, at)
-        place = Place(Path(path), if_exists, replaces)
+        place = Place(Path(path), if_exists, replaces, mode)
 
         def retrieve(link: Link) -> Awaitable[Retrieved]:
             return download.retrieve_to(
@@ -732,7 +735,9 @@ class Client(HistoryCalls, AdministrationCalls):
                 afterwards=afterwards,
             )
 
-        return await self._read(retrieve, numbered=True)
+        # A task that a watcher of a folder transfer has started inherits the confinement to that folder.
+        with disk.confined_to() if follow else contextlib.nullcontext():
+            return await self._read(retrieve, numbered=True)
 
     async def retrieve_into(
         self,
@@ -1028,3 +1033,20 @@ def _files_only(page: Page) -> Page:
 def _is_replaceable(path: Path | str) -> bool:
     """Return whether a download to `path` would replace something: a regular file or a dangling symlink."""
     return os.path.isfile(path) or (os.path.islink(path) and not os.path.exists(path))  # noqa: PTH110, PTH113, PTH114
+
+
+async def connect_again(client: Client) -> Client:
+    """Return a second client with its own connection, which is chosen as for a reconnect. The caller closes it.
+
+    Large transfers through it do not delay the requests of `client`. Within `confirmed_reads`, it is connected to a
+    node that has a leader.
+    """
+    with label_dial_errors():
+        second = Client(await client._dial(), client._dial)
+    second._others = OtherNodes(client._others.candidates)
+    try:
+        await second._confirm_unmarked_read()
+    except BaseException:
+        await second.close()
+        raise
+    return second

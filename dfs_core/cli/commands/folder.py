@@ -12,7 +12,16 @@ from pathlib import Path
 import click
 import msgspec
 
-from dfs_core.cli.options import KEY, PATH, SYNCED, exclude_options, json_option, links_option, node_options
+from dfs_core.cli.options import (
+    KEY,
+    PATH,
+    SYNCED,
+    exclude_options,
+    json_option,
+    links_option,
+    node_options,
+    outside_links_option,
+)
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.run import EXIT_CODES, OK, PARTIAL, NodeSelector, run_async, with_client
 from dfs_core.cli.terminal import confirmed, line_width, out, printable, say
@@ -32,6 +41,7 @@ from dfs_core.client.sync_service.config import (
     load_folders,
     with_request,
 )
+from dfs_core.client.sync_service.move import move as move_in_list
 from dfs_core.client.sync_service.state import FolderState, current_state, question_digests
 from dfs_core.client.sync_service.status_text import STOPPED, details, summary
 from dfs_core.errors import InvalidInput
@@ -62,7 +72,8 @@ def folder() -> None:
     help="Never delete. A file that you delete locally is downloaded again (with --up, it just stays in KEY).",
 )
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-@links_option()
+@links_option(default="keep")
+@outside_links_option
 @exclude_options
 @json_option
 @node_options
@@ -74,6 +85,7 @@ def add(
     no_delete: bool,
     yes: bool,
     links: str,
+    outside_links: bool,
     excluded: Excluded,
     as_json: bool,
     where: NodeSelector,
@@ -96,6 +108,7 @@ def add(
         includes=excluded.includes,
         exclude_caches=excluded.caches,
         links=links,
+        outside_links=outside_links,
         reach=_node_target(where),
     )
 
@@ -200,7 +213,11 @@ def pause(names: tuple[str, ...]) -> int:
 
 @folder.command()
 @click.argument("names", metavar="[FOLDER]...", nargs=-1, type=SYNCED)
-@click.option("--delete", is_flag=True, help="The missing files were deleted on purpose: delete them everywhere.")
+@click.option(
+    "--delete",
+    is_flag=True,
+    help="The files were deleted or put back to older versions on purpose: do the same everywhere.",
+)
 @click.option("--bring-back", is_flag=True, help="The files are missing by mistake: copy them from the other side.")
 def resume(names: tuple[str, ...], delete: bool, bring_back: bool) -> int:
     """Resume syncing of FOLDER, or of all folders. All files are compared immediately.
@@ -217,7 +234,10 @@ def resume(names: tuple[str, ...], delete: bool, bring_back: bool) -> int:
         if (delete or bring_back) and not questions:
             raise InvalidInput(f"{one.path} has nothing to confirm; 'dfs-core folder list' shows its status")
         if delete and not any(question.wish for question in questions):
-            raise InvalidInput(f"{one.path} is missing; to stop syncing it, use 'dfs-core folder remove'")
+            raise InvalidInput(
+                f"{one.path} is missing; if it was moved, use 'dfs-core folder move'. To stop syncing it, use"
+                " 'dfs-core folder remove'"
+            )
         if bring_back and one.direction == "down" and any(question.wish for question in questions):
             raise InvalidInput(f"{one.path} is download-only; restore the files with 'dfs-core restore -r {one.key}'")
         action = "remove" if delete else "keep" if bring_back else "run"
@@ -226,6 +246,23 @@ def resume(names: tuple[str, ...], delete: bool, bring_back: bool) -> int:
     for one in _change(names, change):
         effect = "; the missing files are being " + ("deleted everywhere" if delete else "copied back")
         out(f"{printable(tilde(one.path))} is being compared{effect if delete or bring_back else ''}")
+    return _keep_running()
+
+
+@folder.command()
+@click.argument("name", metavar="FOLDER", type=SYNCED)
+@click.argument("path", metavar="NEW_PATH", type=PATH)
+def move(name: str, path: Path) -> int:
+    """Continue syncing FOLDER at NEW_PATH, after you have moved or renamed its directory.
+
+    The folder keeps its options. Files that were changed or deleted on any machine in the meantime are synced as usual.
+
+    Example: dfs-core folder move Documents ~/Papers
+    """
+    with edit_folders() as folders:
+        index = find(folders, name)
+        move_in_list(folders, index, path, is_certain=True)
+    out(f"{printable(tilde(folders[index].path))} is now synced with {printable(folders[index].key)}/")
     return _keep_running()
 
 

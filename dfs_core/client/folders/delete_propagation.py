@@ -1,6 +1,6 @@
 """Propagate deletions during a sync without losing content.
 
-A local file is deleted only if its content is in the history of its key. A two-way sync removes a key only if its
+A local file is deleted only if `safe_replace.is_dispensable` allows it. A two-way sync removes a key only if its
 current version is still the one that was compared.
 """
 
@@ -13,14 +13,17 @@ import secrets
 from collections.abc import Sequence
 from pathlib import Path
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.atomic_file_swap import seems_unchanged
 from dfs_core.client.client import Client
 from dfs_core.client.filename_key_mapping import file_name, folder_key, is_folder_key, key_part
 from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.folders.plan import Step, SyncAction
-from dfs_core.client.folders.safe_replace import conflict_name, is_in_history, restat, unchanged_since_sync
+from dfs_core.client.folders.safe_replace import conflict_name, is_dispensable, is_unchanged, restat
+from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.local_writer import BAD_NAME_ERRNOS, is_untouched, random_partial_name, rename_no_replace
+from dfs_core.client.sqlite_files import require_replaceable
 from dfs_core.client.tree import Problem
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import DfsError, FileUnusable, NotFound, Refused, VersionChanged
@@ -66,8 +69,8 @@ class Remover:
 async def delete_files(run: SyncRun, steps: list[Step]) -> list[Step]:
     """Carry out the DELETE steps of a sync: delete the local files, then the directories that became empty.
 
-    A file is deleted only if the cluster still has its content in the key's history. In a two-way sync, a file that
-    turns out to have local changes is uploaded instead. Returns `steps` with those uploads added.
+    In a two-way sync, a file that turns out to have local changes is uploaded instead. Returns `steps` with those
+    uploads added.
     """
     changed: list[Step] = []
     deleted = [step for step in steps if step.action is SyncAction.DELETE]
@@ -77,13 +80,17 @@ async def delete_files(run: SyncRun, steps: list[Step]) -> list[Step]:
         assert found is not None
         with run.per_file_errors(found.path):
             pair, file_stat = await asyncio.to_thread(restat, step.pair)
-            if not await is_in_history(run, pair, step.base):
-                if run.is_two_way and not unchanged_since_sync(pair, step.base):
-                    changed.append(Step(pair, SyncAction.STORE))
+            unchanged = await is_unchanged(pair, step.base)
+            is_edited = run.is_two_way and not unchanged and step.base is not None and step.base.is_complete
+            if is_edited or not await is_dispensable(
+                run, pair, step.base, step.base.hash if unchanged and step.base else ""
+            ):
+                if run.is_two_way and not unchanged:
+                    changed.append(Step(pair, SyncAction.STORE, step.base))
                     return
                 text = "was not deleted: its content is not in the cluster. Store it, or delete it yourself"
                 raise FileUnusable(found.path, text)
-            if run.dry_run or await asyncio.to_thread(_unlink, Path(found.path), file_stat):
+            if run.dry_run or await asyncio.to_thread(unlink_unchanged, Path(found.path), file_stat):
                 run.obsolete_keys.append(step.pair.key)
                 run.report("delete", step.pair.key, found.path, found.facts.st_size)
             else:
@@ -93,6 +100,9 @@ async def delete_files(run: SyncRun, steps: list[Step]) -> list[Step]:
     run.removed_locally += [step.pair.found for step in deleted if step.pair.found]
     await remove_empty(run)
     run.obsolete_keys += [step.pair.key for step in deleted if step.is_folder]
+    for (key, found, _), _, base in deleted:  # a directory that stays must not upload a mode that no user chose
+        if found and base and is_folder_key(key) and base.mode == found.facts.st_mode != base.last_stored_mode:
+            run.planner.directory_modes.adopted[key] = SyncBaseEntry.of_directory(base.mode)
     return [*steps, *changed]
 
 
@@ -112,7 +122,7 @@ def _remove_folders(run: SyncRun) -> None:
             folder = folder.parent
         while key != run.root.key and _has_no_entry(run, key):
             try:
-                folder.rmdir()
+                disk.rmdir(folder)
             except OSError:  # usually because the directory is not empty
                 break
             folder, key = folder.parent, key.rpartition("/")[0]
@@ -159,8 +169,7 @@ def still_gone(run: SyncRun, entries: Sequence[KeyEntry]) -> tuple[list[KeyEntry
         below = [file_name(part) for part in parts[run.root.key.count("/") + 1 :]]
         path = run.folder.joinpath(*below)
         try:
-            with os.scandir(path) as inside:
-                files[folder] = {key_part(one.name) for one in inside if not one.is_dir(follow_symlinks=False)}
+            files[folder] = {key_part(name) for name, is_directory in disk.entries(path) if not is_directory}
         except NotADirectoryError:
             continue
         except OSError as error:
@@ -189,17 +198,18 @@ async def _remove_compared(run: SyncRun, entries: Sequence[KeyEntry]) -> list[Ke
     return removed
 
 
-def _unlink(path: Path, before: os.stat_result) -> bool:
+def unlink_unchanged(path: Path, before: os.stat_result) -> bool:
     """Delete a file unless it has changed since the `stat` result `before`. Return whether it was deleted.
 
     Does blocking I/O.
     """
     if not is_untouched(path, before):
         return False
+    require_replaceable(path, before)
     taken = path.with_name(random_partial_name(path.name))
-    path.rename(taken)
+    disk.replace(path, taken)
     if seems_unchanged(taken, before):
-        taken.unlink()
+        disk.unlink(taken)
         return True
     while not rename_no_replace(taken, path):  # it was saved just before the rename; if saved again since, keep both
         path = path.with_name(conflict_name(path.name))

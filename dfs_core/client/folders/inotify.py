@@ -31,23 +31,22 @@ _LIMITS = {
 class ChangedPaths(NamedTuple):
     """The paths that changed in a watched directory tree.
 
-    `lost` means that the kernel dropped events. `ended` means that the watches are no longer valid and the caller must
-    create a new `FolderEvents`.
+    `ended` means that the watches are no longer valid and the caller must create a new `FolderEvents`. `lost` means
+    that the kernel dropped events, which also ends the watches: directories may have been created or moved unnoticed.
+    `written` are the files that were written to and are still open.
     """
 
     paths: frozenset[Path] = frozenset()
     lost: bool = False
     ended: bool = False
-
-    def __or__(self, other: ChangedPaths) -> ChangedPaths:
-        return ChangedPaths(self.paths | other.paths, self.lost or other.lost, self.ended or other.ended)
+    written: frozenset[Path] = frozenset()
 
 
 class FolderEvents:
     """Watches a directory and all its subdirectories with inotify. All methods except `fileno` do blocking I/O."""
 
     def __init__(self, folder: Path, walk_dirs: Callable[[Path], Iterator[Path]]) -> None:
-        """Start watching `folder`. Raises OSError if it does not exist.
+        """Start watching `folder`, which must not be a symlink. Raises OSError if it does not exist.
 
         `walk_dirs` yields a given directory and those of its subdirectories that should be watched. It must yield each
         one before listing it.
@@ -55,7 +54,7 @@ class FolderEvents:
         self._folder, self._walk_dirs = folder, walk_dirs
         self._paths: dict[int, Path] = {}
         self._watch_errors: dict[Path, str] = {}
-        self._written: set[Path] = set()  # files that were written to and not closed yet
+        self._written: set[Path] = set()  # files that were written to since the last `read` and not closed yet
         self._mounts = mounts_of(folder)
         self._inotify: INotify | None = None
         folder_stat = folder.stat()
@@ -92,7 +91,7 @@ class FolderEvents:
         for path in self._walk_dirs(folder):
             try:
                 if self._inotify is not None:
-                    self._paths[self._inotify.add_watch(path, _MASK)] = path
+                    self._paths[self._inotify.add_watch(path, _MASK | flags.DONT_FOLLOW)] = path
             except OSError as error:
                 if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.EACCES):  # the comparison reports EACCES
                     self._watch_errors[path] = _reason(error)
@@ -100,16 +99,19 @@ class FolderEvents:
     def read(self, *, everywhere: bool) -> ChangedPaths:
         """Return the changes since the last call, and start watching any new directories.
 
-        With `everywhere`, also return the paths that may have changed without an event: unwatched directories and files
-        that are still open for writing.
+        With `everywhere`, also return the paths that may have changed without an event: the unwatched directories.
         """
-        changes = self._poll() if everywhere else ChangedPaths()
+        polled = self._poll() if everywhere else ChangedPaths()
+        paths, ended = set(polled.paths), polled.ended
         for wd, mask, _, name in self._inotify.read(timeout=0) if self._inotify is not None else ():
             if mask & flags.Q_OVERFLOW:
-                changes |= ChangedPaths(lost=True)
-            elif wd in self._paths:  # otherwise the directory was moved out of the tree
-                changes |= self._handle_event(wd, mask, name)
-        return changes
+                return ChangedPaths(lost=True, ended=True)
+            if wd in self._paths:  # otherwise the directory was moved out of the tree
+                changed = self._handle_event(wd, mask, name)
+                paths.update(changed.paths)
+                ended |= changed.ended
+        written, self._written = self._written, set()
+        return ChangedPaths(frozenset(paths), ended=ended, written=frozenset(written))
 
     def _handle_event(self, wd: int, mask: int, name: str) -> ChangedPaths:
         path = self._paths[wd] / name
@@ -137,7 +139,7 @@ class FolderEvents:
                     self._inotify.rm_watch(wd)
 
     def _poll(self) -> ChangedPaths:
-        """Return the paths that may have changed without an event: unwatched directories and files open for writing.
+        """Return the unwatched directories, which may have changed without an event.
 
         Also try again to watch those directories. The result has `ended` set if inotify is unavailable, the root
         directory was replaced, or the mounts have changed.
@@ -145,12 +147,11 @@ class FolderEvents:
         is_same = identity_of(self._folder) == self._identity  # renaming a parent directory causes no event
         if self._inotify is None or not is_same or mounts_of(self._folder) != self._mounts:
             return ChangedPaths(ended=True)
-        unwatched, written = self.unwatched, self._written
-        self._watch_errors, self._written = {}, set()
+        unwatched, self._watch_errors = self.unwatched, {}
         for folder in unwatched:  # the limit may have been raised since
             if not any(above in unwatched for above in folder.parents):
                 self.watch(folder)
-        return ChangedPaths(frozenset(written) | unwatched.keys())
+        return ChangedPaths(frozenset(unwatched))
 
 
 def _reason(error: OSError) -> str:

@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 import msgspec
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
 from dfs_core.client.connection import is_node_unreachable, with_reconnect
 from dfs_core.client.download import (
@@ -64,6 +65,7 @@ from dfs_core.client.local_writer import (
     write_batch,
 )
 from dfs_core.client.read_scope import confirmed_if, track_reads
+from dfs_core.client.symlink_following import is_from_cluster
 from dfs_core.client.tree import FOLDER_MODE, Problem, has_files, path_below
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
 from dfs_core.errors import FileThere, FileUnusable, InvalidInput, KeyNotFound, PeerError
@@ -76,7 +78,7 @@ if TYPE_CHECKING:
 def _temporary_permissions(permissions: int) -> int:
     """Return the temporary permissions of a directory during a download: full access for the owner, and no setgid bit.
 
-    The setgid bit is cleared so that new subdirectories do not inherit it.
+    A stored setgid bit is set last, so that new subdirectories do not inherit it.
     """
     return permissions & ~stat.S_ISGID | stat.S_IRWXU
 
@@ -108,7 +110,7 @@ class DirectoryMaker:
         Raises FileThere if a file is in the way, InvalidInput if a symlink is in the way, and FileUnusable if the
         directory cannot be created.
         """
-        with self._lock:
+        with self._lock, disk.batch():
             missing: list[Path] = []
             above = folder
             while above not in self._ready:  # not recursive, since directories may be nested deeply
@@ -119,7 +121,7 @@ class DirectoryMaker:
             for one in reversed(missing):
                 try:
                     if one == self._root:
-                        one.parent.mkdir(parents=True, exist_ok=True)
+                        disk.make_parents(one)
                         path = one
                     else:
                         path = self._names.of(self._ready[one.parent] / one.name)
@@ -131,24 +133,29 @@ class DirectoryMaker:
 
     def _make(self, path: Path, stored_mode: int | None) -> None:
         permissions = stat.S_IMODE(FOLDER_MODE if stored_mode is None else stored_mode)
-        if path != self._root and path.is_symlink():
+        if path != self._root and disk.is_link(path):
             raise InvalidInput(f"{path} is a symlink, and dfs does not write through symlinks; move it away")
+        is_new = True
         try:
-            path.mkdir(_temporary_permissions(permissions))
+            disk.mkdir(path, _temporary_permissions(permissions))
         except FileExistsError:
-            if path.is_dir():
+            if disk.is_dir(path):
+                is_new = False
                 if stored_mode is None or path == self._root or not self._may_change(path, permissions):
                     return
-            elif self._replace and path != self._root and path.is_file():
-                path.unlink()
-                path.mkdir(_temporary_permissions(permissions))
+            elif self._replace and path != self._root and disk.file_type(path) == stat.S_IFREG:
+                disk.unlink(path)
+                disk.mkdir(path, _temporary_permissions(permissions))
             else:
                 raise FileThere(str(path), "the download needs to create a directory with this name") from None
         if stored_mode is None:  # no stored permissions: the user's umask applies
             return
+        # A setgid bit on this disk gives new files the directory's group, so it stays, as it does with mkdir.
+        setgid = disk.lstat(path).st_mode & stat.S_ISGID
+        temporary, permissions = _temporary_permissions(permissions) | setgid, permissions | (setgid if is_new else 0)
         with where_supported():
-            path.chmod(_temporary_permissions(permissions))
-        if permissions != _temporary_permissions(permissions):
+            disk.chmod(path, temporary)
+        if permissions != temporary:
             self._unfinished[path] = permissions
 
     def _may_change(self, path: Path, permissions: int) -> bool:
@@ -157,16 +164,17 @@ class DirectoryMaker:
         This is allowed if `replace` or `set_modes` is set. It is also allowed if the directory already has these
         permissions, or still has the temporary ones from an interrupted download.
         """
-        return self._set_modes or stat.S_IMODE(path.stat().st_mode) in (
+        return self._set_modes or stat.S_IMODE(disk.lstat(path).st_mode) in (
             permissions,
             _temporary_permissions(permissions),
+            permissions | stat.S_IRWXU,
         )
 
     def finish(self) -> None:
         """Set the final permissions, beginning with the deepest directories."""
         for path in sorted(self._unfinished, key=lambda one: len(one.parts), reverse=True):
             with contextlib.suppress(OSError):
-                path.chmod(self._unfinished[path])
+                disk.chmod(path, self._unfinished[path])
 
 
 class RetrieveWatcher(Protocol):
@@ -188,6 +196,8 @@ async def retrieve_folder(
     if_exists: IfExists = IfExists.REPLACE,
     keep_same: bool = False,
     at: datetime | None = None,
+    outside_links: bool = False,
+    leave_base: bool = False,
 ) -> bool:
     """Download every key below the folder `prefix` ("" for all keys) into the local directory `folder`.
 
@@ -196,13 +206,16 @@ async def retrieve_folder(
 
     With `keep_same`, a file that already has the stored content is not downloaded again, even if `if_exists` says to
     replace it; it only gets the stored mtime and permissions. With `at`, the folder is downloaded as it was at that
-    point in time (see `Client.page_keys`).
+    point in time (see `Client.page_keys`). With `outside_links`, stored symlinks are created even if they lead out of
+    `folder`. With `leave_base`, a later sync of `folder` and `prefix` knows which side has changed a file since.
 
     Returns whether the key listing may be stale. Raises KeyNotFound if there is no key below `prefix`, and NoMajority
     if a stale listing could replace files.
     """
     folder = Path(folder)
-    hashes = await asyncio.to_thread(has_files, folder)
+    with disk.confined_to():
+        await asyncio.to_thread(_refuse_stored_link, folder)
+        hashes = await asyncio.to_thread(has_files, folder)
 
     async def page(prefix: str, after: str = "") -> KeyPage:
         with confirmed_if(hashes and if_exists is IfExists.REPLACE):
@@ -217,17 +230,40 @@ async def retrieve_folder(
     below = f"{prefix}/" if prefix else ""
     modes = {}
     found = functools.partial(client.page_found, FOLDER_PART, folders=True, at=at)
-    async for entry in _entries(found, first):  # folder entries first: a listing has them after most of their files
-        if not entry.key.startswith(below):
-            break
-        if _is_folder(entry):
-            with contextlib.suppress(InvalidInput):  # reported later
-                modes[folder_of(folder, prefix, entry.key)] = entry.mode
-    downloader = _TreeDownloader(client, prefix, folder, watcher, if_exists, keep_same=keep_same, modes=modes)
-    use_batches = release_of(await with_reconnect(client.node_version)) >= BATCHING_RELEASE
-    with track_reads() as reads:
-        await downloader.download(_entries(functools.partial(page, below), first), use_batches=use_batches)
+    with disk.confined_to(folder), track_reads() as reads:
+        async for entry in _entries(found, first):  # folder entries first: a listing has them after most of their files
+            if not entry.key.startswith(below):
+                break
+            if _is_folder(entry):
+                with contextlib.suppress(InvalidInput):  # reported later
+                    modes[folder_of(folder, prefix, entry.key)] = entry.mode
+        use_batches = release_of(await with_reconnect(client.node_version)) >= BATCHING_RELEASE
+        recording: contextlib.AbstractAsyncContextManager[RetrieveWatcher] = contextlib.nullcontext(watcher)
+        if leave_base and prefix and at is None:
+            from dfs_core.client.folders.transfer_base import recording_base  # other calls need no SQLite
+
+            recording = recording_base(client, watcher, [folder], prefix, skips_unread=if_exists is IfExists.SKIP)
+        async with recording as recorder:
+            downloader = _TreeDownloader(
+                client,
+                prefix,
+                folder,
+                recorder,
+                if_exists,
+                keep_same=keep_same,
+                modes=modes,
+                outside_links=outside_links,
+            )
+            await downloader.download(_entries(functools.partial(page, below), first), use_batches=use_batches)
     return first.stale or reads.stale
+
+
+def _refuse_stored_link(folder: Path) -> None:
+    """Raise FileUnusable if `folder`, whose name may come from a key, is a symlink that came from the cluster."""
+    if disk.is_link(folder) and is_from_cluster(disk.lstat(folder)):
+        raise FileUnusable(
+            str(folder), "is a symlink that came from the cluster; move it away or name another directory"
+        )
 
 
 class LocalFiles(NamedTuple):
@@ -237,6 +273,7 @@ class LocalFiles(NamedTuple):
     same: Mapping[str, SameContent]
     may_rename: Collection[str] = ()  # keys of files that get a substitute name if a directory has theirs
     key_of: Callable[[str], str] = str  # maps a stored key to its spelling on disk (see `NameMapper`)
+    modes: Mapping[str, int] = {}  # the modes of files and directories that must not get the stored one
 
 
 async def retrieve_entries(
@@ -246,6 +283,8 @@ async def retrieve_entries(
     entries: Sequence[KeyEntry],
     watcher: RetrieveWatcher,
     local_files: LocalFiles,
+    *,
+    outside_links: bool = False,
 ) -> None:
     """Download the given versions below `prefix` into `folder`, as `retrieve_folder` does.
 
@@ -254,16 +293,26 @@ async def retrieve_entries(
     directories get their stored permissions.
     """
     modes = {}
-    for entry in entries:
-        if _is_folder(entry):
-            with contextlib.suppress(InvalidInput):  # reported later
-                modes[folder_of(folder, prefix, local_files.key_of(entry.key))] = entry.mode
-    downloader = _TreeDownloader(
-        client, prefix, folder, watcher, IfExists.FAIL, keep_same=True, modes=modes, local_files=local_files
-    )
-    await downloader.download(
-        as_async(entries), use_batches=release_of(await with_reconnect(client.node_version)) >= BATCHING_RELEASE
-    )
+    with disk.confined_to(folder):
+        for entry in entries:
+            if _is_folder(entry):
+                mode = local_files.modes.get(entry.key, entry.mode)
+                with contextlib.suppress(InvalidInput):  # reported later
+                    modes[folder_of(folder, prefix, local_files.key_of(entry.key))] = mode
+        downloader = _TreeDownloader(
+            client,
+            prefix,
+            folder,
+            watcher,
+            IfExists.FAIL,
+            keep_same=True,
+            modes=modes,
+            local_files=local_files,
+            outside_links=outside_links,
+        )
+        await downloader.download(
+            as_async(entries), use_batches=release_of(await with_reconnect(client.node_version)) >= BATCHING_RELEASE
+        )
 
 
 def _is_folder(entry: KeyEntry) -> bool:
@@ -281,6 +330,16 @@ def folder_of(folder: Path, prefix: str, key: str) -> Path:
     """
     key = key.removesuffix(FOLDER_PART).rstrip("/")
     return folder if key == prefix else path_below(folder, prefix, key)
+
+
+async def stored_link_text(client: Client, entry: KeyEntry) -> str:
+    """Return the target path of the stored symlink `entry`."""
+
+    async def read() -> str:
+        async with client.retrieve_stream(entry.key, version=entry.version) as file:
+            return await read_symlink_target(file)
+
+    return await with_reconnect(read)
 
 
 _Pages = Callable[[str], Awaitable[KeyPage]]  # fetches the page that follows a key
@@ -329,11 +388,12 @@ class _TreeDownloader:
         *,
         keep_same: bool,
         modes: dict[Path, int],
+        outside_links: bool,
         local_files: LocalFiles | None = None,
     ) -> None:
         self._client, self._watcher = client, watcher
         self._prefix, self._folder = prefix, folder
-        self._if_exists = if_exists
+        self._if_exists, self._outside_links = if_exists, outside_links
         self._compares = if_exists is IfExists.FAIL or (if_exists is IfExists.REPLACE and keep_same)
         self._names = SupportedNames()
         self._local_files = local_files or LocalFiles({}, {})
@@ -424,6 +484,7 @@ class _TreeDownloader:
             if entry.key not in downloaded:
                 await self._download_file(entry)
 
+    @disk.batch()
     def _free_destinations(self, batch: Sequence[KeyEntry]) -> list[tuple[KeyEntry, Path]]:
         """Return the files of `batch` whose local name is valid and not taken, each with its path.
 
@@ -455,7 +516,7 @@ class _TreeDownloader:
         A name that is created after the listing is noticed when the download tries to use it.
         """
         if self._listed[0] != folder:
-            self._listed = folder, frozenset(map(str.casefold, os.listdir(folder)))
+            self._listed = folder, frozenset(map(str.casefold, disk.listdir(folder)))
         return self._listed[1]
 
     async def _download_small_files(self, free: Sequence[tuple[KeyEntry, Path]]) -> set[str]:
@@ -499,23 +560,20 @@ class _TreeDownloader:
         """Return the destination path of a file and what exists there. Create its parent directory."""
         wanted = path_below(self._folder, self._prefix, self._local_files.key_of(entry.key), replaces_link=True)
         path = self._names.of(self._folders.make(wanted.parent) / wanted.name)
-        if entry.key in self._may_rename and os.path.isdir(path) and not os.path.islink(path):
+        if entry.key in self._may_rename and disk.is_dir(path):
             path = path.with_name(substitute_name(path.name))
-        existing = (
-            _ExistingKind.LINK
-            if os.path.islink(path)
-            else _ExistingKind.OTHER
-            if os.path.lexists(path)
-            else _ExistingKind.NOTHING
+        existing = {0: _ExistingKind.NOTHING, stat.S_IFLNK: _ExistingKind.LINK}.get(
+            disk.file_type(path), _ExistingKind.OTHER
         )
         return _Destination(path, existing, renamed=to_nfc(str(path)) != to_nfc(str(wanted)))
 
     async def _retrieve(self, entry: KeyEntry, destination: _Destination) -> Retrieved:
         path = destination.path
         replaces = self._local_files.replaced.get(entry.key)
-        same = self._local_files.same.get(entry.key)
+        same, mode = self._local_files.same.get(entry.key), self._local_files.modes.get(entry.key, 0)
         if destination.existing is _ExistingKind.NOTHING and same is not None:
-            if await asyncio.to_thread(reuse_local_file, same, path, entry, self._afterwards):
+            wanted = msgspec.structs.replace(entry, mode=mode or entry.mode)
+            if await asyncio.to_thread(reuse_local_file, same, path, wanted, self._afterwards):
                 return Retrieved(entry, path, 0, 0, False)
         elif destination.existing is not _ExistingKind.NOTHING and self._compares and replaces is None:
             found = await self._compare(entry, path, destination.existing)
@@ -536,6 +594,7 @@ class _TreeDownloader:
                 follow=False,
                 afterwards=self._afterwards,
                 replaces=replaces,
+                mode=mode,
             )
         )
 
@@ -563,20 +622,18 @@ class _TreeDownloader:
             await asyncio.to_thread(self._folders.make, path)
 
     async def _read_link(self, entry: KeyEntry) -> None:
-        async def read() -> str:
-            async with self._client.retrieve_stream(entry.key, version=entry.version) as file:
-                return await read_symlink_target(file)
-
         with self._per_file_errors(entry):
             destination = await asyncio.to_thread(self._destination_of, entry)
-            self._planned.append((entry, PlannedSymlink(destination.path, await with_reconnect(read), entry.mtime_ns)))
+            text, replaces = await stored_link_text(self._client, entry), self._local_files.replaced.get(entry.key)
+            self._planned.append((entry, PlannedSymlink(destination.path, text, entry.mtime_ns, replaces)))
 
     async def _make_links(self) -> None:
         replaced = [one for one in self._planned if one[0].key in self._local_files.replaced]
         others = [one for one in self._planned if one[0].key not in self._local_files.replaced]
         for planned, if_exists in ((replaced, IfExists.REPLACE), (others, self._if_exists)):
             links = [link for _, link in planned]
-            found = await asyncio.to_thread(make_symlinks, self._folder, links, if_exists) if links else []
+            make = functools.partial(make_symlinks, self._folder, links, if_exists, outside_links=self._outside_links)
+            found = await asyncio.to_thread(make) if links else []
             for (entry, _), made in zip(planned, found, strict=True):
                 with self._per_file_errors(entry):
                     if isinstance(made, FileUnusable):

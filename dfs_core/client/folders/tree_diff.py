@@ -13,18 +13,22 @@ from itertools import chain
 
 import msgspec
 
+from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
-from dfs_core.client.excludes import Rules
+from dfs_core.client.excludes import Rules, is_ignore_file
 from dfs_core.client.filename_key_mapping import file_name, folders_above, is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import PageRetry
 from dfs_core.client.folders.comparison_policy import SymlinkPolicy
+from dfs_core.client.folders.linked_files import SeenLinks
 from dfs_core.client.folders.merge_join import FolderScan, Pair, Result
-from dfs_core.client.folders.name_mapping import FolderListing, NameMapper, listings_from_keys
+from dfs_core.client.folders.name_mapping import FolderListing, NameMapper, listings_from_keys, name_on_disk
 from dfs_core.client.local_writer import BAD_NAME_ERRNOS
 from dfs_core.client.tree import Found, Problem, Root, Walked, belongs_to_dfs, stat_path, walk
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
 from dfs_core.errors import FileUnusable
+
+_EMACS_LOCK = ".#"  # begins the name of a symlink that is meant to point to nothing
 
 
 class TreeDiff(FolderScan[Result]):
@@ -41,20 +45,26 @@ class TreeDiff(FolderScan[Result]):
         hashes: bool = False,
         page_retry: PageRetry | None = None,
         rules: Rules | None = None,
+        was_link: Callable[[str], bool] = lambda key: False,
     ) -> None:
         """Prepare the comparison of `root`. With `how.folders`, directories and their folder entries are included.
 
         Pass `rules`, the exclude rules of the parent directory, if `root` is only part of a larger tree. `root` may
-        then be a file or missing, and its own key is compared too.
+        then be a file or missing, and its own key is compared too. `was_link` returns whether a key was a symlink
+        at the last sync; a symlink there is not followed.
         """
         self.left_out: list[str] = []  # paths that were skipped because they hold dfs's own data
         self.excluded = 0  # the number of local files and directories that patterns exclude
+        self.excluded_ignore_files: list[str] = []  # their paths
+        self.seen_links = SeenLinks()
         self._how = how = how._replace(
             keep_links=links is SymlinkPolicy.KEEP, left_out=self.left_out.append, passed_over=self._count_excluded
         )
         self._root, self._links, self._is_part = root, links, rules is not None
+        self._was_link = was_link
         self._ignored = IgnoredKeys(root, how, rules)
         files = _items(root, how._replace(keep_links=links is not SymlinkPolicy.FOLLOW), rules)
+        files = self.seen_links.record(files)
         super().__init__(client, f"{root.key}/", files, classify, hashes=hashes, page_retry=page_retry)
 
     async def _first_page(self) -> KeyPage:
@@ -68,6 +78,8 @@ class TreeDiff(FolderScan[Result]):
 
     def _count_excluded(self, path: str) -> None:
         self.excluded += 1
+        if is_ignore_file(path.rpartition("/")[2]):
+            self.excluded_ignore_files.append(path)
 
     def _fail(self, problem: Problem) -> None:
         super()._fail(problem)
@@ -77,8 +89,10 @@ class TreeDiff(FolderScan[Result]):
         pair = super()._pair(key, entry)
         if self._links is SymlinkPolicy.AS_STORED and pair is not None and pair.found is not None:
             is_stored = entry is not None and stat.S_ISLNK(entry.mode)
-            if stat.S_ISLNK(pair.found.facts.st_mode) and not is_stored:
+            if stat.S_ISLNK(pair.found.facts.st_mode) and not is_stored and not self._was_link(key):
                 item = stat_path(pair.found.path, key, self._how)
+                if isinstance(item, Problem) and key.rpartition("/")[2].startswith(_EMACS_LOCK):
+                    return pair
                 if isinstance(item, Problem):
                     self._fail(item)
                     return None
@@ -91,10 +105,10 @@ class TreeDiff(FolderScan[Result]):
 
 def _items(root: Root, how: Walked, rules: Rules | None) -> Iterator[Found | Problem]:
     """Yield the local files of `root`, or nothing if it is missing. With `rules`, `root` may also be a single file."""
-    is_folder = os.path.isdir(root.path) and (rules is None or not os.path.islink(root.path))
+    is_folder = disk.is_dir(root.path)
     if is_folder and not is_folder_key(root.key):
         yield from walk(root, how, rules)
-    elif rules is not None and os.path.lexists(root.path) and is_folder == is_folder_key(root.key):
+    elif rules is not None and disk.lexists(root.path) and is_folder == is_folder_key(root.key):
         yield stat_path(root.path, root.key, how)
 
 
@@ -143,7 +157,7 @@ class IgnoredKeys:
             self._directories[key] = self._root.path, self._enter(key, self._root.path, self._root_rules)
         path, rules = self._directories[key]
         for one in reversed(missing):  # not recursive: nesting has no limit
-            path = os.path.join(path, file_name(one.rpartition("/")[2]))
+            path = os.path.join(path, name_on_disk(path, one.rpartition("/")[2]))
             if rules is not None:
                 rules = None if rules.exclude(path, is_folder=True) else self._enter(one, path, rules)
             self._directories[one] = path, rules
@@ -153,7 +167,7 @@ class IgnoredKeys:
         if key in self.unreadable:
             return None
         try:
-            names = frozenset(os.listdir(path))
+            names = frozenset(disk.listdir(path))
             return None if belongs_to_dfs(path, names) else rules.entering(path, names)
         except NotADirectoryError:
             return rules.entering(path, ())
@@ -164,12 +178,16 @@ class IgnoredKeys:
 
 
 async def merge_remapped(
-    pairs: Sequence[Pair], root: Root, unknown: Iterable[str], others: Iterable[str] = ()
+    pairs: Sequence[Pair],
+    root: Root,
+    unknown: Iterable[str],
+    others: Iterable[str] = (),
+    refused_names: Callable[[], Mapping[str, str]] = dict,
 ) -> tuple[list[Pair], set[str]]:
     """Join each local file with the stored key that differs from its name only in spelling (see `NameMapper`).
 
     `unknown` are the keys of local paths that could not be read. `others` are further keys and key prefixes that the
-    cluster has or had.
+    cluster has or had. `refused_names` is passed to `NameMapper`.
 
     Returns the pairs sorted by key, and the cluster's spellings of the `unknown` keys. Stored keys at or below an
     unreadable path are left out of the pairs, because they must not count as missing on disk.
@@ -179,7 +197,7 @@ async def merge_remapped(
     async def names_in(folder: str) -> FolderListing:
         return listings.get(folder, {})
 
-    name_mapper = NameMapper(root, names_in)
+    name_mapper = NameMapper(root, names_in, refused_names)
     ambiguous = [*filter(name_mapper.may_differ, unknown)]
     if not ambiguous and not any(pair.entry is None and name_mapper.may_differ(pair.key) for pair in pairs):
         return list(pairs), set()

@@ -67,12 +67,13 @@ class SyncedFolder(msgspec.Struct, frozen=True):
     excludes: tuple[str, ...] = ()
     includes: tuple[str, ...] = ()
     exclude_caches: bool = False
-    links: str = "follow"
+    links: str = "follow"  # for entries that lack the field; `new_synced_folder` defaults to "keep"
     cluster: str = ""
     reach: NodeTarget = NodeTarget()
     added_ms: int = 0
     paused: bool = False
     wish: FolderRequest = FolderRequest()
+    outside_links: bool = False
 
 
 def default_config_dir() -> Path:
@@ -234,6 +235,11 @@ def check_new(folders: list[SyncedFolder], path: str, key: str) -> None:
             raise InvalidInput(
                 f"{one.path} is inside {path} and is already synced with {one.key}/; 'dfs-core folder remove {shown}'"
                 " stops syncing it and keeps all files"
+            )
+        if one.key == key and not old.is_dir():
+            raise InvalidInput(
+                f"{key}/ is synced with {one.path}, which is missing. If it was moved here, run 'dfs-core folder move"
+                f" {shell_word(key)} {shell_word(path)}'; to start again, first run 'dfs-core folder remove {shown}'"
             )
         if one.key == key or one.key.startswith(f"{key}/") or key.startswith(f"{one.key}/"):
             raise InvalidInput(

@@ -116,6 +116,9 @@ class SyncDaemon:
         task = self._tasks.pop(id_)
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
+        if (worker := self._workers[id_]).state.state == "same":  # it may not be when the folder is synced again
+            worker.state = msgspec.structs.replace(worker.state, state="starting")
+            self._mark_changed(id_)
         await self._write()
         del self._workers[id_], self._folders[id_]
 
@@ -142,8 +145,11 @@ class SyncDaemon:
             self._written_as_synced -= {state.id for state in states}
             self._written_as_synced |= {state.id for state in states if state.state == "same"}
             for state in states:
-                with contextlib.suppress(OSError):  # the disk may be full; syncing continues
+                try:
                     await asyncio.to_thread(write_state, state, self._config_dir)
+                except OSError:  # the disk may be full; try again, or the file would keep showing an old state
+                    self._changed.add(state.id)
+                    self._state_changed.set()
 
 
 def _without_request(folder: SyncedFolder) -> SyncedFolder:

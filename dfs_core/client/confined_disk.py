@@ -1,0 +1,342 @@
+"""Disk access that is confined to one directory tree, so that no key, symlink or event can reach anything outside it.
+
+Inside `with confined_to(root):`, each function opens `root` and then each directory on the way to its path, relative to
+the previous one and with O_NOFOLLOW. A symlink on the way therefore acts like a file: the call raises
+NotADirectoryError. The last component is not followed either; `symlink_following` does that on request. Only `root`
+itself may be a symlink, since the user named it. A path that is not below `root` raises PermissionError.
+
+The root is a context variable, so tasks and `asyncio.to_thread` inherit it. Without a root, the user has named the path
+itself (`retrieve KEY FILE`), and the system resolves its parent directory.
+
+No descriptor outlives a call or a `batch`. A directory that was moved out of the root is thus not used again, and an
+idle sync does not keep a disk from being unmounted.
+
+The functions are named like those of `os`, do blocking I/O, and raise OSError. For anything else, such as extended
+attributes and locks, use the descriptor that `open` returns. Import the module as `disk`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import io
+import os
+import stat as stat_module
+import threading
+from collections.abc import Iterable, Iterator
+from contextvars import ContextVar, copy_context
+from functools import lru_cache
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
+
+if TYPE_CHECKING:
+    from _typeshed import StrPath
+
+Item = TypeVar("Item")
+# O_PATH and O_SEARCH need no read permission, like the resolution of a path by the system.
+_SEARCH = getattr(os, "O_PATH", getattr(os, "O_SEARCH", os.O_RDONLY)) | os.O_DIRECTORY | os.O_CLOEXEC
+READ = os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY  # without O_NONBLOCK, opening a fifo would wait for a writer
+
+
+class _Root(NamedTuple):
+    """A root directory: its absolute path as the user spelled it, and its path without symlinks."""
+
+    path: Path
+    real: Path
+
+
+class _Scope:
+    """The roots of one `confined_to` block."""
+
+    def __init__(self, paths: Iterable[StrPath]) -> None:
+        roots = [_Root(Path(path).absolute(), Path(os.path.realpath(path))) for path in paths]
+        self._roots = {spelling.parts: root for root in roots for spelling in root}
+        self._depths = sorted({len(parts) for parts in self._roots}, reverse=True)
+        self.find = lru_cache(maxsize=64)(self._find)
+
+    def _find(self, path: str) -> tuple[_Root, tuple[str, ...]] | None:
+        """Return the innermost root at or above `path` and the names that lead from it to `path`, or None."""
+        parts = Path(path).absolute().parts
+        for depth in self._depths:
+            if (root := self._roots.get(parts[:depth])) is not None:
+                return None if os.pardir in parts[depth:] else (root, parts[depth:])
+        return None
+
+    def require(self, path: str) -> tuple[_Root, tuple[str, ...]]:
+        if (found := self.find(path)) is None:
+            raise PermissionError(errno.EACCES, "is outside of the directory that dfs is working on", path)
+        return found
+
+
+_scope: ContextVar[_Scope | None] = ContextVar("confined_disk_scope", default=None)
+
+
+@contextlib.contextmanager
+def confined_to(*roots: StrPath) -> Iterator[None]:
+    """Confine this module's functions to these directories, which need not exist yet. No root means no confinement."""
+    token = _scope.set(_Scope(roots) if roots else None)
+    try:
+        yield
+    finally:
+        _scope.reset(token)
+
+
+def confined_items(items: Iterator[Item], root: StrPath) -> Iterator[Item]:
+    """Run the generator `items` confined to `root`, unless `root` lies within the current confinement."""
+    scope = _scope.get()
+    if scope is not None and scope.find(os.fspath(root)) is not None:
+        yield from items
+        return
+    context = copy_context()  # a `with` block around a `yield` would confine the caller too
+    context.run(_scope.set, _Scope([root]))
+    with contextlib.suppress(StopIteration):
+        while True:
+            yield context.run(next, items)
+
+
+def is_confined() -> bool:
+    return _scope.get() is not None
+
+
+def split(path: StrPath) -> tuple[Path, tuple[str, ...]]:
+    """Return the root of `path` without symlinks, and the names that lead from there to `path`.
+
+    Without confinement, the parent directory of `path` takes the place of the root.
+    """
+    scope = _scope.get()
+    if scope is None:
+        return Path(os.path.realpath(Path(path).parent)), (Path(path).name,)
+    root, names = scope.require(os.fspath(path))
+    return root.real, names
+
+
+def _open_inner(name: str, flags: int, directory: int | None, *, follow: bool = False) -> int:
+    """Open a subdirectory. Raises NotADirectoryError for a symlink, on every system."""
+    try:
+        return os.open(name, flags if follow else flags | os.O_NOFOLLOW, dir_fd=directory)
+    except OSError as error:
+        if not follow and error.errno in (errno.ELOOP, errno.EMLINK):
+            raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), name) from None
+        raise
+
+
+def _descend(descriptor: int, names: tuple[str, ...]) -> int:
+    """Return a descriptor of the directory that `names` lead to from the directory `descriptor`, which is closed."""
+    for name in names:
+        try:
+            inner = _open_inner(name, _SEARCH, descriptor)
+        finally:
+            os.close(descriptor)
+        descriptor = inner
+    return descriptor
+
+
+def _open_directory(root: _Root, names: tuple[str, ...]) -> int:
+    return _descend(os.open(root.path, _SEARCH), names)
+
+
+class _Batch(threading.local):
+    """The directory that a thread keeps open during a `batch`."""
+
+    is_active = False
+    directory: tuple[_Scope, str] | None = None  # as the caller spelled it; None if no directory is open
+    place: tuple[_Root, tuple[str, ...]]
+    descriptor: int
+
+    def enter(self, directory: tuple[_Scope, str], root: _Root, names: tuple[str, ...]) -> int:
+        """Open another directory instead, starting from the open one if that lies above it."""
+        if self.directory is not None and self.place == (root, names[: len(self.place[1])]):
+            self.directory = None
+            self.descriptor = _descend(self.descriptor, names[len(self.place[1]) :])
+        else:
+            self.release()
+            self.descriptor = _open_directory(root, names)
+        self.directory, self.place = directory, (root, names)
+        return self.descriptor
+
+    def release(self) -> None:
+        if self.directory is not None:
+            self.directory = None
+            os.close(self.descriptor)
+
+
+_batch = _Batch()
+
+
+@contextlib.contextmanager
+def batch() -> Iterator[None]:
+    """Keep the last directory open between calls, so that many files in it cost no additional system calls.
+
+    The block must be short and synchronous, and must not rename or remove directories.
+    """
+    was_active, _batch.is_active = _batch.is_active, True
+    try:
+        yield
+    finally:
+        _batch.is_active = was_active
+        if not was_active:
+            _batch.release()
+
+
+class located:  # noqa: N801 - named like a function; a generator would be three times slower
+    """A context manager that yields the `dir_fd` and the name with which a system call reaches `path`."""
+
+    __slots__ = ("_owned", "_path", "_shares")
+
+    def __init__(self, path: StrPath, *, shares: bool = True) -> None:
+        """Pass `shares=False` for the second path of a call, so that it does not close the first one's directory."""
+        self._path, self._shares, self._owned = os.fspath(path), shares, -1
+
+    def __enter__(self) -> tuple[int | None, str]:
+        scope = _scope.get()
+        if scope is None:
+            return None, self._path
+        directory, slash, name = self._path.rpartition("/")
+        directory += slash
+        is_name = name not in ("", os.curdir, os.pardir)
+        if is_name and _batch.directory == (scope, directory):
+            return _batch.descriptor, name
+        parent = scope.find(directory) if is_name else None
+        if parent is None:
+            root, names = scope.require(self._path)
+            if not names:
+                return None, f"{root.path}/"  # the slash makes the system follow a root that is a symlink
+            self._owned = _open_directory(root, names[:-1])
+            return self._owned, names[-1]
+        if self._shares and _batch.is_active:
+            return _batch.enter((scope, directory), *parent), name
+        self._owned = _open_directory(*parent)
+        return self._owned, name
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        if self._owned >= 0:
+            os.close(self._owned)
+        if isinstance(error, OSError) and error.filename is not None and error.filename2 is None:
+            error.filename = self._path
+
+
+def lstat(path: StrPath, *, follow: bool = False) -> os.stat_result:
+    """Return the attributes of `path` itself, or with `follow` those of the file that a symlink there points to."""
+    with located(path) as (directory, name):
+        return os.stat(name, dir_fd=directory, follow_symlinks=follow)
+
+
+def file_type(path: StrPath) -> int:
+    """Return the type of `path` itself, such as `stat.S_IFDIR`, or 0 if it is missing or cannot be reached."""
+    try:
+        return stat_module.S_IFMT(lstat(path).st_mode)
+    except (OSError, ValueError):
+        return 0
+
+
+def lexists(path: StrPath) -> bool:
+    return file_type(path) != 0
+
+
+def is_dir(path: StrPath) -> bool:
+    """Return whether `path` is a directory, and not a symlink to a directory."""
+    return file_type(path) == stat_module.S_IFDIR
+
+
+def is_link(path: StrPath) -> bool:
+    return file_type(path) == stat_module.S_IFLNK
+
+
+def access(path: StrPath, mode: int) -> bool:
+    with contextlib.suppress(OSError), located(path) as (directory, name):
+        return os.access(name, mode, dir_fd=directory, follow_symlinks=False)
+    return False
+
+
+def open(path: StrPath, flags: int = READ, mode: int = 0o600, *, follow: bool = False) -> int:  # noqa: A001
+    """Open `path` and return the descriptor. A symlink raises OSError (ELOOP), unless `follow` is set."""
+    with located(path) as (directory, name):
+        return os.open(name, flags | os.O_CLOEXEC | (0 if follow else os.O_NOFOLLOW), mode, dir_fd=directory)
+
+
+def reader(path: StrPath) -> io.FileIO:
+    """Open `path` as an unbuffered binary file for reading."""
+    return io.FileIO(path, opener=lambda _path, _flags: open(path))
+
+
+def entries(path: StrPath) -> Iterator[tuple[str, bool]]:
+    """Yield the name of each entry of a directory, and whether it is a directory (and not a symlink to one)."""
+    scope = _scope.get()
+    is_named = scope is None or not scope.require(os.fspath(path))[1]  # by the user, so it may be a symlink
+    with located(path) as (directory, name):
+        descriptor = _open_inner(name, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC, directory, follow=is_named)
+    try:
+        with os.scandir(descriptor) as scan:
+            for entry in scan:
+                try:
+                    is_directory = entry.is_dir(follow_symlinks=False)
+                except OSError:
+                    is_directory = False
+                yield entry.name, is_directory
+    finally:
+        os.close(descriptor)
+
+
+def listdir(path: StrPath) -> list[str]:
+    return [name for name, _ in entries(path)]
+
+
+def readlink(path: StrPath) -> str:
+    with located(path) as (directory, name):
+        return os.readlink(name, dir_fd=directory)
+
+
+def symlink(text: str, path: StrPath) -> None:
+    with located(path) as (directory, name):
+        os.symlink(text, name, dir_fd=directory)
+
+
+def mkdir(path: StrPath, mode: int = 0o777) -> None:
+    with located(path) as (directory, name):
+        os.mkdir(name, mode, dir_fd=directory)
+
+
+def make_parents(root: StrPath) -> None:
+    """Create the missing directories above `root`, which the user has named."""
+    Path(root).parent.mkdir(parents=True, exist_ok=True)
+
+
+def rmdir(path: StrPath) -> None:
+    with located(path) as (directory, name):
+        os.rmdir(name, dir_fd=directory)
+
+
+def unlink(path: StrPath) -> None:
+    with located(path) as (directory, name):
+        os.unlink(name, dir_fd=directory)
+
+
+def replace(source: StrPath, target: StrPath) -> None:
+    """Rename `source` to `target`, replacing a file of that name."""
+    with located(source) as (old_directory, old), located(target, shares=False) as (new_directory, new):
+        os.replace(old, new, src_dir_fd=old_directory, dst_dir_fd=new_directory)
+
+
+def link(source: StrPath, target: StrPath) -> None:
+    """Create a hard link to `source` itself, even if it is a symlink."""
+    with located(source) as (old_directory, old), located(target, shares=False) as (new_directory, new):
+        os.link(old, new, src_dir_fd=old_directory, dst_dir_fd=new_directory, follow_symlinks=False)
+
+
+def chmod(path: StrPath, mode: int) -> None:
+    """Set the permissions of a file or directory. The target of a symlink is never changed."""
+    with located(path) as (directory, name), contextlib.suppress(NotImplementedError, ValueError):
+        os.chmod(name, mode, dir_fd=directory, follow_symlinks=False)
+        return
+    descriptor = open(path)  # it is a symlink, or the C library cannot do the above
+    try:
+        os.fchmod(descriptor, mode)
+    finally:
+        os.close(descriptor)
+
+
+def utime(path: StrPath, mtime_ns: int, atime_ns: int | None = None) -> None:
+    """Set the mtime of `path` itself, and its access time, which defaults to the mtime."""
+    times = (mtime_ns if atime_ns is None else atime_ns, mtime_ns)
+    with located(path) as (directory, name):
+        os.utime(name, ns=times, dir_fd=directory, follow_symlinks=False)
