@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from urllib.parse import parse_qsl
 
-from dfs_core.client import DfsError
+from dfs_core.advice import STILL_READABLE, advice_in, strip_advice, with_advice
+from dfs_core.client import DfsError, NoMajority
 from dfs_core.gateway.buckets import NULL
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.request import s3_error, subresources
@@ -21,7 +22,10 @@ _OF_VERSION = {"versionId", "acl", "attributes", "tagging"}  # unlike its object
 
 
 def is_allowed(method: str, raw_query: str, *, every_read: bool) -> bool:
-    """Return whether a request may be served without a majority. `every_read` is the operator's option."""
+    """Return whether a request may be answered with possibly outdated data if no majority of the voters is reachable.
+
+    Reads of an explicit version may. With `every_read`, which is an option of the gateway, all reads may.
+    """
     if method not in _READS:
         return False
     if every_read or "versionId" not in raw_query:
@@ -31,6 +35,18 @@ def is_allowed(method: str, raw_query: str, *, every_read: bool) -> bool:
     return query.get("versionId", "") not in ("", NULL) and named <= _OF_VERSION
 
 
+def refusal(method: str, error: NoMajority) -> NoMajority:
+    """Return `error` reworded for a gateway that, unlike the command line, serves no reads without a majority."""
+    problem, steps = strip_advice(str(error)).replace(STILL_READABLE, ""), [advice_in(str(error))]
+    if method in _READS:
+        problem += "; this gateway refuses reads that may be out of date"
+        steps.append("to allow them, start it with --allow-stale-reads (in a node, set s3_stale_reads to 'on')")
+    return NoMajority(error.missing, why=with_advice(problem, *steps))
+
+
 def needs_confirmation(error: S3Error | DfsError) -> bool:
-    """Return whether `error` may only mean that the node has not learned of a new version, bucket or access key."""
+    """Return whether `error` could be caused by an outdated catalog, and so should be confirmed by a majority.
+
+    An outdated node may not know a new version, bucket or access key yet.
+    """
     return (error if isinstance(error, S3Error) else s3_error(error)).status in (400, 403, 404)

@@ -64,6 +64,7 @@ _DATABASES = (
 # Created by file systems and file managers, so they do not make a directory non-empty.
 IGNORED_NAMES = {"lost+found", ".DS_Store"}
 _LEFTOVERS = {OPERATOR_NAME}  # files that an interrupted creation may have left
+_STAMPS = {"node.stamp", "node.stamp.new"}  # a running node recreates them if its directory is emptied
 _OWN = {LOCK_NAME, UNFINISHED_NAME, *SUBDIRECTORIES, *_DATABASES}
 _NAME = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,63}")
 _FILE = re.compile(  # names that must be regular files, and that are recreated if missing
@@ -449,7 +450,7 @@ def _check_unused(path: Path) -> None:
         raise StoreError(
             f"{path} is already a data directory; nothing was changed. {next_step[0].upper()}{next_step[1:]}"
         )
-    allowed = {*IGNORED_NAMES, "node.toml"} | (_OWN | _LEFTOVERS if UNFINISHED_NAME in names else {LOCK_NAME})
+    allowed = {*IGNORED_NAMES, *_STAMPS, "node.toml"} | (_OWN | _LEFTOVERS if UNFINISHED_NAME in names else {LOCK_NAME})
     foreign = sorted(names - allowed)
     if foreign:
         raise StoreError(f"{path} is not empty (it contains {foreign[0]!r}); choose a new or empty directory")
@@ -472,7 +473,10 @@ def _lock(path: Path) -> int:
         except BlockingIOError as error:
             holder = os.read(file, 20).decode("ascii", "replace").strip()
             who = f"the process {holder}" if holder.isdecimal() else "another process"
-            raise StoreError(f"{path} is in use by {who}: stop it first, or choose another directory") from error
+            raise StoreError(
+                f"{path} is in use by {who}, so its node is probably running already; if you need this directory,"
+                " stop it first"
+            ) from error
         if not os.path.samestat(os.fstat(file), (path / LOCK_NAME).stat()):  # `abort_create` has just deleted it
             raise StoreError(f"{path} was in use by another process a moment ago: try again")
         os.ftruncate(file, 0)

@@ -192,7 +192,7 @@ class Guide(msgspec.Struct, frozen=True):
     step: int = 1
 
     def advance(self, view_model: ViewModel, *, stores: bool, left: bool) -> Guide:
-        """Return the guide at its next step if the current step is complete, otherwise unchanged.
+        """Return the tutorial advanced to its next step if the current step is complete, and otherwise unchanged.
 
         `stores` is true if the user has started an upload in this dashboard. `left` is true if the user has moved on to
         another feature, which completes the last step.
@@ -415,7 +415,7 @@ def idle_text(connection: Connection, *, storing: bool, read_only: bool) -> str:
     return f"Drop a file or a folder on this window to store it{', or press s' if storing else ''}."
 
 
-def unreachable_warning(view_model: ViewModel) -> Cell:
+def unreachable_warning(view_model: ViewModel, *, in_nodes_view: bool) -> Cell:
     """Render a warning that names the unreachable nodes while others respond. Nodes stopped on purpose are ignored."""
     view = view_model.view
     if view.connection is not Connection.LIVE:
@@ -429,7 +429,7 @@ def unreachable_warning(view_model: ViewModel) -> Cell:
     text = (
         f"{view_model.glyphs.attention} {len(silent)} of {len(rows)} nodes {verb} not answer: {fmt.printable(named)}."
     )
-    return ((text, "warn"), ("  Press 2 for details.", "dim"))
+    return cell(text, "warn") if in_nodes_view else ((text, "warn"), ("  Press 2 for details.", "dim"))
 
 
 def notice_line(notice: Noted, glyphs: Glyphs) -> Cell:

@@ -9,7 +9,12 @@ from datetime import datetime
 import click
 import msgspec
 
-from dfs_core.cli.missing_key_hints import empty_at_time_error, report_no_keys, warn_if_expired
+from dfs_core.cli.missing_key_hints import (
+    empty_at_time_error,
+    report_no_file_or_folder,
+    report_no_keys,
+    warn_if_expired,
+)
 from dfs_core.cli.options import KEY, POINT_IN_TIME, WholeNumber, at_option, json_option, node_options, with_node
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.run import NodeSelector, with_client
@@ -98,8 +103,8 @@ async def _sizes(client: Client, top: str, depth: int, at: datetime | None) -> l
 class Difference(msgspec.Struct, frozen=True):
     """A key that differs between two points in time.
 
-    `kind` is "added", "changed", "removed" or "renamed". `old_key` is the previous name of a renamed file,
-    and `replaced` is the file that had its new name before and is gone.
+    `kind` is "added", "changed", "removed" or "renamed". For a renamed file, `old_key` is its previous name, and
+    `replaced` is the file that the rename overwrote, if any.
     """
 
     kind: str
@@ -136,7 +141,7 @@ def diff(key: str, since: datetime, until: datetime | None, as_json: bool, where
             else:
                 out(f"{SIGNS[one.kind]} {_describe(one)}{_describe_replaced(one)}")
         if not found and key and not await _existed(client, key.rstrip("/"), {until, None}):
-            await report_no_keys(client, key)
+            await report_no_file_or_folder(client, key)
         elif not as_json:
             counts = Counter(one.kind for one in found)
             say(", ".join(f"{counts[kind]:,} {kind}" for kind in SIGNS if counts[kind]) or "no differences")
@@ -192,8 +197,8 @@ def _entry(change: KeyChange) -> KeyEntry:
 def differences(changes: Sequence[KeyChange]) -> list[Difference]:
     """Classify each change as added, changed, removed or renamed, and sort the results by key.
 
-    Where the cluster has recorded no rename, a removed file and an added file with the same non-empty content count as
-    one.
+    A removed file and an added file with the same non-empty content count as a rename, even if the cluster recorded
+    none.
     """
     recorded, changes = _split_renames(changes)
     gone: dict[str, list[KeyEntry]] = {}
@@ -219,7 +224,7 @@ def differences(changes: Sequence[KeyChange]) -> list[Difference]:
 
 
 def _split_renames(changes: Sequence[KeyChange]) -> tuple[list[Difference], list[KeyChange]]:
-    """Return the recorded renames in `changes`, and the changes that remain without the renamed files."""
+    """Split `changes` into the renames that the cluster has recorded, and all remaining changes."""
     renames: dict[tuple[str, str], Difference] = {}
     replaced: dict[tuple[str, str], KeyEntry | None] = {}
     rest: list[KeyChange] = []

@@ -296,7 +296,10 @@ def history(key: str, as_json: bool, where: NodeSelector) -> int:
 
 
 def _show_versions(titles: Sequence[str], entries: Sequence[KeyEntry], key: str, named: Callable[[str], str]) -> None:
-    """Print versions from the history of `key`. `titles` are the first columns of: number, size, time and node."""
+    """Print a table of versions from the history of `key`.
+
+    The columns are number, size, time and node. If there are fewer `titles`, the last columns are left out.
+    """
     rows = []
     for entry in entries:
         size = "renamed" if entry.renamed_to else "removed" if entry.removed else format_size(entry.size)
@@ -341,12 +344,13 @@ def restore(
     This creates a new version, so the replaced one stays in the history. No data is copied.
 
     With -r, all deleted files below KEY/ come back, also those that were deleted before the last 'rm -r', unless you
-    give --since. Existing keys are not changed. It leaves out the old names of renamed files, journals and lock files
-    that were not removed together with their main file, and the files of a .git, .hg, .svn or .bzr directory or a bare
-    git repository that were not removed together with that repository.
+    give --since. Existing keys are not changed, and the old names of renamed files do not come back. A journal or lock
+    file comes back only if it was deleted together with its main file. Likewise, the internal files of a git,
+    Mercurial, Subversion or Bazaar repository come back only if they were deleted together with that repository.
 
     With -r and --at, every file below KEY/ gets the content that it had at that time. Keys that were added later are
-    kept, unless --delete is given. Renamed files and folders then move back, with their number of copies.
+    kept, unless --delete is given. With --delete, renamed files and folders also move back, and keep their number of
+    copies.
 
     Example: dfs-core restore -r Pictures --at 2d
     """
@@ -372,15 +376,25 @@ def restore(
         if as_json:
             out_json(outcome)
         else:
-            out(f"restored {printable(key)}: {format_size(outcome.size)}, now version {outcome.version}")
+            source = await _describe_version_at(client, outcome.key, at) if at else ""
+            out(f"restored {printable(key)}{source}: {format_size(outcome.size)}, now version {outcome.version}")
         await _warn_of_journals(client, outcome.key)
         return 0
 
     return with_client(where, run)
 
 
+async def _describe_version_at(client: Client, key: str, at: datetime) -> str:
+    """Return " from version N of TIME" for the version that was current at `at`, or "" if the lookup fails."""
+    try:
+        entry = await client.version_at(key, at)
+    except DfsError:  # the restore has succeeded, and must be reported
+        return ""
+    return f" from version {entry.version} of {format_wall(entry.stored_ms)}"
+
+
 async def _warn_of_journals(client: Client, key: str) -> None:
-    """Name the database journals that exist beside the restored file `key`."""
+    """Warn about each database journal file next to the restored file `key`, since it may belong to another version."""
     from dfs_core.client.folders.journal_files import journals_of
 
     with contextlib.suppress(DfsError):  # the file was restored, even if this query fails

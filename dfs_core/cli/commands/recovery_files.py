@@ -31,6 +31,7 @@ from dfs_core.paths import expand_path
 from dfs_core.util.format import counted, format_size, shell_line, shell_word
 
 if TYPE_CHECKING:
+    from dfs_core.cli.commands.recovery_catalogs import ExaminedCatalog
     from dfs_core.cli.commands.recovery_comparison import Comparison
     from dfs_core.cli.commands.retrieve import RetrieveReport
     from dfs_core.client import Client
@@ -77,9 +78,9 @@ def files(
     so also name a running node. From such a catalog, only the files that the running cluster lacks or has in an older
     version are written.
 
-    Without --at, it lists the catalog snapshots on the vaults, each with its arrival time, its number of files, and the
-    changes since the previous line. With --at, it shows the folders of that snapshot. With --at and --to, it writes the
-    files.
+    Without --at, it lists the catalog snapshots on the vaults in the order in which they were taken, each with its
+    arrival time, its number of files, and the changes since the previous line. With an arrival time as --at, it shows
+    the folders of that snapshot. With --at and --to, it writes the files.
 
     Existing files are never overwritten. After an interruption, run the same command again.
     """
@@ -96,17 +97,29 @@ class NextCommand:
         self._sheet = words[0] if len(words) == 1 and Path(words[0]).is_file() else "SHEET"
         self._places, self._keys, self._everything = places, keys, everything
 
-    def __call__(self, at: VaultSnapshot, *, to: str) -> str:
+    def __call__(self, at: str, *, to: str) -> str:
         words = ["dfs-core", "recovery", "files", self._sheet]
         words += [word for place in self._places for word in ("--from", place)]
         words += [word for key in self._keys for word in ("--only", key)]
         words += ["--all"] * self._everything
-        return shell_line([*words, "--at", arrival_time(at), "--to", to])
+        return shell_line([*words, "--at", at, "--to", to])
 
 
-def arrival_time(snapshot: VaultSnapshot) -> str:
-    """Format the time at which a snapshot reached the vault, in local time and in the format that --at accepts."""
-    return f"{datetime.fromtimestamp(snapshot.since_ms // 1000):%Y-%m-%d %H:%M:%S}"
+def last_ms(at: datetime) -> int:
+    """Return the last millisecond that the value of --at covers: a whole second, unless it is given in milliseconds."""
+    is_exact = at.microsecond and at.microsecond % 1000 == 0
+    return round(at.timestamp() * 1000) + (0 if is_exact else 999)
+
+
+def arrival_time(snapshot: VaultSnapshot, snapshots: VaultSnapshots) -> str:
+    """Format the time at which a snapshot reached the vault, with the precision that --at needs to select it."""
+    second, ms = divmod(snapshot.since_ms, 1000)
+    is_ambiguous = snapshots.until(1000 * second + 999)[0] != snapshot
+    return _local_time(snapshot.since_ms) + f".{ms:03}" * is_ambiguous
+
+
+def _local_time(wall_ms: int) -> str:
+    return f"{datetime.fromtimestamp(wall_ms // 1000):%Y-%m-%d %H:%M:%S}"
 
 
 async def _run(
@@ -119,6 +132,7 @@ async def _run(
     everything: bool,
     as_json: bool,
 ) -> int:
+    from dfs_core.cli.commands.recovery_catalogs import examine_catalogs
     from dfs_core.cli.commands.recovery_comparison import compare_with_cluster
     from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources
 
@@ -139,28 +153,54 @@ async def _run(
                     f"{counted(snapshots.later, 'later snapshot')} cannot be decrypted with this sheet: use the sheet"
                     " printed after 'dfs-core rotate'"
                 )
+            compare = partial(compare_with_cluster, keys=keys, cluster=sheet.cluster, nodes=full_nodes)
+
+            async def compare_catalog(state: VaultSnapshot) -> Comparison | None:
+                async with _client_of(sheet, await snapshots.catalog(state), chunks, temp_dir) as client:
+                    return await compare(client)
+
             if at is None:
-                return await _list_snapshots(snapshots, next_command, as_json=as_json)
-            snapshot, unusable = await snapshots.newest_until(int(at.timestamp() * 1000) + 999)
+                examined = [] if as_json else await examine_catalogs(snapshots, compare_catalog)
+                return await _list_snapshots(snapshots, examined, next_command, as_json=as_json)
+            snapshot, unusable = await snapshots.newest_until(last_ms(at))
             for why in unusable:
                 say(f"not usable: {why}")
-            say(f"using {snapshot.source or f'the snapshot that reached a vault on {arrival_time(snapshot)}'}")
-            compare = None  # a vault's snapshot is meant to replace newer versions, such as those of ransomware
-            if snapshot.source and not everything:
-                compare = partial(compare_with_cluster, keys=keys, cluster=sheet.cluster, nodes=full_nodes)
-            return await _read_snapshot(
-                sheet, snapshots, snapshot, chunks, temp_dir, target, keys, next_command, compare, as_json=as_json
-            )
+            arrived = arrival_time(snapshot, snapshots)
+            say(f"using {snapshot.source or f'the snapshot that reached a vault on {arrived}'}")
+            # A vault's snapshot is meant to replace newer versions, such as those of ransomware.
+            compares = snapshot.source and not everything
+            async with _client_of(sheet, await snapshots.catalog(snapshot), chunks, temp_dir) as client:
+                return await _read_snapshot(
+                    client,
+                    next_command(arrived, to="back"),
+                    target,
+                    keys,
+                    compare if compares else None,
+                    as_json=as_json,
+                )
+
+
+@asynccontextmanager
+async def _client_of(
+    sheet: RecoverySheet, catalog: Path, chunks: VaultSources, temp_dir: Path
+) -> AsyncIterator[Client]:
+    """Yield a client that reads the files in `catalog`."""
+    from dfs_core.client import Client
+    from dfs_core.server.recovery.offline_file_server import serve_snapshot
+
+    socket = temp_dir / "past.sock"
+    async with serve_snapshot(sheet, catalog, chunks, socket), Client.connect(socket) as client:
+        yield client
 
 
 @asynccontextmanager
 async def _open_vaults(
     sheet: RecoverySheet, names: Sequence[str]
 ) -> AsyncIterator[tuple[list[VaultSource], list[Path], list[Survivor]]]:
-    """Open the sources in `names` (data directories, bucket URLs or HOST:PORT addresses).
+    """Open the sources of chunks in `names`, each a data directory, a bucket URL or a HOST:PORT address.
 
-    Yields them, the catalogs in the data directories, and the full nodes that responded. Raises InvalidInput if a name
-    is none of these.
+    Yields the opened sources, the catalogs found in the data directories, and the full nodes that responded. Raises
+    InvalidInput if a name has none of the three forms.
     """
     from dfs_core.model.member import split_host_port
     from dfs_core.server.config import chunks_setting
@@ -197,40 +237,42 @@ async def _open_vaults(
         yield places, catalogs, full_nodes
 
 
-async def _list_snapshots(snapshots: VaultSnapshots, next_command: NextCommand, *, as_json: bool) -> int:
+async def _list_snapshots(
+    snapshots: VaultSnapshots, catalogs: Sequence[ExaminedCatalog], next_command: NextCommand, *, as_json: bool
+) -> int:
+    from dfs_core.cli.commands.recovery_catalogs import best_catalog, warning_about
+
     line = StatusLine()
-    found = await snapshots.overview(lambda state: line.show(f"reading the snapshot of {arrival_time(state)}"))
+    found = await snapshots.overview(lambda state: line.show(f"reading the snapshot of {_local_time(state.taken_ms)}"))
     line.remove()
     if as_json:
         for each in found:
             changes = each.since._asdict() if each.since else {}
             state: dict[str, object] = {"number": each.state.number, "since_ms": each.state.since_ms}
+            state |= {"taken_ms": each.state.taken_ms}
             state |= {"catalog": each.state.source} if each.state.source else {}
             out(json.dumps({**state, **each.totals._asdict(), **changes, "cliff": each.is_mass_change}))
         return 0
     if not found:
         raise IntegrityError("these vaults have no complete catalog snapshot: add the other vaults with --from")
-    out_table(("ARRIVED", "FILES", "SIZE", "SINCE THE LINE ABOVE"), map(_row, found), right=frozenset((1, 2)))
+    notes = {each.state: each.note for each in catalogs}
+    rows = (_row(each, arrival_time(each.state, snapshots), notes.get(each.state, "")) for each in found)
+    out_table(("ARRIVED", "TAKEN", "FILES", "SIZE", "SINCE THE LINE ABOVE"), rows, right=frozenset((2, 3)))
     cliffs = [index for index, each in enumerate(found) if each.is_mass_change]
-    best = found[cliffs[-1] - 1 if cliffs else -1].state
-    if catalogs := [each.state for each in found if each.state.source]:  # a replaced one has what the cluster lacks
-        best = max(reversed(catalogs), key=lambda state: _is_replaced(Path(state.source)))
+    best = best_catalog(catalogs) if catalogs else found[cliffs[-1] - 1 if cliffs else -1].state
+    if warning := warning_about(catalogs):
+        say(warning)
     if cliffs:
         say(
             f"in a line marked '{LOOK_HERE}', many files were removed or replaced. If that was not you, use the"
             " snapshot in the line above it"
         )
-    say("next: choose a line and pass its time to --at. For example, this writes the files to the directory 'back':")
-    out(next_command(best, to="back"))
+    say("next: choose a line and pass its ARRIVED time to --at. For example, this writes the files to 'back':")
+    out(next_command(arrival_time(best, snapshots), to="back"))
     return 0
 
 
-def _is_replaced(catalog: Path) -> bool:
-    """Return whether `catalog` was set aside by a forced recovery or by `recovery rejoin`."""
-    return "given-up" in catalog.name or not (catalog.parent / "chunks").exists()
-
-
-def _row(each: SnapshotComparison) -> tuple[str, str, str, str]:
+def _row(each: SnapshotComparison, arrived: str, note: str) -> tuple[str, ...]:
     changes = []
     if each.since is not None:
         words = (("new", each.since.added), ("changed", each.since.changed), ("removed", each.since.removed))
@@ -238,58 +280,48 @@ def _row(each: SnapshotComparison) -> tuple[str, str, str, str]:
     notes = (
         ", ".join(changes),
         each.state.source and f"({printable(each.state.source)})",
+        note,
         LOOK_HERE * each.is_mass_change,
     )
     text = "  ".join(filter(None, notes))
-    return arrival_time(each.state), f"{each.totals.files:,}", format_size(each.totals.bytes), text
+    return arrived, _local_time(each.state.taken_ms), f"{each.totals.files:,}", format_size(each.totals.bytes), text
 
 
 async def _read_snapshot(
-    sheet: RecoverySheet,
-    snapshots: VaultSnapshots,
-    snapshot: VaultSnapshot,
-    chunks: VaultSources,
-    temp_dir: Path,
+    client: Client,
+    next_command: str,
     target: Path | None,
     keys: Sequence[str],
-    next_command: NextCommand,
     compare: Callable[[Client], Awaitable[Comparison | None]] | None,
     *,
     as_json: bool,
 ) -> int:
     from dfs_core.cli.commands.du_diff import list_folder
     from dfs_core.cli.commands.retrieve import RetrieveReport
-    from dfs_core.client import Client
-    from dfs_core.server.recovery.offline_file_server import serve_snapshot
 
-    socket = temp_dir / "past.sock"
-    async with (
-        serve_snapshot(sheet, await snapshots.catalog(snapshot), chunks, socket),
-        Client.connect(socket) as client,
-    ):
-        if target is None:
-            for key in keys or [""]:
-                await list_folder(client, key, None, as_json=as_json)
-            if not as_json:
-                say("next: write the files to a new directory; add --only KEY to select a file or folder:")
-                out(next_command(snapshot, to="back"))
-            return 0
-        report = RetrieveReport()
-        comparison = await compare(client) if compare else None
-        if comparison is not None:
-            await _download_missing(client, comparison, target, report)
-        else:
-            for key in keys or [""]:
-                await _download(client, key, target, report)
-        out(f"{counted(report.files, 'file')} ({format_size(report.bytes)}) written to {printable(str(target))}")
-        _print_problems(report)
-        if not report.errors:
-            _print_next_step(target, comparison, is_comparison_needed=compare is not None)
-        return exit_code_of_all(report.errors)
+    if target is None:
+        for key in keys or [""]:
+            await list_folder(client, key, None, as_json=as_json)
+        if not as_json:
+            say("next: write the files to a new directory; add --only KEY to select a file or folder:")
+            out(next_command)
+        return 0
+    report = RetrieveReport()
+    comparison = await compare(client) if compare else None
+    if comparison is not None:
+        await _download_missing(client, comparison, target, report)
+    else:
+        for key in keys or [""]:
+            await _download(client, key, target, report)
+    out(f"{counted(report.files, 'file')} ({format_size(report.bytes)}) written to {printable(str(target))}")
+    _print_problems(report)
+    if not report.errors:
+        _print_next_step(target, comparison, is_comparison_needed=compare is not None)
+    return exit_code_of_all(report.errors)
 
 
 async def _download_missing(client: Client, comparison: Comparison, target: Path, report: RetrieveReport) -> None:
-    """Download the files that the running cluster lacks, and report the others."""
+    """Download the files that the running cluster lacks to `target`, and report which files were skipped."""
     from dfs_core.client.folders.retrieve import LocalFiles, retrieve_entries
 
     with ProgressBar("reading") as report.bar:
@@ -302,6 +334,8 @@ async def _download_missing(client: Client, comparison: Comparison, target: Path
         say(f"skipped, because the cluster has replaced or removed it since: {printable(key)}")
     if comparison.superseded:
         say("to look at a skipped file, add --all --only KEY, and give another directory with --to")
+    for key in comparison.undeleted:
+        say(f"the cluster has lost the removal or renaming of this file, so repeat it: {printable(key)}")
 
 
 async def _download(client: Client, key: str, target: Path, report: RetrieveReport) -> None:
@@ -345,7 +379,10 @@ def _print_problems(report: RetrieveReport) -> None:
 
 
 def _print_next_step(target: Path, comparison: Comparison | None, *, is_comparison_needed: bool) -> None:
-    """Print the command that stores the files in `target`, unless it could undo changes that the user is unaware of."""
+    """Print the user's next step: usually the command that stores the recovered files in `target` in the cluster.
+
+    A warning is printed instead if that command could silently overwrite newer versions in the cluster.
+    """
     if comparison is None and is_comparison_needed:
         say(
             "no running cluster was reached, so it may have newer versions of these files. Before you store them, run"
@@ -361,10 +398,15 @@ def _print_next_step(target: Path, comparison: Comparison | None, *, is_comparis
             " this again with a new directory for --to"
         )
     elif comparison.missing:
-        say("next: check the files. Then put them into the cluster, before anybody changes them there:")
+        say(
+            "next: check the files, and delete any that you have purged on purpose. Then put them into the cluster,"
+            " before anybody changes them there:"
+        )
         out(_store_command(target))
     else:
-        say("the cluster lacks none of these files, so there is nothing to store")
+        say(
+            "the cluster lacks none of these files, so there is nothing to store. Omit --at to check the other catalogs"
+        )
 
 
 def _store_command(target: Path) -> str:

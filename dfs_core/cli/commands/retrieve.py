@@ -163,6 +163,7 @@ async def _bounds(client: Client, name: str, version: int, part: ByteRange | Non
 async def _retrieve_file(
     client: Client, name: str, target: Place, version: int, at: datetime | None, part: ByteRange | None
 ) -> int:
+    exact = version  # `retrieve_path` looks up `at` itself, so that it replaces no file with a stale result
     if at:
         version = (await client.version_at(name, at)).version
     with ProgressBar(f"retrieving {escaped(name)}") as bar:
@@ -175,7 +176,8 @@ async def _retrieve_file(
             return await client.retrieve_path(
                 name,
                 target.path,
-                version=version,
+                version=exact,
+                at=at,
                 start=start,
                 end=end,
                 progress=bar.set_position,
@@ -193,7 +195,7 @@ async def _retrieve_file(
     if done.skipped:
         same = target.if_exists is IfExists.FAIL
         differs = ", but a different mtime or permissions" if done.differs else ""
-        out(f"{path} already has the content of {key}{differs}" if same else f"skipped {key}: {path} exists")
+        out(f"skipped {key}: " + (f"the local file {path} has the same content{differs}" if same else f"{path} exists"))
     else:
         resumed = f", {format_size(done.resumed)} of it from an earlier run" if done.resumed else ""
         replaced = ", existing file replaced" if done.replaced else ""

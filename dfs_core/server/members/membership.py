@@ -9,7 +9,7 @@ from dfs_core.advice import ADD, DRAIN, FORCE_REMOVE, RETRY_SOON, START, with_ad
 from dfs_core.encoding.admin_messages import ItemsListed
 from dfs_core.encoding.control_messages import Invite, Invited, RemoveMember
 from dfs_core.encoding.peer_messages import AskLogPlace
-from dfs_core.errors import InvalidInput, NotAllowed, NotLeader, PeerError, Refused
+from dfs_core.errors import LOSES_MAJORITY, InvalidInput, NotAllowed, NotLeader, PeerError, Refused
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES, LEVEL_PERMISSIONS
 from dfs_core.model.member import Member, split_host_port
@@ -75,7 +75,7 @@ class RemovalCheck:
             raise Refused(
                 "majority",
                 with_advice(
-                    f"cannot remove {name}: too many other voters are offline, so the cluster would lose its majority",
+                    f"cannot remove {name}: too many other voters are offline, so {LOSES_MAJORITY}",
                     START(it="them"),
                 ),
             )
@@ -104,7 +104,10 @@ class RemovalCheck:
             )
 
     def _ways_to_keep_files(self, node: NodeId) -> tuple[str, ...]:
-        """Return the advice for a node with the last reachable copies. Other unreachable nodes may have copies too."""
+        """Return advice for a user who wants to remove `node`, which has the only known copies of some files.
+
+        If `node` is unreachable, the advice also names the other unreachable nodes, since they may have copies too.
+        """
         reachable = self._peers.alive() | {self._me}
         if node in reachable:
             return (DRAIN(node=node.short),)
