@@ -125,6 +125,7 @@ MAY_USE_PRIVATE_NAMES = {
     "tests/cluster/test_rejected_nodes.py": "it disables the screening of clones",
     "tests/simulation/procedures.py": "it interrupts recovery commands between their steps",
     "tests/simulation/recovery_ablations.py": "it disables the rules of recovery",
+    "tests/sync_model/computer.py": "it gives each computer its own mount table",
     "tests/unit/catalog/test_damage.py": "it disables safeguards of the databases",
     "tests/unit/crypto/test_seal.py": "it removes the associated data from a seal",
     "tests/unit/replication/test_gc_fence.py": "it disables the guard of a new member's first query",
