@@ -10,6 +10,7 @@ Each reason that `health` or an alert reports describes a problem, optionally fo
 
 from __future__ import annotations
 
+STILL_READABLE = ", but files with a reachable copy can be read"  # part of the error of a node without a majority
 ARROW = " → "
 INVITE = "dfs-core invite"  # the command that adds a node, except in a local cluster
 
@@ -54,6 +55,10 @@ REJOIN = Advice(
 REJOIN_HERE = Advice(
     "to make it a new member that keeps its chunks, run 'dfs-core invite' on a full node (for a vault, add --role"
     " vault), then 'dfs-core recovery rejoin INVITATION{option}' here"
+)
+FIND_LOST_FILES = Advice(
+    "if a forced recovery removed it, it may have files that the cluster lacks: 'dfs-core recovery files SHEET --from"
+    " {folder} --from NODE', with the address of a running node as NODE, shows them"
 )
 REJOIN_AGAIN = Advice("run 'dfs-core recovery rejoin INVITATION{option}' again, with the same invitation or a new one")
 FORCE_FIRST = Advice(

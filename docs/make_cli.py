@@ -308,7 +308,6 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
             "by node id, the number of files that the cluster lost in a forced recovery or a rollback, but that an old"
             " catalog of that node lists; `recovery lift` empties it"
         ),
-        "last_version": "the highest version number that the cluster has assigned; -1 if unknown",
         "unfinished_moves": (
             "the newest 32 folder moves that have not ended: `source`, `target`, `started_by` (a node's or operator's"
             " name), `started_ms` and `running` (false if the move was interrupted)"
@@ -697,7 +696,8 @@ they cannot be used).
 
 ## `recovery files --json` without `--at`: one object per snapshot
 
-`number`, `since_ms` (when the snapshot reached a vault), `files` and `bytes`. Compared with the previous snapshot:
+`number`, `since_ms` (when the snapshot reached a vault), `taken_ms` (when it was taken, which a thief can forge),
+`files` and `bytes`. Compared with the previous snapshot:
 `added`, `changed`, `removed`, and `cliff` (true if more than a tenth of the files were changed or removed).
 
 ## `node`: one object, when it is ready

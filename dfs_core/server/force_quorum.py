@@ -4,6 +4,7 @@ The new log has this node as its only voter, a higher generation number, and an 
 have used. Only the full nodes that the user names as destroyed are removed. The others stay members, and rejoin with
 their chunks (`members/abandoned_log.py`). The new catalog contains every entry of this node's log, committed or not,
 because it may be an acknowledged file. If a survivor has applied entries that this log lacks, its catalog is used.
+Files in entries that a survivor has not applied are reported when it rejoins (`recovery/abandoned_files.py`).
 
     prepare the catalog in tmp/ → ask the user → write `log.next` → install the catalog → make `log.next` the log
 
@@ -17,8 +18,9 @@ is running, and the command makes it abandon the old log before it ends (`await_
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Sequence
-from contextlib import closing, suppress
+import logging
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -46,6 +48,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.node_names import resolve_node
 from dfs_core.model.raft_types import COMMAND, CONFIGURATION, Configuration, LogEntry
+from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.member_list import members_in
 from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.server.api.node_names import NameRegistry, saved_names
@@ -56,6 +59,7 @@ from dfs_core.server.members.abandoned_log import apply_whole_log, forget_rejoin
 from dfs_core.server.members.heartbeat import save_members
 from dfs_core.server.node import Node
 from dfs_core.server.node_dependencies import Environment
+from dfs_core.server.peer_events import LOST_LINK
 from dfs_core.server.quorum_survey import QuorumSurvey, UnreadableFile, open_survey
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.node_state import NodeState
@@ -251,7 +255,10 @@ def _destroyed_node(name: str, layout: Layout, voters: Collection[NodeId], me: N
 
 
 def _check_other_voters(layout: Layout, others: Collection[NodeId], me: NodeId, last_voter: bool) -> None:
-    """Raise InvalidInput if this node is the only voter, unless it lost entries and waits for the other full nodes."""
+    """Raise InvalidInput if this node is the only voter, since there is then nothing to force.
+
+    `last_voter` overrides this if there are other full nodes. A sole voter that has lost log entries waits for them.
+    """
     has_followers = any(member.holds_secrets and member.node != me for member in layout.members)
     if not others and not (last_voter and has_followers):
         hint = "; if it is waiting for nodes that are permanently lost, add --last-voter" if has_followers else ""
@@ -292,7 +299,10 @@ def _as_options(destroyed: Collection[NodeId]) -> str:
 async def _newer_refusal(
     survey: QuorumSurvey, data_dir: Path, log: _OldLog, named: set[NodeId], running: Collection[NodeId]
 ) -> str:
-    """Return a refusal if one of the `running` nodes that are named as destroyed has entries that this log lacks."""
+    """Return an error text if a node that the user declared destroyed has log entries that this node lacks, or else "".
+
+    `running` are the nodes that were declared destroyed but have responded.
+    """
     for node in running:
         applied = survey.reports[node].applied
         if max(applied, survey.log_ends.get(node, 0)) <= log.last_index:
@@ -375,7 +385,8 @@ def begin_generation(data_dir: Path, plan: Plan, token: Callable[[int], bytes]) 
     begin_log(data_dir / NEXT_LOG_NAME, index=base_index, term=plan.term, founder=me, entries=entries)
     move_catalog(prepared, base_index, me, generation)
     if plan.source is not None:  # after a rollback, each of the two catalogs may have files that the other lacks
-        keep_copy(catalog)
+        with closing(Applier(keep_copy(catalog))) as applier, closing(LogStore(data_dir / LOG_NAME)) as log:
+            apply_whole_log(log, applier)
     with closing(Applier(catalog)) as applier:
         applier.install(prepared)
     delete_catalog(prepared)
@@ -444,10 +455,25 @@ async def await_voters(data_dir: Path, plan: Plan, environment: Environment) -> 
         return ()
     clock, start = environment.clock, environment.clock.now()
     awaited = tuple(node for node in plan.voters if node not in plan.outdated)
-    with suppress(DfsError):  # starting the node shows the error
+    with suppress(DfsError), _without_lost_links():  # starting the node shows the error
         async with Node(NodeConfig.load(data_dir), replace(environment, local_clients=False)) as node:
             while awaited and clock.now() - start < REJOIN_WAIT_S:
                 await clock.sleep(0.1)
                 rejoined = {each for each, report in node.context.reports.items() if report.log_term}
                 awaited = tuple(each for each in awaited if each not in rejoined)
     return (*awaited, *(node for node in plan.voters if node in plan.outdated))
+
+
+@contextmanager
+def _without_lost_links() -> Iterator[None]:
+    """Keep lost links out of the command's output. They are expected, because a survivor restarts to rejoin."""
+
+    def is_shown(record: logging.LogRecord) -> bool:
+        return not record.getMessage().startswith(LOST_LINK)
+
+    logger = logging.getLogger(EventBus.__module__)
+    logger.addFilter(is_shown)
+    try:
+        yield
+    finally:
+        logger.removeFilter(is_shown)

@@ -282,7 +282,7 @@ class Timeline:
         seen = [(each.node, p.liveness, p.member_state) for each in others for p in each.peers if p.node == row.node]
         suspecting = sorted(names.get(node, fmt.short_id(node)) for node, liveness, _ in seen if liveness == "suspect")
         if suspecting:
-            text = f"{row.name} is not answering {fmt.names_or_count(suspecting, 'nodes')}"
+            text = f"{fmt.names_or_count(suspecting, 'nodes')} cannot reach {row.name}"
             self._add_step("suspect", "warn", text, once=f"suspect {row.node}")
         down = sum(liveness == "down" for _, liveness, _ in seen)
         if down and 2 * down > len(seen):
@@ -297,8 +297,9 @@ class Timeline:
             self._add_step("attention", "warn", f"{row.name} is out: {goes_on}", once=f"out {row.node}")
 
     def _reset_node(self, node: str) -> None:
-        """Reset the incident's state for a node that just became unreachable, so that its steps can be reported
-        again.
+        """Forget what the open incident has reported about `node`, which has just become unreachable.
+
+        If the node fails a second time in one incident, that failure then appears in the timeline too.
         """
         if self.current is not None:
             self.current.changed_at, self.current.unhealthy_seen = self._now, False

@@ -64,7 +64,7 @@ from dfs_core.client.local_writer import (
     where_supported,
     write_batch,
 )
-from dfs_core.client.read_scope import track_reads
+from dfs_core.client.read_scope import confirmed_if, track_reads
 from dfs_core.client.symlink_following import is_from_cluster
 from dfs_core.client.tree import FOLDER_MODE, Problem, has_files, path_below
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
@@ -209,13 +209,18 @@ async def retrieve_folder(
     point in time (see `Client.page_keys`). With `outside_links`, stored symlinks are created even if they lead out of
     `folder`. With `leave_base`, a later sync of `folder` and `prefix` knows which side has changed a file since.
 
-    Returns whether the key listing may be stale. Raises KeyNotFound if there is no key below `prefix`.
+    Returns whether the key listing may be stale. Raises KeyNotFound if there is no key below `prefix`, and NoMajority
+    if a stale listing could replace files.
     """
     folder = Path(folder)
     with disk.confined_to():
         await asyncio.to_thread(_refuse_stored_link, folder)
         hashes = await asyncio.to_thread(has_files, folder)
-    page = functools.partial(client.page_keys, folders=True, hashes=hashes, at=at)
+
+    async def page(prefix: str, after: str = "") -> KeyPage:
+        with confirmed_if(hashes and if_exists is IfExists.REPLACE):
+            return await client.page_keys(prefix, after, folders=True, hashes=hashes, at=at)
+
     first = await with_reconnect(lambda: page(f"{prefix}/" if prefix else ""))
     if not first.entries:
         raise KeyNotFound(f"{prefix}/" if prefix else "(anything)").set_stale(first.stale)
