@@ -165,7 +165,7 @@ def still_gone(run: SyncRun, entries: Sequence[KeyEntry]) -> tuple[list[KeyEntry
     unknown: dict[str, Problem] = {}
     for folder in {entry.key.rpartition("/")[0] for entry in entries}:
         files[folder] = set()
-        parts = run.planner.key_on_disk(folder).split("/")
+        parts = run.planner.key_on_disk(folder_key(folder)).split("/")[:-1]
         below = [file_name(part) for part in parts[run.root.key.count("/") + 1 :]]
         path = run.folder.joinpath(*below)
         try:

@@ -204,6 +204,7 @@ class Planner:
         self.excluded: dict[str, SyncBaseEntry] = {}
         self.unreadable_keys: frozenset[str] = frozenset()  # keys whose content no node can read now
         self._local_keys: dict[str, str] = {}  # stored key -> key derived from the local name, where they differ
+        self._local_folders: dict[str, str] = {}  # the same for key prefixes, which a file's key may equal
         self._changed: frozenset[str] | None = None
         self._page_retry = PageRetry()
         self.compared_keys: list[str] = []  # the keys that were compared, each with everything below it
@@ -337,22 +338,24 @@ class Planner:
                 if pair.entry is not None:
                     self.overlap.add(pair)  # it exists on both sides after all
                 stored, on_disk = pair.key, pair.found.key
-                while stored != on_disk:
-                    self._local_keys[stored] = on_disk
-                    stored, on_disk = stored.rpartition("/")[0], on_disk.rpartition("/")[0]
+                self._local_keys[stored] = on_disk
+                while (stored := stored.rpartition("/")[0]) != (on_disk := on_disk.rpartition("/")[0]):
+                    self._local_folders[stored] = on_disk
         for pair, _, _ in steps if self._local_keys else ():
             if pair.found is not None and self.key_on_disk(pair.key) != pair.found.key:  # the disk has both forms
                 self._local_keys[pair.key] = pair.found.key
 
     def stored_spellings(self) -> dict[str, str]:
         """Return the stored keys that are spelled differently on disk, by their spelling on disk."""
-        return {on_disk: stored for stored, on_disk in self._local_keys.items()}
+        return {on_disk: stored for stored, on_disk in (self._local_folders | self._local_keys).items()}
 
     def key_on_disk(self, key: str) -> str:
         """Return the stored key `key` with its parts spelled as the names on disk, where the two differ."""
-        for above in (key, *folders_above(key)) if self._local_keys else ():
-            if above in self._local_keys:
-                return self._local_keys[above] + key[len(above) :]
+        if key in self._local_keys:
+            return self._local_keys[key]
+        for above in (key, *folders_above(key)) if self._local_folders else ():
+            if above in self._local_folders:
+                return self._local_folders[above] + key[len(above) :]
         return key
 
     async def _pairs(

@@ -22,7 +22,7 @@ from pathlib import Path
 import msgspec
 
 from dfs_core.client import confined_disk as disk
-from dfs_core.client.filename_key_mapping import CONFLICT_MARK, folders_above, key_part
+from dfs_core.client.filename_key_mapping import CONFLICT_MARK, folder_key, folders_above, key_part
 from dfs_core.client.folders.attribute_merge import with_mode, with_usual_mode
 from dfs_core.client.folders.batch_listing_and_hashing import (
     PER_FILE_ERRORS,
@@ -43,7 +43,7 @@ from dfs_core.client.sqlite_files import require_replaceable
 from dfs_core.client.symlink_following import set_link_mtime, stat_followed
 from dfs_core.client.tree import Found, Problem, Walked, is_folder, stat_path
 from dfs_core.encoding.control_messages import KeyEntry
-from dfs_core.errors import FileUnusable, InvalidInput, KeyNotFound
+from dfs_core.errors import FileUnusable, KeyNotFound
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 
 _NAME_BYTES_MAX = 255
@@ -211,8 +211,8 @@ def _files_among(run: SyncRun, keys: Collection[str]) -> list[tuple[Path, str]]:
     """Find the folders among `keys` whose name is taken on disk by a file. Return the path and key of each."""
     found = []
     for key in sorted(keys):
-        with contextlib.suppress(InvalidInput, OSError):
-            path = run.path(key, replaces_link=True)
+        with contextlib.suppress(OSError):
+            path = Path(run.disk_path(folder_key(key))).parent  # a file with this key may have a substitute name
             if not stat.S_ISDIR(disk.lstat(path).st_mode):
                 found.append((path, key))
     return found

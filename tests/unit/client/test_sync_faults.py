@@ -7,6 +7,7 @@ from unittest.mock import patch
 
 import pytest
 
+from dfs_core.client.local_writer import substitute_name
 from dfs_core.errors import FileUnusable
 
 from .conftest import fill, on_disk, write
@@ -57,3 +58,13 @@ async def test_a_file_takes_the_name_of_a_directory_whose_content_was_moved(worl
     write(folder / "d", "file")
     await both(world, folder, other, folder)
     assert on_disk(folder) == on_disk(other) == {"a": b"d/a", "d": b"file", "other": b"other"}
+
+
+async def test_a_file_and_a_folder_with_one_name_keep_their_keys(world, folder):
+    await put(world, "d", b"file")
+    await both(world, folder)
+    for name in ("d/a", "d/b"):
+        await put(world, name, name.encode())
+        await both(world, folder)
+    assert await in_store(world) == {"d": b"file", "d/a": b"d/a", "d/b": b"d/b"}
+    assert on_disk(folder) == {substitute_name("d"): b"file", "d/a": b"d/a", "d/b": b"d/b"}
