@@ -123,7 +123,7 @@ async def start_film(world, folder, act):
 async def test_small_changes_do_not_wait_for_a_large_transfer(machine, world, folder, act):
     async with machine.running(is_same):
         stall = await start_film(world, folder, act)
-        write(folder / "letter")
+        write(folder / "letter", "unlike the deleted file")
         (folder / "one").unlink()
         await world.put("k/answer")
         machine.wish("run")
