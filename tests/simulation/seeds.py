@@ -75,7 +75,7 @@ def run(seeds, results, log=None):
 
     `results` is a function that runs a list of seeds and yields a `SeedResult` for each.
     """
-    began = time.monotonic()
+    began = time.perf_counter()
     cpu_s = 0.0
     known = _read_log(log)
     seeds = list(seeds)
@@ -113,7 +113,7 @@ def _read_log(log: Path | None) -> dict[int, str]:
 
 
 def _summary(count: int, began: float, cpu_s: float, failed: list[int]) -> str:
-    took_s = time.monotonic() - began
+    took_s = time.perf_counter() - began
     outcome = f"failed: {sorted(failed)}" if failed else "none failed"
     return f"{count} seeds in {took_s:.0f} s, {cpu_s:.0f} s of CPU time; {outcome}"
 

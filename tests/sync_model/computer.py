@@ -90,7 +90,8 @@ class Computer:
         away = self.home / "disk"
         self.is_mounted = not self.is_mounted
         if self.is_mounted:
-            self.folder.rmdir()  # fails if something was written there
+            assert not (found := [*self.folder.rglob("*")]), f"confinement: {found} was written to the mount point"
+            self.folder.rmdir()
             away.rename(self.folder)
         else:
             self.folder.rename(away)

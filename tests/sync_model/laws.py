@@ -113,9 +113,11 @@ def check_secrets(ledger: Ledger, stored: set[bytes]) -> None:
 def check_single_user(computer: Computer, start: Snapshot, before: Tree, after: Tree) -> None:
     """If only one user has acted since `start`, sync has changed no file of that user. Excluded files may arrive."""
     absent = {_local_name(computer, start, name) for name in start.stored} - {"", *start.trees[computer]}
+    for tree in (tree for other, tree in start.trees.items() if other is not computer):
+        absent |= {name for name in tree if excluding_patterns(tree, name)} - start.trees[computer].keys()
     above = {folder for name in absent for folder in parents(name)}
-    if any(name in absent or (name in above and not item.is_directory) for name, item in before.items()):
-        return  # a conflict with a stored file that this machine does not show
+    if any((name in absent and not patterns_matching(name)) or (name in above and not item.is_directory) for name, item in before.items()):
+        return  # a conflict with a symlink or an excluded file that this machine does not have
     for name in sorted({*before, *after}):
         old, new = before.get(name), after.get(name)
         may_arrive = old is None and (new.is_link or new.is_directory)

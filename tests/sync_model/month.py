@@ -47,6 +47,7 @@ class Month:
             user.names = FILES[:4] + ODD_FILES
         self._changes: list[KeyEntry] = []  # all versions that were stored or removed
         self._start = laws.Snapshot({}, {})  # the files when the machines were last in sync
+        self._last_stored: dict[str, set[bytes]] = {}  # the tokens in the last version of each excludable key
         self._stored_tokens: set[bytes] = set()
         self._left: tuple[Computer, Tree] | None = None  # the files as the last action of this day has left them
         self._log = self._ledger.log
@@ -109,6 +110,7 @@ class Month:
                         with contextlib.suppress(NotFound):  # it was renamed, which is another event
                             data = await self._world.client.retrieve(entry.key, version=entry.version)
                             self._stored_tokens |= Item(0, data).tokens
+                            self._last_stored[name] = Item(0, data).tokens
         finally:
             self._world.node.events.unsubscribe(events)
 
@@ -244,6 +246,8 @@ class Month:
         laws.check_convergence(snapshot)
         laws.check_conflict_lists(snapshot)
         ledger.in_sync([*snapshot.trees.values()], self._stored_tokens)
+        for name in snapshot.stored.keys() & self._last_stored.keys():  # it stays if it was deleted while excluded
+            ledger.may_return |= self._last_stored[name]
         self._start, self._changes, self._left, self._answer = snapshot, [], None, "remove"
         for user in self._users:
             user.vacated.clear()
