@@ -116,7 +116,10 @@ def check_single_user(computer: Computer, start: Snapshot, before: Tree, after: 
     for tree in (tree for other, tree in start.trees.items() if other is not computer):
         absent |= {name for name in tree if excluding_patterns(tree, name)} - start.trees[computer].keys()
     above = {folder for name in absent for folder in parents(name)}
-    if any((name in absent and not patterns_matching(name)) or (name in above and not item.is_directory) for name, item in before.items()):
+    if any(
+        (name in absent and not patterns_matching(name)) or (name in above and not item.is_directory)
+        for name, item in before.items()
+    ):
         return  # a conflict with a symlink or an excluded file that this machine does not have
     for name in sorted({*before, *after}):
         old, new = before.get(name), after.get(name)

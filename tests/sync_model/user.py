@@ -132,8 +132,10 @@ class User:
         return tree
 
     def _stamp(self, path: Path) -> None:
-        """Give a file the virtual time as its mtime."""
+        """Give a file the virtual time as its mtime, after it was written."""
         os.utime(path, ns=(time.time_ns(), time.time_ns()), follow_symlinks=False)
+        if path.lstat().st_nlink > 1:  # the content survives the deletion of one of its names
+            self._ledger.may_return |= read_item(path).tokens
 
     def _save(self, name: str, data: bytes, *, in_place: bool) -> None:
         path = self._make_parents(name)
