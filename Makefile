@@ -1,4 +1,4 @@
-# `make run` opens the dashboard and `make test` runs all tests. Both set up .venv on first use.
+# `make run` opens the dashboard and `make test` runs the tests. Both set up .venv on first use.
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
@@ -13,11 +13,12 @@ PYTEST = $(BIN)/python -m pytest -n $(PYTEST_WORKERS) --dist loadgroup --max-wor
 # Without .pyc files, every node and command recompiles the whole program, which doubles a node's startup time.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help build run test quick check lint docs process moving emergencies simulate recoveries months ablation mutants thrash bench screenshots wheel clean
+.PHONY: help build run test slow quick check lint docs process moving emergencies simulate recoveries months ablation mutants thrash bench screenshots wheel clean
 
 help:
 	@echo "make run          start three local nodes and open the dashboard"
-	@echo "make test         run all tests (five minutes on two cores)"
+	@echo "make test         run all tests except the slow ones (five minutes on two cores)"
+	@echo "make slow         run the slow tests: random searches, recovery scenarios and real S3 programs"
 	@echo "make quick        run the tests closest to the changes since the last commit, or since BASE=main (30 s)"
 	@echo "make check        check format, lint, types and import layers, and run the fast test suites (three minutes)"
 	@echo "make docs         regenerate the generated parts of docs/, and add test vectors for new messages"
@@ -83,7 +84,10 @@ run: $(INSTALLED)
 	@$(BIN)/dfs-tui
 
 test: $(INSTALLED_TEST)
-	$(PYTEST)
+	$(PYTEST) -m 'not slow'
+
+slow: $(INSTALLED_TEST)
+	$(PYTEST) -m slow
 
 lint: $(INSTALLED_TEST)
 	$(BIN)/ruff format --check .
@@ -110,7 +114,7 @@ check: $(INSTALLED_TEST)
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	@{ $(BIN)/mypy && $(BIN)/lint-imports; } >$(TYPES_LOG) 2>&1 & types=$$!; \
-	$(PYTEST) tests/architecture tests/unit tests/contract tests/support tests/vectors tests/tui; tests=$$?; \
+	$(PYTEST) -m 'not slow' tests/architecture tests/unit tests/contract tests/support tests/vectors tests/tui; tests=$$?; \
 	wait $$types || { cat $(TYPES_LOG); exit 1; }; exit $$tests
 
 process: $(INSTALLED_TEST)

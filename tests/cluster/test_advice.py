@@ -69,7 +69,7 @@ SHORTER_INTERVALS = {
     "server.maintenance.health.SILENT_S": 2.0,
     "server.maintenance.vault_hold.CHECK_INTERVAL_S": 0.2,
 }
-pytestmark = pytest.mark.timeout(400)  # on a busy machine, several waits may each be long
+pytestmark = [pytest.mark.timeout(400), pytest.mark.slow]  # on a busy machine, several waits may each be long
 _covered: set[Advice] = set()
 _seen: set[Advice] = set()
 

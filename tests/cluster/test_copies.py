@@ -93,6 +93,7 @@ def test_a_surplus_copy_is_deleted_if_nothing_needs_it():
 
 
 @pytest.mark.parametrize("seed", [5, 501])
+@pytest.mark.slow
 def test_uploads_keep_their_write_quorum_under_random_faults(seed):
     """Files with one copy and files with two share their contents, while nodes crash and chunks are deleted.
 

@@ -169,6 +169,7 @@ def loses_nothing(seed: int) -> bool:
 @pytest.mark.timeout(300)
 @pytest.mark.xdist_group("collecting without a safeguard")  # they share the cache of `loses_nothing`
 @pytest.mark.parametrize("name", NAMES)
+@pytest.mark.slow
 def test_a_chunk_is_lost_without_the_safeguard(name):
     found = next((seed for seed in seeds(GC)[name] if found_by(name, seed)), None)
     assert found is not None, "the recorded seeds no longer need the safeguard: find others with `make ablation`"

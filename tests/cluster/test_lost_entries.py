@@ -22,6 +22,8 @@ from tests.simulation.scenarios import store as store_keys
 
 from .test_disaster import alarms
 
+pytestmark = pytest.mark.slow
+
 WITH_WITNESS = {"nodes": 2, "witness": True, "copies": 2}
 
 

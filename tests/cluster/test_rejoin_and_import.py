@@ -26,6 +26,8 @@ from dfs_core.store.data_dir import DataDir, marker_of
 from dfs_core.store.pack_format import ID_BYTES, RECORD_BYTES
 from tests.world import CHUNK, World, answer_when, until
 
+pytestmark = pytest.mark.slow
+
 FILES = {"large": Random(1).randbytes(20 * CHUNK), "small": Random(2).randbytes(CHUNK // 2)}
 
 

@@ -112,6 +112,7 @@ SEED = 1
 
 
 @pytest.mark.timeout(720)
+@pytest.mark.slow
 def test_five_nodes_with_random_faults_lose_nothing_and_recover_by_themselves(tmp_path):
     assert may_read_proc(), "the proxies need Linux's /proc to find the process that opened a connection"
     log: list[str] = []

@@ -3,6 +3,7 @@
 import ast
 import importlib
 import json
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,7 @@ SET_BY_INIT = {"copies", "chunk_bytes"}
 
 pytestmark = pytest.mark.xdist_group("names")  # one worker lists them, once
 
+_PRIVATE_TYPE = re.compile(r"\b_[A-Z]\w+")  # no program can depend on its name
 _TEXTS = {"text", "path", "place", "directory", "file"}  # interchangeable types: each accepts any text
 _WIDER = {("duration", "moment")}  # the second type accepts all values of the first: "2h" means two hours ago
 
@@ -144,7 +146,7 @@ def fields_changed(released: list[dict[str, Any]], today: list[dict[str, Any]]) 
         found = today[place] if place < len(today) else {"name": "nothing"}
         if found["name"] != field["name"]:
             yield f"field {place + 1} was {field['name']}, is {found['name']}"
-        elif found["type"] != field["type"]:
+        elif _PRIVATE_TYPE.sub("_", found["type"]) != _PRIVATE_TYPE.sub("_", field["type"]):
             yield f"{field['name']}: was {field['type']}, is {found['type']}"
         elif found.get("required", False) > field.get("required", False):
             yield f"{field['name']}: is now required"

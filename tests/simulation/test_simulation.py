@@ -29,6 +29,7 @@ def test_no_acknowledged_file_is_lost_by_random_faults(seed):
 
 
 @pytest.mark.timeout(120)
+@pytest.mark.slow
 def test_a_seed_gives_the_same_trace_in_every_process():
     program = "from tests.simulation.simulation import simulate; print(simulate(5, fault_phase_s=1.0)[1])"
     environment = {**os.environ, "PYTHONHASHSEED": "1"}  # differs from the hash seed of this process

@@ -106,25 +106,26 @@ async def test_files_and_folders_are_copied_to_the_other_side(world, here):
 
 async def test_both_folders_are_synced_after_a_preview(world, here):
     write(here / "mine", "x")
+    write(here / "ours", "y")
     await world.put("theirs")
     async with beside(world) as drive:
         await drive.press("ctrl+s")
-        await drive.sees("The sync will store 1 file")
+        await drive.sees("The sync will store 2 files")
         await drive.press("tab", "tab")
-        await drive.sees("The sync will store 1 file, retrieve 1 file")
+        await drive.sees("The sync will store 2 files, retrieve 1 file")
         await drive.press("enter")
         await drive.until(lambda: (here / "theirs").exists())
-        await told(drive, "stored 1 file, retrieved 1 file")
-        assert await world.names() == ["mine", "theirs"]
+        await told(drive, "stored 2 files, retrieved 1 file")
+        assert await world.names() == ["mine", "ours", "theirs"]
         for path in here.iterdir():
             path.unlink()
         await drive.press("ctrl+s", "x")
         await drive.sees("is empty; perhaps")
         await drive.press("enter")
         await drive.sees("Continue the sync?")
-        assert await world.names() == ["mine", "theirs"]
+        assert await world.names() == ["mine", "ours", "theirs"]
         await drive.press("y")
-        await told(drive, "removed 2 files from the cluster")
+        await told(drive, "removed 3 files from the cluster")
         assert await world.names() == []
 
 

@@ -1108,6 +1108,7 @@ def two_folders(cluster, step_ns):
 
 
 @pytest.mark.timeout(900)
+@pytest.mark.slow
 def test_what_nobody_deleted_is_still_there_and_both_sides_become_the_same():
     """Also if the cluster is lost in each night from the second on, and restored to the state after the first day."""
 

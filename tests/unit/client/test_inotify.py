@@ -79,15 +79,15 @@ def test_a_folder_that_may_be_read_again_is_watched(folder, monkeypatch):
     events.close()
 
 
-def test_a_file_that_stays_open_is_noticed_now_and_then(folder, events):
+def test_a_file_that_stays_open_is_reported_as_being_written(folder, events):
     with (folder / "log").open("w") as log:
         log.write("first")
         log.flush()
         changed(events, folder)
         log.write("second")
         log.flush()
-        assert changed(events, folder) == set()
-        assert folder / "log" in events.read(everywhere=True).paths
+        noticed = events.read(everywhere=False)
+        assert (noticed.paths, noticed.written) == (set(), {folder / "log"})
     assert changed(events, folder) == {"log"}
 
 

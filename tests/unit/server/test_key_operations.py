@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 import pytest
 from blake3 import blake3
 
-from dfs_core.client import VersionChanged
+from dfs_core.client import IfExists, VersionChanged
 from dfs_core.client.batch import FIND_CONTENT_BYTES_MAX
 from dfs_core.encoding.batch_lookup_messages import FindFiles
 from dfs_core.encoding.codec import CODECS
@@ -238,7 +238,7 @@ async def test_without_a_leader_answers_are_marked_as_stale(world, tmp_path):
             await world.client.page_found(key),
             await world.client.page_history(key),
             await world.client.stat(key),
-            await world.client.retrieve_path(key, tmp_path / "a"),
+            await world.client.retrieve_path(key, tmp_path / "a", if_exists=IfExists.NUMBER),
             await world.client.settings(),
         ]
         return [page.stale for page in pages]

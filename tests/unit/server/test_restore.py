@@ -34,6 +34,8 @@ from dfs_core.transport.mesh import DialResult
 from tests.support.lost_cluster import LostCluster
 from tests.world import until
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 async def cluster(tmp_path, monkeypatch):
