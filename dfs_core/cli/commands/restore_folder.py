@@ -10,6 +10,7 @@ from datetime import datetime
 from itertools import pairwise
 
 from dfs_core.cli.missing_key_hints import empty_at_time_error, warn_if_expired
+from dfs_core.cli.moved_files import outside_move_notes
 from dfs_core.cli.output import out_json
 from dfs_core.cli.progress import Report, with_wait_notice
 from dfs_core.cli.run import exit_code_of_all
@@ -162,6 +163,9 @@ async def restore_folder_at(
     renamed = {key: old for key, old in plan.renamed.items() if old in restored}
     for notice in copies_notices(before, after, renamed, move=True, dry_run=dry_run):
         say(notice)
+    for moved, inward in ((plan.moved_in, True), (plan.moved_out, False)):
+        async for note in outside_move_notes(client, moved, at, inward=inward):
+            say(note)
     return exit_code_of_all(errors)
 
 

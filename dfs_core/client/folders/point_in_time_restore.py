@@ -11,6 +11,7 @@ from datetime import datetime
 
 from dfs_core.client.client import Client
 from dfs_core.client.filename_key_mapping import folders_above, is_below, is_folder_key
+from dfs_core.encoding.admin_messages import KeyChange
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
 
 
@@ -23,6 +24,9 @@ class FolderRestore:
     newer: list[str] = field(default_factory=list)  # the keys that did not exist then, and do not move back
     moves: dict[str, KeyEntry] = field(default_factory=dict)  # old name -> the current file that moves back to it
     renamed: dict[str, str] = field(default_factory=dict)  # current key -> old name, whether it gets the file or a copy
+    # Current key -> old name, for the files that have only one of these names in the folder, and so never move back.
+    moved_in: dict[str, str] = field(default_factory=dict)  # only those that the restore removes or replaces
+    moved_out: dict[str, str] = field(default_factory=dict)
 
     async def restore(self, client: Client, before: KeyEntry) -> FileStored:
         """Restore one of `entries`. A file in `moves` is moved back, so that its history follows."""
@@ -44,8 +48,10 @@ async def plan_folder_restore(client: Client, prefix: str, at: datetime, *, dele
             plan.newer.append(now.key)
             if delete and change.origin:
                 arrivals[change.origin.key] = now
+                _note_outside_moves(plan, change, prefix)
         elif before is not None and not (now and _is_same(before, now)):
             plan.entries.append(before)
+            _note_outside_moves(plan, change, prefix)
             if change.destination:
                 plan.renamed[change.destination.key] = before.key
                 if now is None:
@@ -55,6 +61,18 @@ async def plan_folder_restore(client: Client, prefix: str, at: datetime, *, dele
     moving = {now.key for now in plan.moves.values()}
     plan.newer = [key for key in plan.newer if key not in moving]
     return plan
+
+
+def _note_outside_moves(plan: FolderRestore, change: KeyChange, prefix: str) -> None:
+    """Record in `plan` the files of `change` that were moved into or out of the folder `prefix`."""
+    entry, depth = change.now or change.before, prefix.count("/")
+    if entry is None or is_folder_key(entry.key):
+        return
+    folder = entry.key.split("/")[:depth]  # `prefix` may be in another Unicode normal form
+    if change.origin and change.origin.key.split("/")[:-1][:depth] != folder:
+        plan.moved_in[entry.key] = change.origin.key
+    if change.destination and change.destination.key.split("/")[:-1][:depth] != folder:
+        plan.moved_out[change.destination.key] = entry.key
 
 
 def _is_same(one: KeyEntry, other: KeyEntry) -> bool:

@@ -153,3 +153,34 @@ async def test_the_advice_after_a_move_onto_a_file_gives_both_files_their_name_a
     assert await world.client.retrieve(secret) == b"x"
     assert "remain" not in (await world.run("rm", "--purge", secret))[1]
     assert [entry.size async for entry in world.client.history(keep) if not entry.removed] == [8, 8, 8]
+
+
+async def run_last_command(world, said):
+    assert (await world.run(*shlex.split(said.rpartition("dfs-core ")[2].splitlines()[0])))[0] == 0
+
+
+@pytest.mark.parametrize("others", [[], ["media/films/other"]])
+async def test_restoring_a_folder_says_how_to_undo_a_move_out_of_it(world, others):
+    await world.put("films/a", *others)
+    command = ("restore", "-r", world.key("films"), "--at", (await now()).isoformat(), "--delete")
+    await world.run("mv", "-r", world.key("films"), world.key("media/films"))
+    for options in (["--dry-run"], []):
+        said = (await world.run(*command, *options))[1]
+        assert f"was moved to {world.key('media/films/')}" in said and ("mv -r" in said) == (not others)
+    assert await world.names() == ["films/a", "media/films/a", *others]
+    await run_last_command(world, said)
+    assert await world.names() == ["films/a", *others]
+
+
+async def test_restoring_a_folder_says_how_to_get_back_the_files_that_were_moved_into_it(world):
+    await world.put("m1/x", "m1/y", data=b"first")
+    await world.put("m2/x", "m2/z")
+    command = ("restore", "-r", world.key("m2"), "--at", (await now()).isoformat(), "--delete")
+    await world.run("mv", "-r", world.key("m1"), world.key("m2"))
+    for options in (["--dry-run"], []):
+        said = (await world.run(*command, *options))[1]
+        assert f"{world.key('m1')}/ was moved to {world.key('m2')}/ (2 files: x, y)" in said
+    assert await world.names() == ["m2/x", "m2/z"]
+    await run_last_command(world, said)
+    assert await world.names() == ["m1/x", "m1/y", "m2/x", "m2/z"]
+    assert [await world.client.retrieve(world.key(name)) for name in ("m1/x", "m2/x")] == [b"first", b"x"]
