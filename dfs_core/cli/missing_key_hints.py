@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from dfs_core.cli.moved_files import command_line
 from dfs_core.cli.terminal import say
 from dfs_core.client.client import Client
 from dfs_core.errors import DfsError, KeyNotFound, NotFound
@@ -50,13 +51,27 @@ async def _advice(client: Client, key: str) -> str:
         return "it is a file: " + suggest(f"dfs-core stat {typed}", "shows it")
     if removals := (await client.page_keys(f"{key}/", removed=True)).entries:
         if all(entry.renamed_to for entry in removals):
-            return f"its files were moved, for example to {removals[0].renamed_to!r}"
+            return f"its files were moved; for example, {await describe_move(client, key, removals[0].key, removals[0].renamed_to)}"
         return "it was removed: " + suggest(f"dfs-core restore -r {typed}", "restores it")
     if await asyncio.to_thread(Path(key).is_dir):
         return f"it is a local directory: {_local_directory_hint(key)}"
     if await asyncio.to_thread(Path(key).exists):
         return "it is a local file: " + suggest(f"dfs-core store {typed}", "stores it")
     return pattern_problem(key)
+
+
+async def describe_move(client: Client, folder: str, old: str, new: str) -> str:
+    """Say that the file `old`, below `folder`, was moved to `new`, and what has happened to it there since."""
+    moved, newest = f"{old} was moved to {new}", await _newest_entry(client, new)
+    if not newest or newest[0].renamed_from:
+        return moved
+    if not newest[0].removed:
+        return f"{moved}, and changed or replaced there; " + suggest(
+            command_line(["history"], new), "lists its versions"
+        )
+    target = new.removesuffix(old.removeprefix(folder))
+    command = command_line(["restore"] if target == new else ["restore", "-r"], target)
+    return f"{moved}, and deleted there; " + suggest(command, "restores it")
 
 
 def _local_directory_hint(name: str) -> str:

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Iterable, Sequence
 from datetime import datetime
 from itertools import pairwise
 
-from dfs_core.cli.missing_key_hints import empty_at_time_error, warn_if_expired
+from dfs_core.cli.missing_key_hints import describe_move, empty_at_time_error, warn_if_expired
 from dfs_core.cli.moved_files import outside_move_notes
 from dfs_core.cli.output import out_json
 from dfs_core.cli.progress import Report, with_wait_notice
@@ -58,7 +58,7 @@ async def restore_removed(client: Client, prefix: str, since: datetime | None, *
     oldest_ms = 0 if since is None else int(since.timestamp() * 1000)
     removed = [entry async for entry in removed_below(client, prefix, renamed=True) if entry.stored_ms >= oldest_ms]
     plan = await plan_restore(client, removed)
-    _say_old_names(plan.left_out)
+    await _say_old_names(client, prefix, plan.left_out)
     _say_journals(plan.left_out)
     _say_repositories(plan.left_out)
     if dry_run:
@@ -78,10 +78,10 @@ async def restore_removed(client: Client, prefix: str, since: datetime | None, *
     return exit_code_of_all(report.errors)
 
 
-def _say_old_names(left_out: Sequence[LeftOut]) -> None:
+async def _say_old_names(client: Client, prefix: str, left_out: Sequence[LeftOut]) -> None:
     if renamed := [one for one in left_out if one.reason == "renamed"]:
-        first = renamed[0]
-        say(f"left out {counted(len(renamed), 'old name')} of renamed files, such as {first.key} (now {first.related})")
+        example = await describe_move(client, prefix, renamed[0].key, renamed[0].related)
+        say(f"left out {counted(len(renamed), 'old name')} of renamed files; for example, {example}")
         say("to get a copy under an old name, run 'dfs-core restore KEY'; --at restores all names of an earlier time")
 
 

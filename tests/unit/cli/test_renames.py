@@ -31,7 +31,7 @@ async def test_versions_from_before_a_rename_are_shown_and_read_by_the_new_name(
     for command in ("history", "stat"):
         shown = (await world.run(command, new))[1]
         assert f"renamed from {old}" in shown and shown.count(f"as {old}") == 2
-    assert f"the file is now {new}" in (await world.run("history", old))[1]
+    assert f"the file was moved to {new}" in (await world.run("history", old))[1]
     assert "it was renamed" in (await world.run("stat", old))[1]
     assert await client.retrieve(new, at=then) == await client.retrieve(old, version=first) == b"first"
     assert (await world.run("restore", new, "--version", str(first)))[0] == 0
@@ -184,3 +184,16 @@ async def test_restoring_a_folder_says_how_to_get_back_the_files_that_were_moved
     await run_last_command(world, said)
     assert await world.names() == ["m1/x", "m1/y", "m2/x", "m2/z"]
     assert [await world.client.retrieve(world.key(name)) for name in ("m1/x", "m2/x")] == [b"first", b"x"]
+
+
+async def test_an_old_name_says_what_happened_to_its_file_after_the_move(world):
+    old, new = world.key("proj"), world.key("work/proj")
+    await world.put("proj/a")
+    await world.run("mv", "-r", old, new)
+    for change, words in (
+        (lambda: world.put("work/proj/a", data=b"other"), "and changed or replaced there"),
+        (lambda: world.run("rm", "-r", world.key("work")), f"and deleted there; 'dfs-core restore -r {new}' restores"),
+    ):
+        await change()
+        for command in ("restore", "retrieve"):
+            assert f"{old}/a was moved to {new}/a, {words}" in (await world.run(command, "-r", old))[1]
