@@ -70,7 +70,9 @@ async def restore_removed(client: Client, prefix: str, since: datetime | None, *
     for is_last in (False, True):
         entries = [entry for entry in plan.entries if (entry.key in plan.last) == is_last]
         await restore_all(as_async(entries), report, lambda key: with_wait_notice(client, client.restore(key)))
-    if not report.keys and not report.errors and all(one.reason == "renamed" for one in plan.left_out):
+    if not report.keys and not report.errors:
+        if plan.left_out:
+            raise NotFound(f"nothing was restored below {prefix}/, because all removed files were left out")
         lately = "" if since is None else f" in the last {format_duration(time.time() - since.timestamp())}"
         raise NotFound(f"nothing was removed below {prefix}/{lately}, or its history has expired")
     if not as_json:

@@ -152,7 +152,7 @@ async def test_restoring_a_folder_leaves_out_the_journals_and_lock_files_of_exis
     assert await world.names() == sorted([*JOURNALS, *lost])
     assert all(f"left out {world.key(name)}: " in ended.err for name in journals)
     assert "'dfs-core restore KEY'" in ended.err
-    assert (await at("restore", "-r", world.key(), "--since", "1h")).code == 0
+    assert (await at("restore", "-r", world.key(), "--since", "1h")).code == 3
     assert (await at("restore", world.key(journals[0]))).code == 0
 
 

@@ -44,7 +44,7 @@ async def test_a_git_branch_stays_where_it_was_after_gc(at, world, tmp_path, set
         assert (await at("sync", str(repo), world.folder, "--delete")).code == 0
     names = await world.names()
     live = await at("restore", "-r", world.folder)
-    assert (live.code, await world.names()) == (0, names) and f"of the repository {world.key('.git')}, " in live.err
+    assert (live.code, await world.names()) == (3, names) and f"of the repository {world.key('.git')}, " in live.err
     set_clock(10)
     await at("rm", "-r", world.folder)
     ended = await at("restore", "-r", world.folder)
