@@ -6,8 +6,10 @@ import contextlib
 from collections.abc import AsyncIterator, Sequence
 from typing import TYPE_CHECKING
 
+from dfs_core.cli.moved_files import MovedFiles, command_line, group_by_folder, has_only
 from dfs_core.cli.terminal import printable
 from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.folders.restore import removed_below
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.errors import DfsError
 from dfs_core.limits import PURGE_NAMES_MAX
@@ -18,6 +20,7 @@ if TYPE_CHECKING:
     from dfs_core.encoding.control_messages import KeysRemoved
 
 _SHOWN_MAX = 20
+_EARLIER_SHOWN_MAX = 3
 
 
 async def purge_notes(client: Client, outcomes: Sequence[KeysRemoved]) -> AsyncIterator[str]:
@@ -27,13 +30,19 @@ async def purge_notes(client: Client, outcomes: Sequence[KeysRemoved]) -> AsyncI
     kept because their file has since been renamed.
     """
     earlier = [key for each in outcomes for key in each.earlier_keys if not is_folder_key(key)]
-    for key in earlier[:_SHOWN_MAX]:
+    for key in earlier[:_EARLIER_SHOWN_MAX]:
         yield f"also purged the versions under the earlier name {printable(key)}"
-    if more := earlier[_SHOWN_MAX:]:
+    if more := earlier[_EARLIER_SHOWN_MAX:]:
         at_least = "at least " * any(len(each.earlier_keys) == PURGE_NAMES_MAX for each in outcomes)
         yield f"also purged the versions under more earlier names ({at_least}{len(more)})"
-    kept = [(old, now) for each in outcomes for now, old in each.kept.items() if not is_folder_key(old)]
-    for old, now in kept[:_SHOWN_MAX]:
+    kept = {now: old for each in outcomes for now, old in each.kept.items() if not is_folder_key(old)}
+    is_cut = any(len(each.kept) == PURGE_NAMES_MAX for each in outcomes)
+    groups = group_by_folder(kept)
+    folders = [group for group in groups if len(group.keys) > 1]
+    files = [pair for group in groups if len(group.keys) == 1 for pair in group.keys.items()]
+    for group in folders[:_SHOWN_MAX]:
+        yield await _folder_note(client, group, is_cut=is_cut)
+    for now, old in files[:_SHOWN_MAX]:
         remain = f"versions stored as {printable(old)} remain, because that file was renamed to {printable(now)}"
         if await _has_only_versions_of(client, now, old):
             yield f"{remain}; to delete {printable(now)} permanently too: dfs-core rm --purge {shell_word(now)}"
@@ -43,8 +52,30 @@ async def purge_notes(client: Client, outcomes: Sequence[KeysRemoved]) -> AsyncI
                 f" file; see 'dfs-core history {shell_word(now)}'. To keep only its current version, copy it to a new"
                 " key, purge it, and move the copy back"
             )
-    if kept[_SHOWN_MAX:]:
+    if is_cut or folders[_SHOWN_MAX:] or files[_SHOWN_MAX:]:
         yield "versions of more renamed files remain; they are listed once those above are purged"
+
+
+async def _folder_note(client: Client, group: MovedFiles, *, is_cut: bool) -> str:
+    """Return the note for files that were moved together. With `is_cut`, `group` may lack some of them."""
+    old, new, command = printable(group.old), printable(group.new), command_line(["rm", "-r", "--purge"], group.new)
+    count = f"{'at least ' * is_cut}{len(group.keys):,}"
+    remain = f"versions of {count} files stored below {old}/ remain, because these files were moved to {new}/"
+    if await _has_only_files_of(client, group):
+        return f"{remain}; to delete {new}/ permanently too: {command}"
+    return (
+        f"{remain}. That folder may also hold other files, deleted files or newer versions, so check it first."
+        f" To delete all of that permanently: {command}"
+    )
+
+
+async def _has_only_files_of(client: Client, group: MovedFiles) -> bool:
+    """Return whether a purge of the new folder of `group` would delete only versions from its old folder."""
+    with contextlib.suppress(DfsError), confirmed_reads():
+        deleted = [entry.key async for entry in removed_below(client, group.new) if not is_folder_key(entry.key)]
+        if group.keys.keys() >= set(deleted) and await has_only(client, group.new, group.keys):
+            return all([await _has_only_versions_of(client, now, old) for now, old in group.keys.items()])
+    return False
 
 
 async def _has_only_versions_of(client: Client, key: str, old: str) -> bool:

@@ -197,3 +197,13 @@ async def test_an_old_name_says_what_happened_to_its_file_after_the_move(world):
         await change()
         for command in ("restore", "retrieve"):
             assert f"{old}/a was moved to {new}/a, {words}" in (await world.run(command, "-r", old))[1]
+
+
+@pytest.mark.parametrize("others", [[], ["new/other"]])
+async def test_a_purge_of_a_moved_folder_has_one_note_for_all_its_files(world, others):
+    await world.put("big/a", "big/sub/b", *others)
+    await world.run("mv", "-r", world.key("big"), world.key("new"))
+    said = (await world.run("rm", "-r", "--purge", world.key("big")))[1]
+    assert said.count("remain") == 1 and ("check it first" in said) == bool(others)
+    await run_last_command(world, said)
+    assert await world.names() == []
