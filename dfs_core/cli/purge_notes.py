@@ -13,7 +13,7 @@ from dfs_core.client.folders.restore import removed_below
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.errors import DfsError
 from dfs_core.limits import PURGE_NAMES_MAX
-from dfs_core.util.format import shell_word
+from dfs_core.util.format import counted, shell_word
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
@@ -31,10 +31,10 @@ async def purge_notes(client: Client, outcomes: Sequence[KeysRemoved]) -> AsyncI
     """
     earlier = [key for each in outcomes for key in each.earlier_keys if not is_folder_key(key)]
     for key in earlier[:_EARLIER_SHOWN_MAX]:
-        yield f"also purged the versions under the earlier name {printable(key)}"
+        yield f"a purged file was once named {printable(key)}: its versions from then are purged too, but no other file's"
     if more := earlier[_EARLIER_SHOWN_MAX:]:
         at_least = "at least " * any(len(each.earlier_keys) == PURGE_NAMES_MAX for each in outcomes)
-        yield f"also purged the versions under more earlier names ({at_least}{len(more)})"
+        yield f"the same applies to {at_least}{counted(len(more), 'more earlier name')}"
     kept = {now: old for each in outcomes for now, old in each.kept.items() if not is_folder_key(old)}
     is_cut = any(len(each.kept) == PURGE_NAMES_MAX for each in outcomes)
     groups = group_by_folder(kept)

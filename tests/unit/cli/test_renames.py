@@ -125,7 +125,7 @@ async def test_a_purge_names_the_versions_that_it_leaves_and_those_under_other_n
     code, said = await world.run("rm", "--purge", old)
     assert code == 0 and f"versions stored as {old} remain" in said
     code, said = await world.run(*shlex.split(said.rpartition("dfs-core ")[2]))
-    assert code == 0 and f"purged {new}" in said and f"under the earlier name {old}" in said
+    assert code == 0 and f"purged {new}" in said and f"was once named {old}" in said
     with pytest.raises(KeyNotFound):
         await world.client.page_history(old)
 
