@@ -11,12 +11,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from dfs_core.cli.moved_files import command_line
 from dfs_core.cli.terminal import say
 from dfs_core.client.client import Client
 from dfs_core.errors import DfsError, KeyNotFound, NotFound
 from dfs_core.model.ids import slash_error
-from dfs_core.util.format import format_wall, shell_word, suggest
+from dfs_core.util.format import command_line, format_wall, shell_word, suggest
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -51,7 +50,8 @@ async def _advice(client: Client, key: str) -> str:
         return "it is a file: " + suggest(f"dfs-core stat {typed}", "shows it")
     if removals := (await client.page_keys(f"{key}/", removed=True)).entries:
         if all(entry.renamed_to for entry in removals):
-            return f"its files were moved; for example, {await describe_move(client, key, removals[0].key, removals[0].renamed_to)}"
+            example = await describe_move(client, key, removals[0].key, removals[0].renamed_to)
+            return f"its files were moved; for example, {example}"
         return "it was removed: " + suggest(f"dfs-core restore -r {typed}", "restores it")
     if await asyncio.to_thread(Path(key).is_dir):
         return f"it is a local directory: {_local_directory_hint(key)}"

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
-from os.path import commonprefix
+from collections.abc import AsyncIterator, Iterable, Mapping
+from posixpath import commonpath
 from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client.filename_key_mapping import is_below, is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import pages
-from dfs_core.util.format import counted, shell_line
+from dfs_core.util.format import command_line, counted
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -46,12 +46,7 @@ def group_by_folder(moves: Mapping[str, str]) -> list[MovedFiles]:
 
 
 def _folder_of(keys: Iterable[str]) -> str:
-    return commonprefix([*keys]).rpartition("/")[0]
-
-
-def command_line(words: Sequence[str], *keys: str) -> str:
-    """Return the dfs-core command with `words` and then `keys`, ready to be pasted into a shell."""
-    return shell_line(["dfs-core", *words, *["--"] * any(key.startswith("-") for key in keys), *keys])
+    return commonpath([key.rpartition("/")[0] for key in keys])
 
 
 async def has_only(client: Client, folder: str, keys: Mapping[str, str]) -> bool:

@@ -6,14 +6,14 @@ import contextlib
 from collections.abc import AsyncIterator, Sequence
 from typing import TYPE_CHECKING
 
-from dfs_core.cli.moved_files import MovedFiles, command_line, group_by_folder, has_only
+from dfs_core.cli.moved_files import MovedFiles, group_by_folder, has_only
 from dfs_core.cli.terminal import printable
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.restore import removed_below
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.errors import DfsError
 from dfs_core.limits import PURGE_NAMES_MAX
-from dfs_core.util.format import counted, shell_word
+from dfs_core.util.format import command_line, counted, shell_word
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
@@ -31,7 +31,7 @@ async def purge_notes(client: Client, outcomes: Sequence[KeysRemoved]) -> AsyncI
     """
     earlier = [key for each in outcomes for key in each.earlier_keys if not is_folder_key(key)]
     for key in earlier[:_EARLIER_SHOWN_MAX]:
-        yield f"a purged file was once named {printable(key)}: its versions from then are purged too, but no other file's"
+        yield f"a purged file was once named {printable(key)}: that part of its own history was purged too"
     if more := earlier[_EARLIER_SHOWN_MAX:]:
         at_least = "at least " * any(len(each.earlier_keys) == PURGE_NAMES_MAX for each in outcomes)
         yield f"the same applies to {at_least}{counted(len(more), 'more earlier name')}"

@@ -59,6 +59,11 @@ def shell_line(words: Iterable[str]) -> str:
     return " ".join(map(shell_word, words))
 
 
+def command_line(words: Iterable[str], *keys: str) -> str:
+    """Return the dfs-core command with `words` and then `keys`, ready to be pasted into a shell."""
+    return shell_line(["dfs-core", *words, *["--"] * any(key.startswith("-") for key in keys), *keys])
+
+
 def suggest(command: str, effect: str) -> str:
     """Return a hint such as "'dfs-core restore a' restores it".
 

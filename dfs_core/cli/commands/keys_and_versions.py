@@ -19,7 +19,6 @@ from dfs_core.cli.missing_key_hints import (
 from dfs_core.cli.options import KEY, POINT_IN_TIME, WholeNumber, at_option, json_option, node_options
 from dfs_core.cli.output import names_of, out_fields, out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
-from dfs_core.cli.purge_notes import purge_notes
 from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client.filename_key_mapping import is_folder_key
@@ -256,8 +255,11 @@ def rm(keys: tuple[str, ...], recursive: bool, purge: bool, where: NodeSelector)
         else:
             for key in removed:
                 out(f"{done} {printable(key)}")
-        async for note in purge_notes(client, outcomes):
-            say(note)
+        if purge:
+            from dfs_core.cli.purge_notes import purge_notes  # `ls` starts faster
+
+            async for note in purge_notes(client, outcomes):
+                say(note)
         return exit_code_of_all(missing)
 
     return with_client(where, remove)

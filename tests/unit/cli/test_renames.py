@@ -192,7 +192,10 @@ async def test_an_old_name_says_what_happened_to_its_file_after_the_move(world):
     await world.run("mv", "-r", old, new)
     for change, words in (
         (lambda: world.put("work/proj/a", data=b"other"), "and changed or replaced there"),
-        (lambda: world.run("rm", "-r", world.key("work")), f"and deleted there; 'dfs-core restore -r {new}' restores"),
+        (
+            lambda: world.run("rm", "-r", world.key("work")),
+            f"and deleted there; this command restores it: dfs-core restore -r '{new}'",
+        ),
     ):
         await change()
         for command in ("restore", "retrieve"):
