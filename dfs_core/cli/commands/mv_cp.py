@@ -171,7 +171,7 @@ async def _move_unless_newer(
     problem = f"not moved, because {target} was stored after the move began"
     newest = (await client.page_history(target, limit=1, follow=True)).entries[0]
     if newest.renamed_from == source:
-        problem = f"not moved, because a new file was stored as {source} after the earlier one had moved to {target}"
+        problem = f"{source} was not moved: it is a new file, stored after the earlier one had moved to {target}"
     raise Refused("newer", f"{problem}; both files are unchanged, so remove or rename one of them")
 
 

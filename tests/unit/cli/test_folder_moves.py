@@ -277,7 +277,7 @@ async def test_finishing_a_move_names_a_source_that_was_stored_again(at, world):
     await world.client.move(f"{a}/1", f"{b}/1")
     await world.put("a/1")
     ended = await at("mv", "-r", a, b)
-    assert ended.code and f"{a}/1: not moved, because a new file was stored as {a}/1 after" in ended.err
+    assert ended.code and f"{a}/1 was not moved: it is a new file, stored after" in ended.err
     await at("mv", "-r", a, b, "--give-up")
 
 
