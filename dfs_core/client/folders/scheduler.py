@@ -69,6 +69,7 @@ class Scheduler:
         self._new_uploads: list[Step] = []  # the new files that the current pass does not upload itself
         self._held_once: set[str] = set()  # removals that have waited for a changing file
         self._repeats = Counter[str]()
+        self._needs_checkpoint = False  # a batch has created versions, and no pass is scheduled to record that
 
     @property
     def has_transfers(self) -> bool:
@@ -258,9 +259,21 @@ class Scheduler:
             for other in self._after_transfer.pop(key, ()):
                 self._changes.add_transferred(other)
         self._release_removals()
+        self._schedule_checkpoint(batch)
         if isinstance(error, Exception):
             self._changes.add_all(error)
         self.on_progress()
+
+    def _schedule_checkpoint(self, ended: Batch) -> None:
+        """Schedule a minimal pass after the last queued upload, because only a pass advances the `sync_checkpoint`.
+
+        Without it, an uploaded file that a user purges would count as lost by the cluster, and be uploaded again.
+        """
+        self._needs_checkpoint |= ended.has_stored
+        is_uploading = any(batch.steps[0].action is SyncAction.STORE for batch in self._queue.in_flight)
+        if self._needs_checkpoint and not is_uploading:
+            self._needs_checkpoint = False
+            self._changes.add_transferred(folder_key(ended.run.root.key))
 
 
 def _new_names(steps: Sequence[Step], in_flight: Sequence[Step]) -> dict[str, str]:

@@ -287,6 +287,7 @@ class _SyncPass:
         try:
             await (self._store if batch.steps[0].action is SyncAction.STORE else self._retrieve)(batch.steps)
         finally:
+            batch.has_stored = bool(self._stored_versions)
             await asyncio.to_thread(save)
 
     async def _update_lost_versions(self, steps: Sequence[Step]) -> bool:

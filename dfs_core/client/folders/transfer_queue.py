@@ -30,6 +30,7 @@ class Batch:
     run: SyncRun
     steps: list[Step]
     moved_bytes: int = 0
+    has_stored: bool = False  # true once the batch has ended, if it created a version
     on_progress: Callable[[], None] = lambda: None
 
     def moved(self, count: int) -> None:

@@ -1,6 +1,7 @@
 """When a continuous sync carries out its steps: files that still change, large transfers, and the reported status."""
 
 import asyncio
+import os
 from itertools import pairwise
 from types import SimpleNamespace
 
@@ -164,6 +165,15 @@ async def test_a_change_of_a_file_that_is_being_uploaded_is_not_lost(machine, wo
     stored = {name[4:17]: await world.client.retrieve(world.key(name)) for name in await world.names("k/d/")}
     assert stored == expected
     assert has_done("rename", "d/movie")(state) == (change == "renamed")
+
+
+async def test_a_file_that_is_purged_after_its_large_upload_does_not_return(machine, world, folder):
+    (folder / "film").write_bytes(FILM)
+    os.utime(folder / "film", (0, 0))  # it is at rest
+    async with machine.running(lambda state: is_same(state) and has_done("store", "film")(state)):
+        await world.client.remove([world.key("k/film")], purge=True)
+        await machine.until(lambda state: is_same(state) and sum(one.name == "film" for one in state.recent) == 2)
+    assert "k/film" not in await world.names() and not (folder / "film").exists()
 
 
 async def test_a_download_of_a_removed_file_is_cancelled_and_leaves_nothing(machine, world, folder):
