@@ -253,6 +253,8 @@ class DatabaseUnits:
                 raise
         if run.dry_run:
             return [step._replace(action=SyncAction.RETRIEVE) if not unit.is_edited and entry else step]
+        if found is not None and unit.journals and not unit.content:  # `revert_guard` has replaced a planned upload
+            unit.content = await asyncio.to_thread(snapshot_hash, unit.path)
         await asyncio.to_thread(_take_in_journals if found else _set_journals_aside, unit)
         run.obsolete_keys += [unit.key + suffix for suffix in unit.bases if suffix and suffix not in unit.stored]
         if found is not None and unit.content:

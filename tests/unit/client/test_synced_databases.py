@@ -1,6 +1,7 @@
 """SQLite databases in synced folders, written by real processes: no committed row is lost, and each copy opens."""
 
 import contextlib
+import shutil
 import sqlite3
 import subprocess
 import sys
@@ -308,3 +309,17 @@ async def test_one_way_syncs_treat_a_database_as_a_unit(sync, start, a, b):
     start(b).add("b").crash()
     await sync(b, direction=Direction.DOWN)
     assert databases(b) == ["1", "1b"]
+
+
+async def test_a_restored_database_with_a_journal_gets_its_newer_rows_back(sync, start, a, b):
+    fill(a, "x", "y", "z")
+    program = start(a).add(1)
+    await sync(a)
+    shutil.copytree(a, b)
+    program.add(2).close()
+    for name in "xyz":
+        write(a / name, "newer")
+    await sync(a)
+    shutil.copytree(b, a, dirs_exist_ok=True)
+    assert (await sync(a, brings_back=True)).problems == []
+    assert ((a / "x").read_text(), rows(a / "db")) == ("newer", "12")
