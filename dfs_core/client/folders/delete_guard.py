@@ -4,7 +4,7 @@ An unmounted disk, a new disk or a mistyped key prefix all look as if the user h
 for two signs of such an accident:
 
 - Files are missing on a file system that was mounted or unmounted since the last run, or that has lost all its files.
-  Nothing on that file system is synced, in either direction.
+  Nothing on that file system is synced, in either direction. The same holds for an unmounted one that had no files.
 - None or hardly any of the files that both sides had are left. The removals then wait for confirmation, while the other
   steps are carried out. A deleted directory counts as one deletion, however many files it held, as long as something
   else is left next to it. Renamed files do not count, nor do a few old files that were replaced by as many new ones,
@@ -163,21 +163,20 @@ class DeleteGuard:
                 steps = rest  # skip this disk until the next full comparison
                 self.skipped_prefixes.add(self._key_of(mount))
                 continue
-            gone = [step for step in steps if self._is_in(step, mount) and _is_missing(step)]
-            if self._confirmed or not gone:
+            inside = [step for step in steps if self._is_in(step, mount)]
+            missing = [step for step in inside if _is_missing(step)]
+            gone = [step for step in missing if step.action is not SyncAction.KEEP]
+            is_bare = not missing and mount not in after and self._is_bare_mount_point(mount, inside, overlap)
+            about = [self._key_of(mount)] if is_bare else _keys(gone)
+            if self._confirmed or not (missing or is_bare) or self._confirmation.covers(about):
                 known = known - before | after  # the mount has changed, but its files are present or the user confirmed
                 continue
-            gone = [step for step in gone if step.action is not SyncAction.KEEP]
-            if not gone:
+            if is_bare:
+                error = self._bare_mount_point_error(mount, inside)
+            elif gone:
+                error = self._missing_files_error(mount, before, after, gone)
+            else:
                 continue
-            if self._confirmation.covers(_keys(gone)):
-                known = known - before | after
-                continue
-            state = "was mounted after" if mount in after else "is not mounted, but was mounted during"
-            if before == after:
-                state = "may be a different disk than in"
-            text = f"{state} the last run, and lacks {_format_count(gone)}. Nothing on that disk was synced"
-            error = self._build_error(mount, text, gone, "--yes")
             if self._folder.is_relative_to(mount):
                 return GuardResult(steps, skipped, error, known)
             skipped.append(error)
@@ -216,6 +215,33 @@ class DeleteGuard:
             yield before, after
         for mount in sorted((known - before) ^ (now - after) | lost - before):
             yield known & {mount}, now & {mount}
+
+    def _is_bare_mount_point(self, mount: Path, inside: Sequence[Step], overlap: Overlap) -> bool:
+        """Return whether the unmounted `mount` takes part in the sync, and no file shows that its content is there.
+
+        `inside` are the steps below `mount`. An excluded mount point has neither steps nor compared keys.
+        """
+        key = self._key_of(mount)
+        is_synced = key == self._key or bool(inside) or overlap.has_keys_below(key)
+        return is_synced and not overlap.has_common_files_below(key)
+
+    def _bare_mount_point_error(self, mount: Path, inside: Sequence[Step]) -> Unconfirmed:
+        """Build the error for an unmounted disk from which no synced file is missing."""
+        reason = "is not mounted, but was mounted during the last run. Nothing on that disk was synced"
+        effect = f"sync {max(mount, self._folder, key=lambda path: len(path.parts))} without that disk"
+        text = f"{reason}. Mount it again, or use --yes to {effect}"
+        count = max(1, len(inside))  # callers confirm by passing the count back, and 0 confirms nothing
+        return Unconfirmed(str(mount), text, count, effect, reason, keys_digest([self._key_of(mount)]))
+
+    def _missing_files_error(
+        self, mount: Path, before: set[Path], after: set[Path], gone: Sequence[Step]
+    ) -> Unconfirmed:
+        """Build the error for a disk that lacks these files. `before` and `after` are as in `_changed_mounts`."""
+        state = "was mounted after" if mount in after else "is not mounted, but was mounted during"
+        if before == after:
+            state = "may be a different disk than in"
+        text = f"{state} the last run, and lacks {_format_count(gone)}. Nothing on that disk was synced"
+        return self._build_error(mount, text, gone, "--yes")
 
     def _key_of(self, mount: Path) -> str:
         """Return the key prefix that corresponds to the mount point `mount`."""

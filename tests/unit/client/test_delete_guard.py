@@ -7,6 +7,7 @@ import pytest
 
 from dfs_core.client.folders import delete_guard as guarding
 from dfs_core.client.folders.comparison_policy import Direction
+from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.disk.mounts import Mount
 from dfs_core.errors import Unconfirmed
@@ -182,6 +183,49 @@ async def test_a_folder_whose_disk_is_missing_or_replaced_is_left_alone(world, f
         await synchronise(world, folder, direction, delete=True)
     await synchronise(world, folder, direction, delete=True, confirmed=9)
     assert (await synchronise(world, folder, direction, delete=True)).acts == []
+
+
+@pytest.mark.parametrize("name", ["", "disk"])
+async def test_an_unmounted_disk_without_files_is_waited_for(world, folder, mounts, name):
+    disk, away = folder / name, folder.with_name("away")
+    (disk / "empty").mkdir(parents=True)
+    mounts.append(str(disk))
+    await synchronise(world, folder, BOTH, delete=True)
+    disk.rename(away)
+    disk.mkdir()
+    mounts.remove(str(disk))
+    new = str(Path(name, "new"))
+    for _ in range(2):  # first with no file to download
+        try:
+            (error,) = [one.error for one in (await synchronise(world, folder, BOTH, delete=True)).problems]
+        except Unconfirmed as raised:
+            error = raised
+        assert "is not mounted" in str(error)
+        assert list(disk.iterdir()) == []
+        await put(world, new, b"new")
+    disk.rmdir()
+    away.rename(disk)
+    mounts.append(str(disk))
+    watcher = await synchronise(world, folder, BOTH, delete=True)
+    assert (watcher.acts, watcher.problems) == ([f"retrieve {new}"], [])
+    assert (disk / "empty").is_dir()
+    assert new in await in_store(world)
+
+
+async def test_a_disk_that_returns_after_its_mount_point_was_confirmed_removes_nothing(world, folder, mounts):
+    mounts.append(str(folder))
+    await synchronise(world, folder, BOTH, delete=True)
+    mounts.remove(str(folder))
+    await put(world, "new", b"new")
+    with pytest.raises(Unconfirmed, match=r"--yes to sync .* without that disk") as asked:
+        await synchronise(world, folder, BOTH, delete=True)
+    options = sync_options(BOTH, delete=True)._replace(confirmation=DeleteConfirmation([asked.value.about]))
+    await Synchroniser(world.client, folder, world.key("k"), options, Watcher()).run()
+    (folder / "new").unlink()  # the disk hides it
+    mounts.append(str(folder))
+    with pytest.raises(Unconfirmed, match="was mounted after the last run"):
+        await synchronise(world, folder, BOTH, delete=True)
+    assert "new" in await in_store(world)
 
 
 async def test_a_partial_sync_does_not_remove_the_last_files(world, folder):
