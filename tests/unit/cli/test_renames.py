@@ -31,7 +31,7 @@ async def test_versions_from_before_a_rename_are_shown_and_read_by_the_new_name(
     for command in ("history", "stat"):
         shown = (await world.run(command, new))[1]
         assert f"renamed from {old}" in shown and shown.count(f"as {old}") == 2
-    assert f"the file is now {new}" in (await world.run("history", old))[1]
+    assert f"the file was moved to {new}" in (await world.run("history", old))[1]
     assert "it was renamed" in (await world.run("stat", old))[1]
     assert await client.retrieve(new, at=then) == await client.retrieve(old, version=first) == b"first"
     assert (await world.run("restore", new, "--version", str(first)))[0] == 0
@@ -125,7 +125,7 @@ async def test_a_purge_names_the_versions_that_it_leaves_and_those_under_other_n
     code, said = await world.run("rm", "--purge", old)
     assert code == 0 and f"versions stored as {old} remain" in said
     code, said = await world.run(*shlex.split(said.rpartition("dfs-core ")[2]))
-    assert code == 0 and f"purged {new}" in said and f"under the earlier name {old}" in said
+    assert code == 0 and f"purged {new}" in said and f"was once named {old}" in said
     with pytest.raises(KeyNotFound):
         await world.client.page_history(old)
 
@@ -153,3 +153,60 @@ async def test_the_advice_after_a_move_onto_a_file_gives_both_files_their_name_a
     assert await world.client.retrieve(secret) == b"x"
     assert "remain" not in (await world.run("rm", "--purge", secret))[1]
     assert [entry.size async for entry in world.client.history(keep) if not entry.removed] == [8, 8, 8]
+
+
+async def run_last_command(world, said):
+    assert (await world.run(*shlex.split(said.rpartition("dfs-core ")[2].splitlines()[0])))[0] == 0
+
+
+@pytest.mark.parametrize("others", [[], ["media/films/other"]])
+async def test_restoring_a_folder_says_how_to_undo_a_move_out_of_it(world, others):
+    await world.put("films/a", *others)
+    command = ("restore", "-r", world.key("films"), "--at", (await now()).isoformat(), "--delete")
+    await world.run("mv", "-r", world.key("films"), world.key("media/films"))
+    for options in (["--dry-run"], []):
+        said = (await world.run(*command, *options))[1]
+        assert f"was moved to {world.key('media/films/')}" in said and ("mv -r" in said) == (not others)
+    assert await world.names() == ["films/a", "media/films/a", *others]
+    await run_last_command(world, said)
+    assert await world.names() == ["films/a", *others]
+
+
+async def test_restoring_a_folder_says_how_to_get_back_the_files_that_were_moved_into_it(world):
+    await world.put("m1/x", "m1/y", data=b"first")
+    await world.put("m2/x", "m2/z")
+    command = ("restore", "-r", world.key("m2"), "--at", (await now()).isoformat(), "--delete")
+    await world.run("mv", "-r", world.key("m1"), world.key("m2"))
+    for options in (["--dry-run"], []):
+        said = (await world.run(*command, *options))[1]
+        assert f"{world.key('m1')}/ was moved to {world.key('m2')}/ (2 files: x, y)" in said
+    assert await world.names() == ["m2/x", "m2/z"]
+    await run_last_command(world, said)
+    assert await world.names() == ["m1/x", "m1/y", "m2/x", "m2/z"]
+    assert [await world.client.retrieve(world.key(name)) for name in ("m1/x", "m2/x")] == [b"first", b"x"]
+
+
+async def test_an_old_name_says_what_happened_to_its_file_after_the_move(world):
+    old, new = world.key("proj"), world.key("work/proj")
+    await world.put("proj/a")
+    await world.run("mv", "-r", old, new)
+    for change, words in (
+        (lambda: world.put("work/proj/a", data=b"other"), "and changed or replaced there"),
+        (
+            lambda: world.run("rm", "-r", world.key("work")),
+            f"and deleted there; this command restores it: dfs-core restore -r '{new}'",
+        ),
+    ):
+        await change()
+        for command in ("restore", "retrieve"):
+            assert f"{old}/a was moved to {new}/a, {words}" in (await world.run(command, "-r", old))[1]
+
+
+@pytest.mark.parametrize("others", [[], ["new/other"]])
+async def test_a_purge_of_a_moved_folder_has_one_note_for_all_its_files(world, others):
+    await world.put("big/a", "big/sub/b", *others)
+    await world.run("mv", "-r", world.key("big"), world.key("new"))
+    said = (await world.run("rm", "-r", "--purge", world.key("big")))[1]
+    assert said.count("remain") == 1 and ("check it first" in said) == bool(others)
+    await run_last_command(world, said)
+    assert await world.names() == []
