@@ -167,8 +167,8 @@ class DeleteGuard:
             missing = [step for step in inside if _is_missing(step)]
             gone = [step for step in missing if step.action is not SyncAction.KEEP]
             is_bare = not missing and mount not in after and self._is_bare_mount_point(mount, inside, overlap)
-            about = [self._key_of(mount)] if is_bare else _keys(gone)
-            if self._confirmed or not (missing or is_bare) or self._confirmation.covers(about):
+            asked = [self._key_of(mount)] if is_bare else _keys(gone)
+            if self._confirmed or not (missing or is_bare) or self._confirmation.covers(asked):
                 known = known - before | after  # the mount has changed, but its files are present or the user confirmed
                 continue
             if is_bare:
