@@ -38,6 +38,7 @@ class RevertGuard:
     def __init__(self, run: SyncRun) -> None:
         self._run = run
         self._replaced: dict[str, SyncAction] = {}  # the actions that take the place of planned ones, by key
+        self._downloads: dict[str, tuple[int, bool]] = {}  # the records of the files that get their newer version back
         self.question: Unconfirmed | None = None  # set if steps wait for the user's confirmation
 
     async def examine(self, steps: Sequence[Step]) -> None:
@@ -64,7 +65,7 @@ class RevertGuard:
             if options.brings_back:
                 deleted = await self._in_history([step._replace(base=None) for step in added if not step.is_folder])
                 self._replaced = dict.fromkeys(back, SyncAction.RETRIEVE) | dict.fromkeys(deleted, SyncAction.DELETE)
-                records = {}
+                records = self._downloads = dict.fromkeys(back, (now_s, True))
             elif options.confirmed or options.confirmation.covers(records):
                 records = {}
             elif run.dry_run:
@@ -83,6 +84,15 @@ class RevertGuard:
         if not self._replaced:
             return steps
         return [_with_action(step, self._replaced.get(step.pair.key)) for step in steps]
+
+    def release_downloaded(self) -> None:
+        """Delete the records of the files that got their newer version back. Call it after `SyncRun.save`.
+
+        A file whose download failed is asked about again, instead of being uploaded. Does blocking I/O.
+        """
+        if self._downloads:
+            failed = {key: record for key, record in self._downloads.items() if not self._run.has_synced(key)}
+            self._run.sync_base.write_reverted(failed)
 
     async def _are_many(self, count: int) -> bool:
         return count >= MANY_FILES or await self._are_most(count)

@@ -268,6 +268,7 @@ class _SyncPass:
             if not run.dry_run:
                 await asyncio.to_thread(self._sync_base.write_mounts, self._mounts)
                 await asyncio.to_thread(run.save)
+                await asyncio.to_thread(revert_guard.release_downloaded)
         if run.has_checked_versions and not run.dry_run:
             await advance_checkpoint(run.client, await asyncio.to_thread(self._sync_base.base_id))
         if self._scheduler is not None:

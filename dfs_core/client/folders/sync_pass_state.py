@@ -183,6 +183,10 @@ class SyncRun:
         """Record `entry` as the state of `key` for the next sync."""
         self._synced[key] = entry._replace(shared=self.marks_shared if shared is None else shared)
 
+    def has_synced(self, key: str) -> bool:
+        """Return whether this pass has recorded a new state of `key`. Downloads count only after `save`."""
+        return key in self._synced
+
     def mark_uploaded(self, found: Found, outcome: FileStored) -> None:
         """Record, for the next sync, that the local file `found` was uploaded."""
         self.mark_synced(found, uploaded_version(found, outcome, self.upload_modes.get(found.key)))

@@ -15,6 +15,7 @@ from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.sqlite_files import JOURNAL_MAGIC
+from dfs_core.errors import Unconfirmed
 from tests.support.sync_machines import Machine
 
 from .conftest import Watcher, fill, on_disk, write
@@ -311,7 +312,8 @@ async def test_one_way_syncs_treat_a_database_as_a_unit(sync, start, a, b):
     assert databases(b) == ["1", "1b"]
 
 
-async def test_a_restored_database_with_a_journal_gets_its_newer_rows_back(sync, start, a, b):
+@pytest.mark.parametrize("is_open", [False, True])
+async def test_a_restored_database_with_a_journal_gets_its_newer_rows_back(sync, start, a, b, is_open):
     fill(a, "x", "y", "z")
     program = start(a).add(1)
     await sync(a)
@@ -321,5 +323,12 @@ async def test_a_restored_database_with_a_journal_gets_its_newer_rows_back(sync,
         write(a / name, "newer")
     await sync(a)
     shutil.copytree(b, a, dirs_exist_ok=True)
+    if is_open:
+        program = start(a)
+        assert ["is open in" in one.text for one in (await sync(a, brings_back=True)).problems] == [True]
+        program.crash()
+        with pytest.raises(Unconfirmed, match=r"1 file \(db\) went back"):
+            await sync(a)
     assert (await sync(a, brings_back=True)).problems == []
+    assert (await sync(a, only=["x"])).acts == []
     assert ((a / "x").read_text(), rows(a / "db")) == ("newer", "12")
