@@ -30,8 +30,9 @@ CACHE_NAME = "CACHEDIR.TAG"
 _CACHE_SIGNATURE = b"Signature: 8a477f597d28d172789f06886806bc55"  # https://bford.info/cachedir/
 
 
-def is_ignore_file(name: str) -> bool:
-    """Return whether a file with this name holds exclude patterns."""
+def is_ignore_file(path: str) -> bool:
+    """Return whether the file with this name, path or key holds exclude patterns."""
+    name = path.rpartition("/")[2]
     return name == IGNORE_NAME or name.startswith(_COPY_PREFIXES)
 
 

@@ -77,7 +77,7 @@ def snapshot(path: Path) -> Iterator[Path]:
                 if _copy_consistently(path, copy):
                     break
             else:
-                raise FileChanged(f"{path}: this database changed whenever it was read. Sync it again when it rests")
+                raise FileChanged(f"{path}: this database kept changing while it was read. Sync it when it is idle")
         except OSError as error:
             raise FileUnusable(str(path), f"no snapshot of this database can be made: {error.strerror}") from error
         recover(copy, str(path))

@@ -94,6 +94,7 @@ def mtime_of(file_stat: os.stat_result) -> int:
 
 # The mtime resolutions of FAT, HFS+ and ext3, exFAT, some network file systems, and NTFS and SMB.
 _TIME_STEPS_NS = (2 * 10**9, 10**9, 10**7, 10**6, 10**3, 100)
+TIME_STEP_MAX_NS = max(_TIME_STEPS_NS)  # the coarsest resolution of file times
 
 
 def has_mtime(found: Found, entry: KeyEntry) -> bool:

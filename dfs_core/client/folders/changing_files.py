@@ -37,10 +37,12 @@ class _History:
     deadlines: int = 0  # how often it was synced without being at rest
 
     def rest_max(self) -> float:
+        """Return the upper limit of `rest`, which is higher for a large file that grows."""
         growing = min(self.stamp[1] / _GROWING_BYTES_PER_UNIT, _GROWING_REST_MAX) if self.has_grown else 0
         return max(BUSY_REST, growing)
 
     def rest(self) -> float:
+        """Return how long the file must stay unchanged to be at rest, in multiples of the debounce delay."""
         busy = min(_doubled(self.changes - 1) + self.stamp[1] // _BYTES_PER_UNIT, BUSY_REST)
         return min(busy * _doubled(self.rests if self.has_grown else 0), self.rest_max())
 

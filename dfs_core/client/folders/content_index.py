@@ -9,8 +9,7 @@ from collections.abc import Iterator, Sequence
 from dfs_core.client.folders.content_comparison import hash_files, recorded_hash, with_hashes
 from dfs_core.client.folders.plan import Step
 from dfs_core.client.folders.sync_pass_state import SyncRun
-
-_COARSE_NS = 2 * 10**9  # the coarsest mtime resolution of any file system (FAT)
+from dfs_core.client.tree import TIME_STEP_MAX_NS
 
 Hashed = list[tuple[Step, str]]
 
@@ -49,12 +48,12 @@ def _lookalikes(steps: Sequence[Step], others: Sequence[Step]) -> list[Step]:
 def _signatures(step: Step) -> Iterator[tuple[int, int]]:
     (_, found, entry), size = step.pair, step.size
     if found is not None:
-        yield size, found.facts.st_mtime_ns // _COARSE_NS
+        yield size, found.facts.st_mtime_ns // TIME_STEP_MAX_NS
     if entry is not None:
-        yield size, entry.mtime_ns // _COARSE_NS
+        yield size, entry.mtime_ns // TIME_STEP_MAX_NS
     if step.base is not None:
-        yield size, step.base.mtime_ns // _COARSE_NS
-        yield size, step.base.last_stored_mtime_ns // _COARSE_NS
+        yield size, step.base.mtime_ns // TIME_STEP_MAX_NS
+        yield size, step.base.last_stored_mtime_ns // TIME_STEP_MAX_NS
 
 
 class ContentIndex:

@@ -4,8 +4,8 @@ The content of a unit is its snapshot (`sqlite_snapshot`), and only that is uplo
 version therefore has the whole database, and a sync never creates a journal. Journals that `store -r` or an older
 release has stored are applied during the download, and removed with the next upload.
 
-A local database is replaced, deleted or set aside only while no program has it open. It first takes in its own
-journals, so that the later stages of a sync handle one ordinary file.
+A local database is replaced, deleted or set aside only while no program has it open. Its journals are first
+applied to it, so that the later stages of a sync handle one ordinary file.
 """
 
 from __future__ import annotations
@@ -255,7 +255,7 @@ class DatabaseUnits:
             return [step._replace(action=SyncAction.RETRIEVE) if not unit.is_edited and entry else step]
         if found is not None and unit.journals and not unit.content:  # `revert_guard` has replaced a planned upload
             unit.content = await asyncio.to_thread(snapshot_hash, unit.path)
-        await asyncio.to_thread(_take_in_journals if found else _set_journals_aside, unit)
+        await asyncio.to_thread(_apply_journals if found else _set_journals_aside, unit)
         run.obsolete_keys += [unit.key + suffix for suffix in unit.bases if suffix and suffix not in unit.stored]
         if found is not None and unit.content:
             step = step._replace(pair=(await asyncio.to_thread(restat, step.pair))[0])
@@ -328,6 +328,7 @@ def _combined_version(entry: KeyEntry) -> int:
 
 
 def _is_changed_in_cluster(unit: _Unit) -> bool:
+    """Return whether the stored database or its stored journals differ from those of the last sync."""
     base, entry, journals = unit.bases.get(""), unit.stored.get(""), unit.stored_journals
     if base is None or entry is None:
         return True
@@ -347,7 +348,7 @@ async def _are_files_unchanged(unit: _Unit) -> bool:
     return True
 
 
-def _take_in_journals(unit: _Unit) -> None:
+def _apply_journals(unit: _Unit) -> None:
     """Replace a closed database by its snapshot, and delete its side files. Does blocking I/O.
 
     A crash in between does no harm, because applying a journal again gives the same content.

@@ -29,14 +29,13 @@ from dfs_core.client.folders.plan import Step, SyncAction, SyncOptions
 from dfs_core.client.folders.restore import removed_below
 from dfs_core.client.folders.state_db import SyncBase
 from dfs_core.client.folders.tree_overlap import MASS_DELETION_MIN, Overlap
-from dfs_core.client.tree import Root, has_files, has_mtime
+from dfs_core.client.tree import TIME_STEP_MAX_NS, Root, has_files, has_mtime
 from dfs_core.disk.mounts import mounts_of
 from dfs_core.errors import DfsError, Unconfirmed
 from dfs_core.util.format import counted, shell_line
 
 _NAMES_SHOWN = 3
 _FEW_FILES = 2  # deleting this many synced files is an ordinary deletion, even if no file is left
-_COARSE_NS = 2 * 10**9  # the coarsest mtime resolution of any file system (FAT)
 
 
 def net_removals(steps: Sequence[Step], action: SyncAction) -> list[Step]:
@@ -76,9 +75,9 @@ def _rename_signature(pair: Pair) -> tuple[int, int]:
     """Return the size and rounded mtime of a file, as a dictionary key for finding renamed files quickly."""
     _, found, entry = pair
     if found is not None:
-        return found.facts.st_size, found.facts.st_mtime_ns // _COARSE_NS
+        return found.facts.st_size, found.facts.st_mtime_ns // TIME_STEP_MAX_NS
     assert entry is not None
-    return entry.size, entry.mtime_ns // _COARSE_NS
+    return entry.size, entry.mtime_ns // TIME_STEP_MAX_NS
 
 
 def _may_be_renamed(one: Pair, other: Pair) -> bool:

@@ -70,7 +70,7 @@ class IgnoreFileSaves:
         unsettled = {key: wait_s for key, wait_s in waits.items() if wait_s is not None}
         compared = set(run.planner.compared_keys)
         now = {run.disk_key(path): _stamp(path) for path in run.planner.excluded_ignore_files if not is_kept_copy(path)}
-        links = (key for key in run.planner.seen_links.symlinks if is_ignore_file(key.rpartition("/")[2]))
+        links = (key for key in run.planner.seen_links.symlinks if is_ignore_file(key))
         now |= {key: _stamp(run.disk_path(key)) for key in links}
         self._stamps = now | {
             key: stamp for key, stamp in self._stamps.items() if key in unsettled or not is_at_or_below(key, compared)
@@ -96,7 +96,7 @@ class IgnoreFileSaves:
 def _is_local_change(step: Step) -> bool:
     """Return whether the step is for a stored ignore file that was changed or deleted on this machine."""
     key, found, entry = step.pair
-    if entry is None or not is_ignore_file(key.rpartition("/")[2]):
+    if entry is None or not is_ignore_file(key):
         return False
     is_missing = found is None and step.base is not None
     return step.action in (SyncAction.STORE, SyncAction.REMOVE) or (step.action is SyncAction.KEEP and is_missing)

@@ -5,7 +5,7 @@ directory that holds them is not stored again. They are never deleted or overwri
 disk.
 """
 
-# ruff: noqa: PTH119, PTH120 - exclude rules need paths as the walk spells them, which `Path` would normalize
+# ruff: noqa: PTH120 - exclude rules need paths as the walk spells them, which `Path` would normalize
 
 from __future__ import annotations
 
@@ -100,7 +100,8 @@ class LeftoverFiles:
 
 
 def _is_evidence(key: str) -> bool:
-    return not is_folder_key(key) and not is_ignore_file(key.rpartition("/")[2])
+    """Return whether a move of this key can show that its directory was renamed."""
+    return not is_folder_key(key) and not is_ignore_file(key)
 
 
 async def _is_stored(run: SyncRun, folder: str) -> bool:
@@ -178,7 +179,7 @@ class _LocalTree:
             moved, main = target + path[len(source) :], database_key(path)
             if main and main not in excluded and is_database(main):  # it is open or was changed, and needs its journal
                 continue
-            if not is_ignore_file(os.path.basename(path)) and self._is_excluded(path, moved):
+            if not is_ignore_file(path) and self._is_excluded(path, moved):
                 with contextlib.suppress(OSError):  # the file stays where it is
                     _move(path, moved, source)
 

@@ -64,7 +64,7 @@ class LinkedFiles:
         """
         self._targets = {key: keys for key, keys in self._targets.items() if not was_compared(key)}
         self._targets |= dict.fromkeys(  # the patterns of an ignore file are always read through a symlink
-            key for key in seen.symlinks if follows or is_ignore_file(key.rpartition("/")[2])
+            key for key in seen.symlinks if follows or is_ignore_file(key)
         )
         self._hard_links = {key: one for key, one in self._hard_links.items() if not was_compared(key)}
         self._hard_links |= seen.hard_links

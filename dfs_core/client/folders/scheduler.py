@@ -32,7 +32,7 @@ from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.folders.transfer_queue import Batch, TransferQueue, transfer_size
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.local_writer import Afterwards
-from dfs_core.client.tree import Found, has_mtime
+from dfs_core.client.tree import TIME_STEP_MAX_NS, Found, has_mtime
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import KIB, MIB
 
@@ -44,7 +44,6 @@ POLL_S = 15.0
 _TINY_BYTES = 16 * KIB  # such files do not count, since comparing them again would cost more than their transfer
 _REPEATS_MAX = 2  # how often a transfer is repeated because its file changed, before that is reported as a failure
 _TRANSFERS = (SyncAction.STORE, SyncAction.RETRIEVE)
-_COARSE_NS = 2 * 10**9  # the coarsest resolution of file times
 
 
 class Transfer(Protocol):
@@ -171,7 +170,7 @@ class Scheduler:
             is_local_copy = key in run.local_files.same or key in run.renamed
             if (
                 is_local_copy
-                or _is_ignore_file(key)
+                or is_ignore_file(key)
                 or (step.action is SyncAction.RETRIEVE and is_at_or_below(key, read_only))
             ):
                 continue
@@ -328,7 +327,7 @@ def _predecessors(new_files: Sequence[Step]) -> Callable[[Step], bool]:
 
     def is_predecessor(step: Step) -> bool:
         key = step.pair.key
-        is_alike = not step.is_folder and step.size.bit_length() in magnitudes and not _is_ignore_file(key)
+        is_alike = not step.is_folder and step.size.bit_length() in magnitudes and not is_ignore_file(key)
         return is_alike and key not in folders and not is_at_or_below(key, keys)
 
     return is_predecessor
@@ -337,7 +336,7 @@ def _predecessors(new_files: Sequence[Step]) -> Callable[[Step], bool]:
 def _has_local_change(step: Step) -> bool:
     """Return whether the step would upload or set aside a local file that was changed since the last sync."""
     key, found, _ = step.pair
-    if found is None or step.is_folder or _is_ignore_file(key):  # other files must not overtake an ignore file
+    if found is None or step.is_folder or is_ignore_file(key):  # other files must not overtake an ignore file
         return False
     if step.action is SyncAction.RETRIEVE:  # a sync that only downloads undoes local changes
         return step.base is not None and step.base.mtime_ns != found.facts.st_mtime_ns
@@ -350,10 +349,6 @@ def _locks_folder(step: Step) -> bool:
     return step.action is SyncAction.RETRIEVE and step.is_folder and entry is not None and not entry.mode & stat.S_IWUSR
 
 
-def _is_ignore_file(key: str) -> bool:
-    return is_ignore_file(key.rpartition("/")[2])
-
-
 def _identity(found: Found | None) -> tuple[int, int]:
     assert found is not None
     return found.facts.st_dev, found.facts.st_ino
@@ -362,4 +357,4 @@ def _identity(found: Found | None) -> tuple[int, int]:
 def _signature(step: Step) -> tuple[int, int]:
     _, found, entry = step.pair
     mtime_ns = found.facts.st_mtime_ns if found is not None else entry.mtime_ns if entry is not None else 0
-    return step.size, mtime_ns // _COARSE_NS
+    return step.size, mtime_ns // TIME_STEP_MAX_NS

@@ -54,7 +54,7 @@ _FETCH_ROWS = 256
 
 
 class StateFile:
-    """A SQLite file for client state whose loss is harmless. Methods do blocking I/O and never raise database errors.
+    """A SQLite file for client state that dfs can rebuild. Methods do blocking I/O and never raise database errors.
 
     If the file cannot be used, reads return nothing, writes are dropped, and `error_text` has its path and the reason.
     Every SQLite call holds a lock. Without it, the file could be closed while a thread of a cancelled run is still
@@ -530,7 +530,7 @@ class SyncBase:
         return {key: row for key, row in SyncBaseCursor(rows, self.lost).finish().items() if row.version > 0}
 
     def forget_versions(self, versions: Mapping[str, int]) -> None:
-        """Turn the entries with these keys and versions into entries that prove nothing about the cluster."""
+        """Clear these versions, which the cluster may have lost, so that their files count as new and are kept."""
         rows = ((key.encode(), version) for key, version in versions.items())
         self._state_file.write(("UPDATE agreed SET version = 0 WHERE key = ? AND abs(version) = ?", rows))
 

@@ -78,7 +78,7 @@ class TreeDiff(FolderScan[Result]):
 
     def _count_excluded(self, path: str) -> None:
         self.excluded += 1
-        if is_ignore_file(path.rpartition("/")[2]):
+        if is_ignore_file(path):
             self.excluded_ignore_files.append(path)
 
     def _fail(self, problem: Problem) -> None:
