@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 import click
 
 from dfs_core.cli.run import QUEUED_ARGUMENTS, NodeSelector, with_client
+from dfs_core.cli.terminal import say
 from dfs_core.client.timespec import parse_duration, parse_moment
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import MIB
@@ -226,12 +227,17 @@ outside_links_option = click.option(
 
 def exclude_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add --exclude, --include and --exclude-caches to a command, which receives them as `excluded`."""
-    from dfs_core.client.excludes import Excluded  # most commands do not need it
+    from dfs_core.client.excludes import Excluded  # most commands do not need these
+    from dfs_core.client.ignore_file_syntax import mistake_in
 
     @functools.wraps(command)
     def with_excluded(
         *args: Any, excludes: Sequence[str], includes: Sequence[str], exclude_caches: bool, **others: Any
     ) -> Any:
+        for option, given in (("--exclude", excludes), ("--include", includes)):
+            for pattern in given:
+                if pattern.strip("!/") and (cause := mistake_in(pattern)):
+                    say(f"warning: {option} {pattern!r} may match nothing: {cause}")
         return command(*args, excluded=Excluded(tuple(excludes), exclude_caches, tuple(includes)), **others)
 
     patterns = click.option(

@@ -5,7 +5,7 @@ matching pattern wins. Files in deeper directories come after those in their par
 last. Everything inside an excluded directory is excluded, except for what the caller explicitly includes.
 
 `sync` makes two kinds of copies of a `.dfsignore` file, and both apply next to it: conflict copies, and "kept" copies
-of a file that it deletes (`folders.ignore_file_changes`). Kept copies are themselves always excluded.
+of rules that no user removed (`folders.ignore_file_changes`). Kept copies are themselves always excluded.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from dfs_core.util.typed_text import TypingMistake
 IGNORE_NAME = ".dfsignore"
 KEPT_PREFIX = f"{IGNORE_NAME}.kept-"
 _COPY_PREFIXES = (IGNORE_NAME + CONFLICT_MARK, KEPT_PREFIX)
-_IGNORE_BYTES_MAX = 1024 * 1024
+IGNORE_BYTES_MAX = 1024 * 1024
 CACHE_NAME = "CACHEDIR.TAG"
 _CACHE_SIGNATURE = b"Signature: 8a477f597d28d172789f06886806bc55"  # https://bford.info/cachedir/
 
@@ -139,6 +139,12 @@ class Rules(NamedTuple):
         levels = ({path: one for path, one in level.files.items() if path != ignore_file} for level in self.patterns)
         return self._replace(patterns=tuple(map(_IgnoreFiles, levels)))
 
+    def with_copy(self, ignore_file: str, patterns: Sequence[Pattern]) -> Rules:
+        """Return the rules that would be in effect if a copy next to this ignore file had these patterns."""
+        copy = {"": _Patterns(os.path.dirname(ignore_file), patterns[::-1])}
+        levels = (level.files | copy if ignore_file in level.files else level.files for level in self.patterns)
+        return self._replace(patterns=tuple(map(_IgnoreFiles, levels)))
+
     def exclude(self, path: str, *, is_folder: bool) -> bool:
         """Return whether a walk can skip this path: an excluded file, or a directory whose whole tree is excluded."""
         return not (is_folder and self.included is not None) and self.leave_out(path, is_folder=is_folder)
@@ -173,11 +179,11 @@ def _read_patterns(path: str) -> Sequence[Pattern]:
     """Return the patterns of an ignore file, the last one first. Raises FileUnusable if they cannot be used."""
     try:
         with os.fdopen(open_followed(path, within_root=True), "rb") as file:
-            data = file.read(_IGNORE_BYTES_MAX + 1)
+            data = file.read(IGNORE_BYTES_MAX + 1)
     except OSError as error:
         raise FileUnusable(path, error.strerror or str(error)) from error
-    if len(data) > _IGNORE_BYTES_MAX:
-        raise FileUnusable(path, f"is too large: it has more than {_IGNORE_BYTES_MAX:,} bytes of patterns")
+    if len(data) > IGNORE_BYTES_MAX:
+        raise FileUnusable(path, f"is too large: it has more than {IGNORE_BYTES_MAX:,} bytes of patterns")
     try:
         return parse_ignore_file(data, os.path.dirname(path))[::-1]
     except TypingMistake as mistake:

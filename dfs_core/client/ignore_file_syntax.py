@@ -39,6 +39,15 @@ def parse_ignore_file(data: bytes, directory: str) -> list[Pattern]:
     return patterns
 
 
+def mistake_in(pattern: str) -> str:
+    """Return why an ignore file would refuse a pattern that was given as an option, or "" if it would not."""
+    try:
+        _evident_readings(re.sub(r"(?<!\\)#", r"\\#", pattern), 1, "")  # an option has no comments
+    except TypingMistake as mistake:
+        return mistake.cause
+    return ""
+
+
 def anchor_dot(pattern: str) -> str:
     """Replace a leading "./", which matches nothing in git, with the "/" that has the intended meaning."""
     return re.sub(r"^(!?)(?:\./)+", r"\1/", pattern)

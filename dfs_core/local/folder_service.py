@@ -55,7 +55,10 @@ def ensure_running() -> str:
                 "syncing now runs in the background, but this machine has no systemd: start 'dfs-core folder run' at"
                 " boot, or run it after each restart"
             )
-        return f"the sync service could not be installed ({error}): run 'dfs-core folder resume' after each reboot"
+        return (
+            f"syncing now runs in the background, but the sync service could not be installed ({error}): run"
+            " 'dfs-core folder resume' after each reboot"
+        )
     _await_start(found.logs())
     return "" if found.start_at_boot() else f"syncing starts when you log in; to start at boot, run: {found.by_hand()}"
 

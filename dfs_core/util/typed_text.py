@@ -28,6 +28,7 @@ class TypingMistake(ValueError):
 
     def __init__(self, line: int, cause: str) -> None:
         super().__init__(f"line {line}: {cause}")
+        self.cause = cause
 
 
 def encoding_of(data: bytes) -> str:

@@ -5,6 +5,8 @@ Only a user may make a file lose its exclusion:
 - Nothing below an arriving ignore file is uploaded before that file is in place.
 - Before an ignore file is deleted because it is gone from the cluster, a "kept" copy of it is made, which still applies
   and is never uploaded. `leftover_files` removes the copy when it no longer excludes anything.
+- An ignore file that goes back to an earlier mtime was restored, not edited. Each machine makes a kept copy of the
+  newer version.
 - No copy is made if a user deleted the ignore file on purpose. The listing cannot show that, because a directory that
   is being renamed or deleted also loses its keys one by one. So the machine on which the file was deleted, and its
   directory was not, records that in an attribute of the directory's folder entry.
@@ -17,22 +19,24 @@ import contextlib
 import os
 import stat
 from collections.abc import Collection, Sequence
-from functools import partial
+from functools import cache, partial
 
 from blake3 import blake3
 
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.connection import with_reconnect
-from dfs_core.client.excludes import KEPT_PREFIX, is_ignore_file
-from dfs_core.client.filename_key_mapping import folder_key, is_below, is_folder_key
+from dfs_core.client.excludes import IGNORE_BYTES_MAX, KEPT_PREFIX, is_ignore_file
+from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_below, is_folder_key
 from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.state_db import SyncBase
 from dfs_core.client.folders.sync_pass_state import SyncRun
-from dfs_core.client.folders.tree_diff import is_at_or_below
+from dfs_core.client.folders.tree_diff import IgnoredKeys, is_at_or_below
+from dfs_core.client.ignore_file_syntax import parse_ignore_file
 from dfs_core.client.symlink_following import open_followed
-from dfs_core.client.tree import FOLDER_MODE, Problem
+from dfs_core.client.tree import FOLDER_MODE, Found, Problem, Walked
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable, KeyNotFound, Refused
+from dfs_core.util.typed_text import TypingMistake
 
 _DELETED = "dfs-deleted:"  # stored, followed by the name of an ignore file; the value is the version that was deleted
 _RECORDS_MAX = 20  # the number of earlier deletions that a folder entry keeps
@@ -48,6 +52,46 @@ class IgnoreFileChanges:
         self._run, self._sync_base = run, sync_base
         self.kept: list[str] = []  # the paths of the copies that this pass has made
         self._watched: dict[str, object] = {}  # by path: the state of ignore files whose change needs another pass
+
+    async def without_exposed(self, steps: list[Step]) -> list[Step]:
+        """Drop the uploads that only the restore of an older ignore file allows, and keep their files excluded."""
+        run = self._run
+        for (key, found, entry), _, _ in [step for step in steps if _uploads_older_rules(step)]:
+            assert found is not None and entry is not None
+            uploads = [one for one in steps if one.action in _UPLOADS and is_below(one.pair.key, _folder(key))]
+            files = [one.pair.found for one in uploads if one.pair.found is not None]
+            held = {one.key for one in files}
+            with run.per_file_errors(found.path):
+                newer = await with_reconnect(partial(run.client.retrieve, key, version=entry.version))
+                exposed = await asyncio.to_thread(self._excluded_by, newer, found, files)
+                if exposed and not run.dry_run:
+                    copy = await asyncio.to_thread(_write_copy, found.path, newer)
+                    text = f"{found.path} went back to an older version, but the newer patterns still apply"
+                    run.watcher.noted(found.path, f"{text}. To sync the files that they exclude, delete {copy}")
+                held = exposed
+            steps = [one for one in steps if one.pair.found is None or one.pair.found.key not in held]
+        return steps
+
+    def _excluded_by(self, content: bytes, ignore_file: Found, files: Sequence[Found]) -> set[str]:
+        """Return the keys of the `files` that a copy of `ignore_file` with this content excludes. Does blocking I/O."""
+        top = _folder(ignore_file.key)
+        try:
+            patterns = parse_ignore_file(content, os.path.dirname(ignore_file.path))  # noqa: PTH120
+        except TypingMistake:  # that version never applied
+            return set()
+        ignored = IgnoredKeys(self._run.root, Walked(excluded=self._run.options.excluded))
+
+        @cache
+        def excludes(key: str, *, is_folder: bool) -> bool:
+            rules, path = ignored.folder(_folder(key))[1], self._run.disk_path(key)
+            return rules is None or rules.with_copy(ignore_file.path, patterns).leave_out(path, is_folder=is_folder)
+
+        return {
+            key
+            for key in (found.key for found in files if found.key != ignore_file.key)
+            if any(excludes(above, is_folder=True) for above in folders_above(key) if is_below(above, top))
+            or (not is_folder_key(key) and excludes(key, is_folder=False))
+        }
 
     async def prepare(self, steps: list[Step], unsettled: Collection[str]) -> list[Step]:
         """Return the steps that can be carried out without exposing a file, and make the kept copies for them.
@@ -87,7 +131,9 @@ class IgnoreFileChanges:
         """Return whether the step deletes or replaces a local ignore file although no user has removed its patterns."""
         key = step.pair.key
         if step.action is SyncAction.RETRIEVE:
-            return await asyncio.to_thread(self._was_replaced, _folder(key), steps)
+            entry, base = step.pair.entry, step.base
+            is_older = entry is not None and base is not None and 0 < entry.mtime_ns < base.last_stored_mtime_ns
+            return is_older or await asyncio.to_thread(self._was_replaced, _folder(key), steps)
         if step.action is not SyncAction.DELETE:
             return False
         entry = await self._folder_entry(_folder(key))
@@ -139,6 +185,15 @@ class IgnoreFileChanges:
         return all(key in changed for key, row in rows.items() if _is_content(key) and not row.was_excluded)
 
 
+def _uploads_older_rules(step: Step) -> bool:
+    """Return whether the step replaces a stored ignore file by one with an earlier mtime than at the last sync."""
+    (key, found, entry), action, base = step
+    if action is not SyncAction.STORE or found is None or entry is None or base is None:
+        return False
+    has_patterns = is_ignore_file(_name(key)) and not stat.S_ISLNK(entry.mode) and entry.size <= IGNORE_BYTES_MAX
+    return has_patterns and found.facts.st_mtime_ns < base.mtime_ns
+
+
 def _uploads_below(steps: Sequence[Step], folders: Collection[str], allowed: Collection[str]) -> set[str]:
     """Return the keys of the steps that upload from `folders`, and of the removals that may be their old names."""
     uploads = [
@@ -154,7 +209,11 @@ def _uploads_below(steps: Sequence[Step], folders: Collection[str], allowed: Col
 def _keep_copy(path: str) -> str:
     """Make a kept copy of the ignore file at `path`, and return the path of the copy. Does blocking I/O."""
     with os.fdopen(open_followed(path, within_root=True), "rb") as source:
-        content = source.read()
+        return _write_copy(path, source.read())
+
+
+def _write_copy(path: str, content: bytes) -> str:
+    """Write `content` as a kept copy of the ignore file at `path`, and return the copy's path. Does blocking I/O."""
     copy = path.removesuffix(_name(path)) + KEPT_PREFIX + blake3(content).hexdigest()[:8]
     with contextlib.suppress(FileNotFoundError):
         disk.unlink(copy)  # it may be incomplete after a crash

@@ -96,10 +96,11 @@ class DirectoryMaker:
     ) -> None:
         """`modes` maps the path of a directory to its mode as stored in the cluster, if one is stored.
 
-        With `set_modes`, existing directories get their stored mode too.
+        With `set_modes`, existing directories get their stored mode too. An existing `root` only loses the permissions
+        of other users that the stored mode lacks.
         """
         self._root, self._modes, self._names, self._replace = root, modes, names, replace
-        self._set_modes = replace or set_modes
+        self._set_modes, self._restricts_root = replace or set_modes, set_modes
         self._ready: dict[Path, Path] = {}  # requested path -> actual path of each directory made so far
         self._unfinished: dict[Path, int] = {}
         self._lock = threading.Lock()
@@ -141,6 +142,8 @@ class DirectoryMaker:
         except FileExistsError:
             if disk.is_dir(path):
                 is_new = False
+                if stored_mode is not None and path == self._root and self._restricts_root:
+                    _restrict(path, permissions)
                 if stored_mode is None or path == self._root or not self._may_change(path, permissions):
                     return
             elif self._replace and path != self._root and disk.file_type(path) == stat.S_IFREG:
@@ -175,6 +178,14 @@ class DirectoryMaker:
         for path in sorted(self._unfinished, key=lambda one: len(one.parts), reverse=True):
             with contextlib.suppress(OSError):
                 disk.chmod(path, self._unfinished[path])
+
+
+def _restrict(path: Path, permissions: int) -> None:
+    """Take the access from other users that `permissions` do not give them, if the user may change the directory."""
+    mode = disk.lstat(path).st_mode
+    if stat.S_ISDIR(mode) and (extra := mode & ~permissions & 0o077):
+        with contextlib.suppress(PermissionError), where_supported():
+            disk.chmod(path, stat.S_IMODE(mode) & ~extra)
 
 
 class RetrieveWatcher(Protocol):

@@ -5,12 +5,15 @@ all files new mtimes; if most files were rewritten, a content that is in the his
 If many files go back within a short time, their uploads wait for confirmation. So do all removals, because an older
 copy lacks the newer files, and the uploads of all files that the cluster lacks, because they may have been deleted
 since. The sync base records the waiting keys, so that a partial comparison asks the same question.
+
+One branch of a git repository counts as many files, since its commits would be lost on all machines.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 import time
 from collections.abc import Collection, Sequence
 
@@ -30,6 +33,7 @@ _FEW_FILES = 3  # this many count as many if they are most of the folder
 _WINDOW_S = 600  # a restore that is still running is seen in several passes
 _PROBED_FILES = 100
 _NAMES_SHOWN = 3
+_GIT_REF = re.compile(r"/\.git/(?:refs/|packed-refs$)")
 
 
 class RevertGuard:
@@ -55,7 +59,7 @@ class RevertGuard:
         back = await self._gone_back(steps, before) if options.policy.direction is not Direction.DOWN else []
         records |= dict.fromkeys(back, (now_s, False))
         waiting = {key for key, (at_s, held) in records.items() if held and at_s}.union(back)
-        if waiting and (is_open or await self._are_many(len(records))):
+        if waiting and (is_open or await self._are_many(len(records)) or await self._restores_branch(steps, back)):
             # A removal is recorded without a time, since it alone is no reason to ask.
             removed = {step.pair.key for step in steps if step.action is SyncAction.REMOVE and not step.is_folder}
             removed |= {key for key, (at_s, held) in records.items() if held and not at_s}
@@ -89,6 +93,16 @@ class RevertGuard:
 
     async def _are_most(self, count: int) -> bool:
         return count >= _FEW_FILES and 2 * count > await asyncio.to_thread(self._run.sync_base.file_count)
+
+    async def _restores_branch(self, steps: Sequence[Step], back: Collection[str]) -> bool:
+        """Return whether a git ref among the keys in `back` was restored. git gives each ref that it writes a new mtime.
+
+        A wrong clock also causes an earlier mtime, so objects must be missing too, or the ref must be in the history.
+        """
+        keys = set(filter(_GIT_REF.search, back))
+        refs = [step for step in steps if step.pair.key in keys and _has_earlier_mtime(step)]
+        removed = (step.pair.key for step in steps if step.action is SyncAction.REMOVE)
+        return bool(refs) and (any("/.git/objects/" in key for key in removed) or bool(await self._in_history(refs)))
 
     async def _gone_back(self, steps: Sequence[Step], recorded: Collection[str]) -> list[str]:
         """Return the keys of the uploads that would replace a version by an older one."""

@@ -26,7 +26,6 @@ from dfs_core.client.client import Client
 from dfs_core.client.excludes import is_ignore_file
 from dfs_core.client.filename_key_mapping import folder_key, folders_above
 from dfs_core.client.folders.changing_files import ChangingFiles
-from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.folders.transfer_queue import Batch, TransferQueue, transfer_size
@@ -187,12 +186,9 @@ class Scheduler:
         self._release_removals()
 
     @contextlib.contextmanager
-    def uploading(self, run: SyncRun, keys: Collection[str]) -> Iterator[dict[str, int]]:
+    def uploading(self, keys: Collection[str]) -> Iterator[dict[str, int]]:
         """Keep uploads from causing another pass. The block enters each stored version into the yielded dict."""
         versions: dict[str, int] = {}
-        if run.options.policy.direction is Direction.UP:  # the cluster is not watched
-            yield versions
-            return
         self._changes.uploads_begin(keys)
         try:
             yield versions

@@ -246,6 +246,8 @@ class _SyncPass:
             # The listing may lack keys or show replaced versions, so it must not change a file that exists.
             steps = [step for step in steps if step.action is SyncAction.RETRIEVE and step.pair.found is None]
         steps = await self._withheld.without_absent(steps)
+        ignore_files = IgnoreFileChanges(run, self._sync_base)
+        steps = await ignore_files.without_exposed(steps)
         revert_guard = RevertGuard(run)
         await revert_guard.examine(steps)
         steps = await self._apply_guard(steps, whole=run.planner.compared_keys == [run.root.key])
@@ -253,7 +255,6 @@ class _SyncPass:
         self.confirmation_error = revert_guard.question or self.confirmation_error
         try:
             await asyncio.to_thread(self._make_writable, steps)
-            ignore_files = IgnoreFileChanges(run, self._sync_base)
             steps = await ignore_files.prepare(steps, self._scope.unsettled)
             steps = await asyncio.to_thread(without_leftover_folders, run, steps)
             await asyncio.to_thread(self._leftovers.note_new_folders, run, steps)
@@ -451,7 +452,7 @@ class _SyncPass:
             with contextlib.ExitStack() as stack:
                 if self._scheduler is not None:
                     keys = [found.key for found, _ in files if not is_folder_key(found.key)]
-                    self._stored_versions = stack.enter_context(self._scheduler.uploading(run, keys))
+                    self._stored_versions = stack.enter_context(self._scheduler.uploading(keys))
                 await FolderUploader(run.client, self, run.options.policy).run(as_async(candidates))
 
     # -- callbacks of uploads and downloads

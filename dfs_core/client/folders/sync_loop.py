@@ -40,7 +40,7 @@ class LoopOwner(Protocol):
         """Report the results of a run, and return whether a question to the user is open."""
 
     def transfers_changed(self) -> None:
-        """Report that a transfer beside the runs has moved data or has ended."""
+        """Report that a transfer beside the runs has moved data or has ended, or that a change was skipped."""
 
 
 class SyncLoop:
@@ -49,7 +49,7 @@ class SyncLoop:
     def __init__(self, sync: Synchroniser, changes: PendingChanges, owner: LoopOwner) -> None:
         self._sync, self._changes, self._owner = sync, changes, owner
         self.scheduler = Scheduler(sync.client, changes, sync.transfer, changes.debounce_s)
-        self.scheduler.on_progress = owner.transfers_changed
+        self.scheduler.on_progress = changes.on_skip = owner.transfers_changed
         self.failed: dict[str, Problem] = {}  # the files that could not be synced, by key
         self._retries = 0
         self._retry_timer: asyncio.TimerHandle | None = None
@@ -98,6 +98,7 @@ class SyncLoop:
         """Sync `keys`, or the whole folder if there are none. Return whether a question to the user is open."""
         self.scheduler.may_delay = not self._owner.run_begins(whole=not keys)
         self.failed = {key: one for key, one in self.failed.items() if keys and not is_at_or_below(key, keys)}
+        self._changes.has_skipped &= bool(keys)
         self.is_running, self._sync.comparison, question = True, None, None
         try:
             await self._sync.run(keys, self._changes.changed_keys)

@@ -24,7 +24,7 @@ from dfs_core.client.filename_key_mapping import key_part
 from dfs_core.client.folders.changing_files import BUSY_REST
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.sync import Synchroniser
-from dfs_core.client.folders.sync_loop import SyncLoop
+from dfs_core.client.folders.sync_loop import COMPARE_ALL_S, SyncLoop
 from dfs_core.client.folders.tree_diff import IgnoredKeys
 from dfs_core.client.tree import Root, Walked, folders_in, is_folder, is_partial
 from dfs_core.encoding.control_messages import EventsDropped, KeyChanged, KeyEntry
@@ -48,7 +48,12 @@ RETRY_S = (1.0, 2.0, 5.0, 10.0, 30.0)
 class PendingChanges:
     """Collects the keys that may have changed since they were last compared."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, only_uploads: bool = False) -> None:
+        self._only_uploads = only_uploads
+        self._answered: set[str] = set()  # keys whose next change in the cluster is skipped, until `_answered_until_s`
+        self._answered_until_s = 0.0
+        self.has_skipped = False  # a change in the cluster was left to the next full comparison
+        self.on_skip: Callable[[], None] = lambda: None  # called when `has_skipped` becomes true
         self._keys: set[str] = set()
         self._all = False
         self._error: Exception | None = None
@@ -124,7 +129,23 @@ class PendingChanges:
         if entry.key in self._uploading:
             self._uploading[entry.key].add(version)
         elif self._uploaded.pop(entry.key, None) != version:
-            self.add(entry.key)
+            self._add_remote(entry.key)
+
+    def _add_remote(self, key: str) -> None:
+        """Record a change in the cluster. A sync that only uploads reacts to one change of a key in COMPARE_ALL_S.
+
+        Otherwise two such machines with different files under one key would overwrite each other without end.
+        """
+        if self._only_uploads:
+            if (now_s := asyncio.get_running_loop().time()) >= self._answered_until_s:
+                self._answered, self._answered_until_s = set(), now_s + COMPARE_ALL_S
+            if key in self._answered and key not in self._keys:
+                if not self.has_skipped:
+                    self.has_skipped = True
+                    self.on_skip()
+                return
+            self._answered.add(key)
+        self.add(key)
 
     def uploads_begin(self, keys: Collection[str]) -> None:
         """Hold back the cluster's events for `keys`, since an upload's event may arrive before its reply."""
@@ -137,7 +158,7 @@ class PendingChanges:
             if key in versions and versions[key] not in announced:
                 self._uploaded[key] = versions[key]
             if announced - {versions.get(key)}:
-                self.add(key)
+                self._add_remote(key)
 
     def add(self, key: str) -> None:
         """Record that `key`, or something below it, has changed."""
@@ -257,15 +278,13 @@ async def watch_changes(
 ) -> AsyncIterator[PendingChanges]:
     """Watch for local and remote changes during the block, and yield the `PendingChanges` that collects them.
 
-    A sync that only uploads does not watch the cluster. `cluster_events` opens the node's event stream; the default is
-    `Client.watch`.
+    `cluster_events` opens the node's event stream; the default is `Client.watch`.
     """
-    changes = PendingChanges()
+    changes = PendingChanges(only_uploads=sync.options.policy.direction is Direction.UP)
     sync.scope.later_events, sync.scope.open_keys = changes.peek, changes.open_keys
     cluster_events = cluster_events or partial(sync.client.watch, _STATUS_S, _STATUS_S)
     tasks = [asyncio.create_task(_watch_folder(sync, changes))]
-    if sync.options.policy.direction is not Direction.UP:
-        tasks.append(asyncio.create_task(_watch_cluster(sync, changes, cluster_events)))
+    tasks.append(asyncio.create_task(_watch_cluster(sync, changes, cluster_events)))
     try:
         await changes.ready.wait()
         yield changes

@@ -62,5 +62,7 @@ def details(folder: SyncedFolder, state: FolderState) -> Iterator[str]:
     for copy in state.conflicts[:_NAMES_SHOWN]:
         path = Path(copy)
         yield f"conflict, both versions were kept: {original_name(path.name)} and {path.name} in {path.parent}"
-    if state.conflicts:
+    if state.conflicts and folder.direction == "down":
+        yield "this folder only downloads, so the cluster's version keeps the name: delete or rename the conflict copy"
+    elif state.conflicts:
         yield "keep one version under the original name and delete the other; 'dfs-tui' shows both side by side"

@@ -274,7 +274,7 @@ class FolderWorker:
             questions=questions,
             conflicts=tuple(sorted(self._conflict_copies.union(conflicts))),
             problems=tuple(map(_problem_text, islice(loop.failed.values(), LISTED_MAX))),
-            unwatched=self._changes.unwatched,
+            unwatched=max(self._changes.unwatched, int(self._changes.has_skipped)),
             **changes,
         )
 

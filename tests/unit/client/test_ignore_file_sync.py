@@ -8,7 +8,9 @@ import pytest
 
 from dfs_core.client.folders import ignore_file_changes, ignore_file_saves
 from dfs_core.client.folders.comparison_policy import Direction
+from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
 from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.errors import Unconfirmed
 from tests.world import until
 
 from .conftest import Watcher, damage, fill, on_disk, refusing, write
@@ -251,3 +253,32 @@ async def test_an_invalid_line_stops_uploads_and_deletes_nothing_until_it_is_cor
     write(machine / ".dfsignore", "./private\n")
     await machine.sync()
     assert set(await in_store(world)) == {".dfsignore", "old", "new"}
+
+
+@pytest.mark.parametrize("answer", ["no question", "confirm", "bring back"])
+async def test_a_restored_ignore_file_exposes_nothing_on_any_machine(world, a, b, answer):
+    names = [".dfsignore", *([] if answer == "no question" else "123")]
+    fill(a.path, *names[1:], "same")
+    write(a / ".dfsignore", "*.tmp")
+    await settle(world, a, b)
+    shutil.copytree(a.path, backup := a.path.with_name("backup"))
+    for name in names:
+        write(a / name, ".env\nprivate/\n")
+    await settle(world, a, b)
+    for path in (a / ".env", a / "private/deep/key", b / "d/.env"):
+        write(path, "secret")
+    shutil.copytree(backup, a.path, dirs_exist_ok=True)
+    if answer != "no question":
+        with pytest.raises(Unconfirmed) as question:
+            await a.sync()
+        confirmation, brings_back = DeleteConfirmation([question.value.about]), answer == "bring back"
+        a.synchroniser.options = a.synchroniser.options._replace(confirmation=confirmation, brings_back=brings_back)
+        await a.sync()
+        a.restart()
+    await settle(world, a, b)
+    assert (b / ".dfsignore").read_text() == (".env\nprivate/\n" if answer == "bring back" else "*.tmp")
+    assert (".dfsignore.kept" in a.files()) == (answer != "bring back")
+    for kept in a.path.glob(".dfsignore.kept-*"):
+        kept.unlink()
+        await a.sync()
+        assert b"secret" in (await in_store(world)).values()

@@ -11,7 +11,7 @@ from dfs_core.client.folders import batch_listing_and_hashing, watch
 from dfs_core.client.folders.changing_files import ChangingFiles
 from dfs_core.client.folders.scheduler import PASS_BYTES
 from dfs_core.client.sync_service import worker
-from dfs_core.client.sync_service.status_text import summary
+from dfs_core.client.sync_service.status_text import details, summary
 from dfs_core.encoding.control_messages import RetrieveFile, StoreFileWith
 from dfs_core.errors import InvalidInput, NoMajority
 from dfs_core.limits import KIB, MIB
@@ -226,13 +226,14 @@ async def test_an_own_upload_causes_no_comparison():
 
 async def test_a_download_only_folder_undoes_local_changes(world, tmp_path, folder):
     machine = Machine(world, tmp_path / "list")
-    machine.add(folder, direction="down")
+    added = machine.add(folder, direction="down")
     await world.put("k/deleted", "k/changed", "k/other")
     async with machine.running(is_same):
         (folder / "deleted").unlink()
         write(folder / "changed", "damaged")
         state = await machine.until(lambda state: is_same(state) and state.conflicts)
     assert sorted(on_disk(folder).values()) == [b"damaged", b"x", b"x", b"x"] and state.files == 3
+    assert "delete or rename the conflict copy" in list(details(added, state))[-1]
 
 
 @pytest.mark.parametrize("content", [b"small", FILM], ids=["small", "large"])
@@ -253,3 +254,25 @@ async def test_an_idle_folder_is_not_in_sync_while_its_node_has_no_leader(machin
         with world.without_leader():
             await machine.until(lambda state: "majority" in state.problem)
         await machine.until(is_same)
+
+
+def test_a_file_that_is_closed_after_each_write_soon_waits_until_it_rests():
+    done = uploads([(second, (second + 1) * 300 * KIB) for second in range(20)])
+    assert [size // (300 * KIB) for _, size in done] == [1, 2, 20]
+
+
+async def test_an_upload_only_folder_undoes_changes_in_the_cluster_but_not_in_a_loop(world, tmp_path, folder):
+    machine = Machine(world, tmp_path / "list")
+    machine.add(folder, direction="up")
+    for name in ("removed", "replaced", "other"):
+        write(folder / name, "mine")
+    async with machine.running(is_same):
+        await world.client.remove([world.key("k/removed")])
+        await world.put("k/replaced", data=b"theirs")
+        await machine.until(lambda state: is_same(state) and len(state.recent) == 5)
+        assert [await world.client.retrieve(world.key(f"k/{name}")) for name in on_disk(folder)] == [b"mine"] * 3
+        await world.put("k/replaced", data=b"theirs")
+        await machine.until(lambda state: summary(state) == "in sync at the last check")
+        assert await world.client.retrieve(world.key("k/replaced")) == b"theirs"
+        machine.wish("run")
+        await machine.until(lambda state: summary(state) == "both sides are the same" and len(state.recent) == 6)

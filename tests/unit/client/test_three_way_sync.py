@@ -5,6 +5,7 @@ import errno
 import os
 import shutil
 import sqlite3
+import subprocess
 from unittest.mock import patch
 
 import pytest
@@ -302,3 +303,37 @@ async def test_the_sync_service_brings_back_the_newer_files_of_a_restored_folder
             await machine.until(lambda state: state.state == "same")
     assert [(folder / name).read_text() for name in "abc"] == ["a", "b", "c"]
     assert list(on_disk(folder).values()).count(b"older") == 3, "content that the cluster never had is kept"
+
+
+async def test_a_restored_git_branch_waits_for_an_answer_but_git_commands_do_not(world, folder, other):
+    def git(*words):
+        command = ["git", "-c", "user.name=a", "-c", "user.email=a@example.org", *words]
+        subprocess.run(command, cwd=folder, env={"PATH": os.environ["PATH"]}, check=True, capture_output=True)
+
+    fill(folder, *"abcdefghijkl")
+    git("init", "--template=", "-b", "main")
+    git("commit", "--allow-empty", "-m", "first")
+    await both(world, folder)
+    shutil.copytree(folder, other, dirs_exist_ok=True)
+    git("commit", "--allow-empty", "-m", "second")
+    await both(world, folder)
+    shutil.rmtree(folder / ".git")
+    shutil.copytree(other / ".git", folder / ".git")
+    with pytest.raises(Unconfirmed, match="went back"):
+        await both(world, folder)
+    await synchronise(world, folder, BOTH, brings_back=True)
+    git("reset", "--hard", "HEAD~")
+    git("repack", "-ad")
+    assert "store .git/refs/heads/main" in await both(world, folder)
+
+
+@pytest.mark.parametrize("start", ["missing", "created by folder add", "has files"])
+async def test_a_private_top_directory_is_private_on_the_other_machine(world, folder, other, start):
+    fill(folder, "diary")
+    folder.chmod(0o700)
+    if start == "missing":
+        other.rmdir()
+    elif start == "has files":
+        fill(other, "letter")
+    await both(world, folder, other, folder)
+    assert modes(folder, ".") == modes(other, ".") == [0o700]

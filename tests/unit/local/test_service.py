@@ -142,7 +142,7 @@ def test_folders_are_synced_even_if_no_service_can_be_installed(machine, monkeyp
     monkeypatch.setattr(folder_service, "subprocess", processes)
     (machine / "systemctl").write_text("#!/bin/sh\necho 'Failed to connect to bus' >&2\nexit 1\n")
     said = folder_service.ensure_running()
-    assert "after each reboot" in said and "log in directly" in said
+    assert "runs in the background" in said and "after each reboot" in said and "log in directly" in said
     assert "--system" not in said, "only the service of a node has this option"
     assert started == ["/"], "in the user's folder, Python would import files such as click.py"
     assert not [*(machine / "config").rglob("*.service")]
