@@ -95,7 +95,7 @@ class RevertGuard:
         return count >= _FEW_FILES and 2 * count > await asyncio.to_thread(self._run.sync_base.file_count)
 
     async def _restores_branch(self, steps: Sequence[Step], back: Collection[str]) -> bool:
-        """Return whether a git ref among the keys in `back` was restored. git gives each ref that it writes a new mtime.
+        """Return whether a git ref among the keys in `back` was restored. git itself never sets an old mtime.
 
         A wrong clock also causes an earlier mtime, so objects must be missing too, or the ref must be in the history.
         """

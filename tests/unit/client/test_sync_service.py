@@ -19,7 +19,7 @@ from dfs_core.errors import InvalidInput, NoMajority, NotFound, OutcomeUnknown
 from tests.support.sync_machines import Machine, soon
 from tests.world import status_when
 
-from .conftest import on_disk, refusing
+from .conftest import on_disk, refusing, write
 
 ANSWERS = ("delete", "bring-back")
 MACHINE = platform.node().partition(".")[0]
@@ -197,7 +197,8 @@ async def test_an_answer_that_waits_for_the_cluster_is_for_the_shown_files_only(
 
 
 async def test_a_folder_is_not_reported_in_sync_while_changes_are_debounced(machine, folder, monkeypatch):
-    machine.add(folder, direction="up")  # the store tells nothing of what was stored
+    machine.add(folder, direction="up")
+    write(folder / "old")  # an empty directory would get a folder entry, which causes an event
     monkeypatch.setattr(watch, "DEBOUNCE_S", 3600.0)
     async with machine.running(is_same):
         (folder / "a").write_text("a")
