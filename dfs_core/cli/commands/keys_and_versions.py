@@ -19,7 +19,6 @@ from dfs_core.cli.missing_key_hints import (
 from dfs_core.cli.options import KEY, POINT_IN_TIME, WholeNumber, at_option, json_option, node_options
 from dfs_core.cli.output import names_of, out_fields, out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
-from dfs_core.cli.purge_notes import purge_notes
 from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client.filename_key_mapping import is_folder_key
@@ -256,8 +255,11 @@ def rm(keys: tuple[str, ...], recursive: bool, purge: bool, where: NodeSelector)
         else:
             for key in removed:
                 out(f"{done} {printable(key)}")
-        async for note in purge_notes(client, outcomes):
-            say(note)
+        if purge:
+            from dfs_core.cli.purge_notes import purge_notes  # `ls` starts faster
+
+            async for note in purge_notes(client, outcomes):
+                say(note)
         return exit_code_of_all(missing)
 
     return with_client(where, remove)
@@ -349,8 +351,9 @@ def restore(
     Mercurial, Subversion or Bazaar repository come back only if they were deleted together with that repository.
 
     With -r and --at, every file below KEY/ gets the content that it had at that time. Keys that were added later are
-    kept, unless --delete is given. With --delete, renamed files and folders also move back, and keep their number of
-    copies.
+    kept, unless --delete is given. With --delete, files and folders that were renamed within KEY/ also move back, and
+    keep their number of copies. Nothing outside KEY/ changes: a file that was moved out comes back as a copy, and one
+    that was moved in is treated like any later change. The command names such files, and says how to undo their move.
 
     Example: dfs-core restore -r Pictures --at 2d
     """
