@@ -25,12 +25,18 @@ SIDE_FILES = (*JOURNALS, SHARED_MEMORY)
 JOURNAL_MAGIC = bytes.fromhex("d9d505f920a163d7")
 PROC = "/proc"
 _MAGIC = {WAL: bytes.fromhex("377f06"), JOURNAL: JOURNAL_MAGIC}
+_INDEX_MAGIC = struct.pack("=I", 3007000)  # the beginning of a -shm file
 _PAGE_BYTES_MIN = 512
 _LOCK_BYTE, _LOCK_BYTES = 0x40000000, 512  # SQLite locks these bytes, and the first one before it writes to the file
 
 
 def side_file(path: Path, suffix: str) -> Path:
     return path.with_name(path.name + suffix)
+
+
+def side_files(path: Path) -> list[Path]:
+    """Return the existing files that SQLite would take for side files of a database at `path`."""
+    return [one for suffix in SIDE_FILES if disk.lexists(one := side_file(path, suffix))]
 
 
 def database_key(key: str) -> str:
@@ -60,6 +66,16 @@ def live_journals(path: Path) -> list[str]:
     return [suffix for suffix in JOURNALS if (_beginning(side_file(path, suffix)) or b"").startswith(_MAGIC[suffix])]
 
 
+def orphaned_side_files(path: Path) -> list[str]:
+    """Return the suffixes of the side files that SQLite has written for a database at `path` that is gone."""
+    if disk.lexists(path):
+        return []
+    suffixes = live_journals(path)
+    if (_beginning(side_file(path, SHARED_MEMORY)) or b"").startswith(_INDEX_MAGIC):
+        suffixes += [SHARED_MEMORY, WAL] if _beginning(side_file(path, WAL)) == b"" else [SHARED_MEMORY]
+    return suffixes
+
+
 def _beginning(path: Path | str) -> bytes | None:
     """Return the first bytes of a regular file, or None if there is no readable one."""
     if disk.file_type(path) == stat.S_IFREG:
@@ -85,11 +101,10 @@ def program_using(path: Path) -> str:
     return "another program" if _is_locked(path, fcntl.F_WRLCK, _LOCK_BYTES) else ""
 
 
-def require_closed(path: Path) -> None:
+def require_closed(path: Path, advice: str = "The change from the cluster waits until it is closed") -> None:
     """Raise FileUnusable if a program has the database at `path` open."""
     if program := program_using(path):
-        text = f"this database is open in {program}. The change from the cluster waits until it is closed"
-        raise FileUnusable(str(path), text)
+        raise FileUnusable(str(path), f"this database is open in {program}. {advice}")
 
 
 def require_replaceable(path: Path, file_stat: os.stat_result) -> None:

@@ -101,7 +101,7 @@ def _copy_consistently(path: Path, copy: Path) -> bool:
         if not journals and is_being_written(path):  # its program keeps the journal in memory
             return False
         # File times are coarse, so the files are read again.
-        return hashes == [_hash(side_file(path, suffix)) for suffix in names] and (
+        return hashes == [hash_file(side_file(path, suffix)) for suffix in names] and (
             (before, journals) == (stamps(path), live_journals(path))
         )
     except FileNotFoundError:
@@ -130,7 +130,8 @@ def _copy(path: Path, copy: Path) -> str:
     return hasher.hexdigest()
 
 
-def _hash(path: Path) -> str:
+def hash_file(path: Path) -> str:
+    """Return the hash of the file alone, without its journals."""
     hasher = blake3()
     for block in _blocks(path):
         hasher.update(block)
@@ -140,7 +141,7 @@ def _hash(path: Path) -> str:
 def hash_copy(copy: Path) -> str:
     """Return the hash of the file at a private path."""
     with disk.confined_to():
-        return _hash(copy)
+        return hash_file(copy)
 
 
 def recover(copy: Path, name: str) -> None:
@@ -159,6 +160,23 @@ def recover(copy: Path, name: str) -> None:
             database.execute("PRAGMA wal_checkpoint(TRUNCATE)")
     except sqlite3.Error as error:
         raise FileUnusable(name, f"this database cannot be combined with its journal: {error}") from error
+
+
+def require_sound(copy: Path, path: Path) -> None:
+    """Raise FileUnusable for the database at `path` if SQLite finds its snapshot `copy` damaged."""
+    try:
+        with contextlib.closing(sqlite3.connect(f"{copy.absolute().as_uri()}?immutable=1", uri=True)) as database:
+            database.execute("PRAGMA writable_schema = ON")
+            database.execute("PRAGMA ignore_check_constraints = ON")
+            is_sound = database.execute("PRAGMA quick_check(1)").fetchall() == [("ok",)]
+    except sqlite3.Error as error:  # other errors mean that it needs an extension of its program
+        is_sound = getattr(error, "sqlite_errorcode", 0) & 0xFF != sqlite3.SQLITE_CORRUPT
+    if not is_sound:
+        text = (
+            "this database is damaged, or has the journal of another one, so it is not synced. Replace it by a sound "
+            "version and delete its -wal, -shm and -journal files, or rename them all to store it as it is"
+        )
+        raise FileUnusable(str(path), text)
 
 
 def _names_super_journal(journal: Path) -> bool:
@@ -195,16 +213,24 @@ def _needs_snapshot(path: Path) -> bool:
     return is_database(path) and bool(live_journals(path) or program_using(path))
 
 
-def open_consistent(found: Found) -> FileSource:
-    """Open a file for upload. For a database that is in use or has a journal, open a snapshot instead."""
+def open_consistent(found: Found, *, replaces: bool) -> FileSource:
+    """Open a file for upload. For a database that is in use or has a journal, open a snapshot instead.
+
+    If the upload `replaces` a stored version, a snapshot is always made, and FileUnusable is raised if it is damaged.
+    """
     path = Path(found.path)
-    if not _needs_snapshot(path):
+    if not (is_database(path) if replaces else _needs_snapshot(path)):
         source = open_found_blocking(found)  # it fails if the file changes from here on
         if not live_journals(path) or not is_database(path):
             return source
         source.release()
-    with snapshot(path) as copy, disk.confined_to():
-        os.utime(copy, ns=(found.facts.st_mtime_ns, found.facts.st_mtime_ns))
-        source = open_file_blocking(copy)
+    with snapshot(path) as copy:
+        if live_journals(path) and disk.lstat(path).st_ino != found.facts.st_ino:  # the journal may be another file's
+            raise FileChanged(f"{path}: this database was replaced during the sync. Sync it again")
+        if replaces:
+            require_sound(copy, path)
+        with disk.confined_to():
+            os.utime(copy, ns=(found.facts.st_mtime_ns, found.facts.st_mtime_ns))
+            source = open_file_blocking(copy)
     source.mode, source.path = stored_mode(found.facts.st_mode), path
     return source

@@ -2,10 +2,11 @@
 
 The content of a unit is its snapshot (`sqlite_snapshot`), and only that is uploaded, under the key of the database. One
 version therefore has the whole database, and a sync never creates a journal. Journals that `store -r` or an older
-release has stored are applied during the download, and removed with the next upload.
+release has stored are applied during the download, and merged into the stored file before the next upload.
 
 A local database is replaced, deleted or set aside only while no program has it open. Its journals are first
-applied to it, so that the later stages of a sync handle one ordinary file.
+applied to it, so that the later stages of a sync handle one ordinary file. A journal that belongs to another
+file (`journal_owners`) is set aside instead.
 """
 
 from __future__ import annotations
@@ -16,7 +17,6 @@ import os
 import stat
 import time
 from collections import defaultdict
-from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cache, partial
 from pathlib import Path
@@ -34,28 +34,27 @@ from dfs_core.client.folders.change_detection import UNKNOWN_NS
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.content_comparison import Contents, recorded_hash
 from dfs_core.client.folders.delete_propagation import Remover
+from dfs_core.client.folders.journal_owners import has_foreign_journal
 from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.plan import Step, SyncAction, decide
 from dfs_core.client.folders.retrieve import DirectoryMaker
-from dfs_core.client.folders.safe_replace import is_unchanged, make_conflict_copy, rename_to_conflict_copy, restat
+from dfs_core.client.folders.safe_replace import is_unchanged, make_conflict_copy, restat
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.folders.tree_diff import IgnoredKeys
-from dfs_core.client.local_attributes import keep_local_attributes
-from dfs_core.client.local_writer import FinalName, PartialFile, SupportedNames
+from dfs_core.client.local_writer import FinalName, SupportedNames
+from dfs_core.client.sqlite_journals import apply_journals, install, set_journals_aside, was_set_aside
 from dfs_core.client.sqlite_snapshot import (
     hash_copy,
     open_consistent,
     private_path,
     recover,
-    snapshot,
     snapshot_hash,
     stamps,
 )
-from dfs_core.client.tree import Found, PackedStat, Walked
+from dfs_core.client.tree import Found, PackedStat, Problem, Walked
 from dfs_core.encoding.control_messages import KeyEntry
-from dfs_core.errors import FileThere, FileUnusable, InvalidInput, KeyNotFound
-from dfs_core.limits import CLIENT_BLOCK_BYTES
+from dfs_core.errors import FileUnusable, InvalidInput, KeyNotFound
 
 _CHANGES_DISK = (SyncAction.RETRIEVE, SyncAction.CONFLICT, SyncAction.DELETE)
 
@@ -70,6 +69,7 @@ class _Unit:
     journals: list[str]  # `live_journals` on this disk
     stored: dict[str, KeyEntry]
     bases: dict[str, SyncBaseEntry]
+    foreign_journals: list[str]  # those that belong to a file which this one has replaced
     content: str = ""  # the hash of the local snapshot, if it was needed
     is_edited: bool = True  # the local content differs from that of the last sync
 
@@ -112,10 +112,33 @@ class DatabaseUnits:
                 if unit is not None and ("" in group or not await asyncio.to_thread(is_excluded, key)):
                     planned += await self._steps_for(unit, group.get(""))
                     self._units[key] = unit
-                    self._run.upload_openers[key] = open_consistent
+                    self._run.upload_openers[key] = partial(open_consistent, replaces="" in unit.stored)
             if not is_ordinary:
                 replaced.update(step.pair.key for step in group.values())
+        arriving = {step.pair.key for step in planned if step.action is SyncAction.RETRIEVE}
+        for key, group in groups.items():
+            if key not in arriving and any(suffix and step.pair.found for suffix, step in group.items()):
+                replaced.update(await self._orphans(group))
         return [*(step for step in steps if step.pair.key not in replaced), *planned]
+
+    async def _orphans(self, group: dict[str, Step]) -> list[str]:
+        """Return the keys of the side files that must not be uploaded because their database is gone. Report them."""
+        keys = []
+        for suffix, (pair, action, _) in group.items():
+            if not suffix or pair.found is None or action not in (SyncAction.STORE, SyncAction.CONFLICT):
+                continue
+            path = Path(pair.found.path)
+            main = Path(pair.found.path.removesuffix(suffix))
+            if suffix not in await asyncio.to_thread(sqlite.orphaned_side_files, main):
+                continue
+            keys.append(pair.key)
+            if suffix in sqlite.JOURNALS and pair.found.facts.st_size and not was_set_aside(path.name):
+                text = (
+                    f"this SQLite journal is orphaned, because {main.name} is gone, and is not synced. It may hold the "
+                    "newest rows: if you renamed the database, rename the journal to match, and otherwise delete it"
+                )
+                self._run.failed(Problem(str(path), FileUnusable(str(path), text)))
+        return keys
 
     @disk.batch()
     def _locate(self, groups: dict[str, dict[str, Step]]) -> dict[str, Path]:
@@ -167,6 +190,9 @@ class DatabaseUnits:
         if main is None and disk.lexists(path):
             found = Found(str(path), run.planner.key_on_disk(key), disk.lstat(path))
             found = with_usual_mode(found, run.planner.without_modes)
+        foreign = list[str]()
+        if found is not None and has_foreign_journal(run.sync_base, key, path, journals, remember=not run.dry_run):
+            journals, foreign = [], journals
         if found is not None and journals:
             # A commit changes only the WAL. The new ctime keeps the sync base from vouching for the file alone.
             mtime_ns = max(stamp[3] for stamp in stamps(path)) if sqlite.WAL in journals else found.facts.st_mtime_ns
@@ -174,7 +200,8 @@ class DatabaseUnits:
             found = found._replace(facts=cast("os.stat_result", facts))
         suffixes = sqlite.SIDE_FILES if main is not None else ("", *sqlite.SIDE_FILES)
         rows = {suffix: run.sync_base.below(key + suffix).finish().get(key + suffix) for suffix in suffixes}
-        return _Unit(key, path, found, journals, {}, {suffix: row for suffix, row in rows.items() if row is not None})
+        bases = {suffix: row for suffix, row in rows.items() if row is not None}
+        return _Unit(key, path, found, journals, {}, bases, foreign)
 
     async def _steps_for(self, unit: _Unit, main: Step | None) -> list[Step]:
         """Return the steps for a unit. `main` is the step that was planned for the database file alone."""
@@ -226,8 +253,12 @@ class DatabaseUnits:
         """Prepare the databases for their steps, and return the steps that remain. An open database is reported."""
         if not self._units:
             return steps
-        remaining = []
-        for step in steps:
+        remaining, blocked = [], {key for key, unit in self._units.items() if unit.foreign_journals}
+        for key in sorted(blocked):
+            with self._run.per_file_errors(self._units[key].path):
+                await self._set_foreign_journals_aside(self._units[key])
+                blocked.remove(key)
+        for step in (step for step in steps if step.pair.key not in blocked):
             unit = self._units.get(step.pair.key)
             if unit is None:
                 remaining.append(step)
@@ -236,9 +267,32 @@ class DatabaseUnits:
                 remaining += await self._prepare(unit, step)
         return remaining
 
+    async def _require_closed(self, unit: _Unit) -> None:
+        try:
+            await asyncio.to_thread(sqlite.require_closed, unit.path)
+        except FileUnusable:
+            self.open_keys.append(unit.key)
+            raise
+
+    async def _set_foreign_journals_aside(self, unit: _Unit) -> None:
+        run, journal = self._run, sqlite.side_file(unit.path, unit.foreign_journals[0])
+        text = f"this database was replaced, and {journal.name} belongs to the previous file"
+        # A program that still has the previous file open shows only by its journal.
+        if program := await asyncio.to_thread(lambda: sqlite.program_using(unit.path) or sqlite.program_using(journal)):
+            self.open_keys.append(unit.key)
+            raise FileUnusable(str(unit.path), f"{text}. It is not synced until you close {program}")
+        if run.options.policy.direction is Direction.UP:
+            raise FileUnusable(str(unit.path), f"{text}. Delete that journal before you open the database")
+        if not run.dry_run:
+            renamed = await asyncio.to_thread(set_journals_aside, unit.path, unit.foreign_journals)
+            text += f". That journal was renamed to {renamed[0].name}, which is not synced and can be deleted"
+        run.watcher.noted(str(unit.path), f"{unit.path}: {text}")
+
     async def _prepare(self, unit: _Unit, step: Step) -> list[Step]:
         run, (_, found, entry) = self._run, step.pair
         if step.action is SyncAction.STORE and not run.dry_run:
+            if entry is not None and unit.stored_journals:
+                step = await self._merge_stored_journals(unit, step, entry)
             await self._remove_stored_side_files(unit)
         if step.action not in _CHANGES_DISK:
             return [step]
@@ -246,16 +300,16 @@ class DatabaseUnits:
         if has_content and run.is_two_way and not unit.journals and not unit.stored_journals:
             return [step]  # only the attributes change
         if found is not None:
-            try:
-                await asyncio.to_thread(sqlite.require_closed, unit.path)
-            except FileUnusable:
-                self.open_keys.append(unit.key)
-                raise
+            await self._require_closed(unit)
         if run.dry_run:
             return [step._replace(action=SyncAction.RETRIEVE) if not unit.is_edited and entry else step]
         if found is not None and unit.journals and not unit.content:  # `revert_guard` has replaced a planned upload
             unit.content = await asyncio.to_thread(snapshot_hash, unit.path)
-        await asyncio.to_thread(_apply_journals if found else _set_journals_aside, unit)
+        if found is not None:
+            await asyncio.to_thread(apply_journals, unit.path, unit.content)
+        else:  # the journals of a deleted database would damage the one that arrives
+            for path in await asyncio.to_thread(set_journals_aside, unit.path, unit.journals):
+                run.watcher.noted(str(path), f"{path}: this journal of a deleted database is orphaned, and not synced")
         run.obsolete_keys += [unit.key + suffix for suffix in unit.bases if suffix and suffix not in unit.stored]
         if found is not None and unit.content:
             step = step._replace(pair=(await asyncio.to_thread(restat, step.pair))[0])
@@ -265,14 +319,34 @@ class DatabaseUnits:
             return await self._download_with_journals(unit, step, entry)
         return [step]
 
+    async def _merge_stored_journals(self, unit: _Unit, step: Step, entry: KeyEntry) -> Step:
+        """Store the stored database again with the rows of its stored journals, and return the step that replaces it.
+
+        The journals can then be removed without a loss, even if the upload of the local file waits or fails.
+        """
+        run = self._run
+        with private_path() as copy:
+            await self._retrieve_combined(unit, entry, copy)
+            with disk.confined_to():
+                await asyncio.to_thread(os.utime, copy, ns=(entry.mtime_ns, entry.mtime_ns))
+                await asyncio.to_thread(copy.chmod, stat.S_IMODE(entry.mode) | stat.S_IRUSR if entry.mode else 0o600)
+                new = await run.client.store_path(copy, entry.key, expects=entry.version)
+        entry = msgspec.structs.replace(entry, version=new.version, size=new.size, hash=new.hash)
+        if (base := step.base) is not None:
+            base = base._replace(version=new.version, size=new.size, ctime_ns=UNKNOWN_NS).with_stored(entry)
+            await asyncio.to_thread(run.sync_base.write, {unit.key: base})
+        return Step(step.pair._replace(entry=entry), step.action, base)
+
+    async def _retrieve_combined(self, unit: _Unit, entry: KeyEntry, copy: Path) -> None:
+        """Download a stored database to the private path `copy`, and apply its stored journals."""
+        for suffix, one in {"": entry, **unit.stored_journals}.items():
+            target = sqlite.side_file(copy, suffix)
+            await self._run.client.retrieve_path(one.key, target, version=one.version, mode=stat.S_IFREG | 0o600)
+        await asyncio.to_thread(recover, copy, str(unit.path))
+
     async def _remove_stored_side_files(self, unit: _Unit) -> None:
         """Remove the stored side files before an upload, because an old journal would damage the new version."""
-        run, base, main = self._run, unit.bases.get(""), unit.stored.get("")
-        if base is not None and main is not None and unit.stored_journals:
-            # If the upload fails, the next run must see that the stored file alone lacks rows.
-            content = await stored_hash(run.client, main)
-            row = base._replace(version=main.version, size=main.size, hash=content, ctime_ns=UNKNOWN_NS)
-            await asyncio.to_thread(run.sync_base.write, {unit.key: row})
+        run = self._run
         for suffix in sqlite.SIDE_FILES:
             if (entry := unit.stored.get(suffix)) is not None:
                 await Remover(run.client).remove(entry.key, entry.version)
@@ -282,10 +356,7 @@ class DatabaseUnits:
         """Download a stored database with its journals into one file. Return the step for a conflict copy, if any."""
         run, found, steps = self._run, step.pair.found, list[Step]()
         with private_path() as copy:
-            for suffix, one in {"": entry, **unit.stored_journals}.items():
-                target = sqlite.side_file(copy, suffix)
-                await run.client.retrieve_path(one.key, target, version=one.version, mode=stat.S_IFREG | 0o600)
-            await asyncio.to_thread(recover, copy, str(unit.path))
+            await self._retrieve_combined(unit, entry, copy)
             content = await asyncio.to_thread(hash_copy, copy)
             if content != unit.content:
                 if found is not None and (unit.is_edited or await local_hash(found) != unit.content):
@@ -295,7 +366,7 @@ class DatabaseUnits:
                 path = await asyncio.to_thread(folders.make, unit.path.parent) / unit.path.name
                 place = Place(path, IfExists.REPLACE, found.facts) if found else Place(path, IfExists.FAIL)
                 name = await asyncio.to_thread(FinalName.choose, path, place)
-                await asyncio.to_thread(_install, copy, path, entry.mode, entry.mtime_ns, name.put)
+                await asyncio.to_thread(install, copy, path, entry.mode, entry.mtime_ns, name.put)
                 run.report("retrieve", unit.key, path, entry.size)
         row = SyncBaseEntry.of(unit.key, _combined_version(entry), await asyncio.to_thread(disk.lstat, unit.path))
         run.mark_entry(unit.key, row.with_stored(_with_hash(entry, content)).without_ctime())
@@ -346,50 +417,3 @@ async def _are_files_unchanged(unit: _Unit) -> bool:
         if not await is_unchanged(pair, row):
             return False
     return True
-
-
-def _apply_journals(unit: _Unit) -> None:
-    """Replace a closed database by its snapshot, and delete its side files. Does blocking I/O.
-
-    A crash in between does no harm, because applying a journal again gives the same content.
-    """
-    path, before = unit.path, stamps(unit.path)
-
-    def put(source: Path) -> Path:
-        keep_local_attributes(path, source, of_any_owner=True)
-        sqlite.require_closed(path)
-        if stamps(path) != before:
-            raise FileThere(str(path), "it was modified during the sync")
-        disk.replace(source, path)
-        return path
-
-    if sqlite.live_journals(path):
-        with snapshot(path) as copy:
-            if hash_copy(copy) != unit.content:
-                raise FileThere(str(path), "it was modified during the sync")
-            _install(copy, path, disk.lstat(path).st_mode, max(stamp[3] for stamp in before), put)
-    left = [one for suffix in sqlite.SIDE_FILES if disk.lexists(one := sqlite.side_file(path, suffix))]
-    if left:
-        sqlite.require_closed(path)
-    for one in left:
-        disk.unlink(one)
-
-
-def _set_journals_aside(unit: _Unit) -> None:
-    """Rename the journals of a deleted database, which would damage the one that arrives. Does blocking I/O."""
-    for suffix in unit.journals:
-        rename_to_conflict_copy(sqlite.side_file(unit.path, suffix))
-
-
-def _install(copy: Path, path: Path, mode: int, mtime_ns: int, put: Callable[[Path], Path]) -> None:
-    """Copy the file at the private path `copy` next to `path`, and let `put` rename it. Does blocking I/O."""
-    with disk.confined_to():
-        source = disk.reader(copy)
-    with source:
-        target = PartialFile.create(path)
-        try:
-            while block := source.read(CLIENT_BLOCK_BYTES):
-                target.append(memoryview(block))
-            target.finish(mode=mode, mtime_ns=mtime_ns, put=put)
-        finally:
-            target.discard()

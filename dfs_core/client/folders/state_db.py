@@ -370,6 +370,15 @@ class SyncBaseEntry(KnownFile):
         return self.ctime_ns in (UNCONFIRMED_NS, NEVER_SHARED_NS)
 
 
+class JournalOwner(NamedTuple):
+    """The database file beside which a journal was seen (`journal_owners`). `stamp` is the file's size and times."""
+
+    journal: str
+    inode: str
+    stamp: str
+    hash: str
+
+
 _FOLDER = "sync"
 _UNUSED_MARK = "unused"  # a file next to a sync base that only transfers have written (see `transfer_base`)
 # Releases before 0.9.0 need `agreed` to have exactly these columns. They do not update `stored`, so a row of `stored`
@@ -379,6 +388,9 @@ CREATE TABLE IF NOT EXISTS stored (
     key BLOB PRIMARY KEY, number INTEGER, hash TEXT, stored_mtime_ns INTEGER, stored_mode INTEGER
 ) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS reverted (key BLOB PRIMARY KEY, noticed_s INTEGER, held INTEGER) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS journals (
+    key BLOB PRIMARY KEY, journal TEXT, inode TEXT, stamp TEXT, hash TEXT
+) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS identity (id BLOB);
 CREATE TABLE IF NOT EXISTS mounts (path BLOB PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS sent (key BLOB PRIMARY KEY, size INTEGER, mtime_ns INTEGER, mode INTEGER) WITHOUT ROWID;
@@ -542,6 +554,23 @@ class SyncBase:
         """Replace all records of `revert_guard`."""
         rows = ((key.encode(), *record) for key, record in records.items())
         self._state_file.write(("DELETE FROM reverted", [()]), ("INSERT INTO reverted VALUES (?, ?, ?)", rows))
+
+    def journal_owner(self, key: str) -> JournalOwner | None:
+        """Return the record of the journal of the database `key`, if there is one."""
+        rows = list(self._state_file.read("SELECT * FROM journals WHERE key = ?", key.encode()))
+        return JournalOwner(*rows[0][1:]) if rows else None
+
+    def write_journal_owner(self, key: str, owner: JournalOwner | None) -> None:
+        """Replace or delete the record of the journal of the database `key`."""
+        self._state_file.write(
+            ("DELETE FROM journals WHERE key = ?", [(key.encode(),)]),
+            ("INSERT INTO journals VALUES (?, ?, ?, ?, ?)", [(key.encode(), *owner)] if owner else []),
+        )
+
+    def keys_with_hash(self, prefix: str, content: str) -> list[str]:
+        """Return the keys that begin with `prefix` and had the hash `content` at the last sync."""
+        query, start = "SELECT key FROM stored WHERE key >= ? AND key < ? AND hash = ?", prefix.encode()
+        return [key.decode() for (key,) in self._state_file.read(query, start, start + b"\xff", content)]
 
     def copy_to(self, other: SyncBase) -> None:
         """Replace the content of `other` by that of this sync base."""

@@ -6,15 +6,19 @@ date and the host name.
 
 from __future__ import annotations
 
+import contextlib
 from pathlib import Path
 from typing import Literal
 
 from dfs_core.client import confined_disk as disk
+from dfs_core.client import sqlite_files as sqlite
 from dfs_core.client.filename_key_mapping import original_name
 from dfs_core.client.local_writer import numbered, rename_no_replace
+from dfs_core.client.sqlite_journals import apply_journals, set_journals_aside
 from dfs_core.errors import FileUnusable
 
 ConflictChoice = Literal["current", "copy", "both"]
+_CLOSE_FIRST = "Nothing was changed. Close it, and then resolve the conflict"
 
 
 def original_of(copy: Path) -> Path:
@@ -27,17 +31,47 @@ def resolve_conflict(copy: Path, kept: ConflictChoice) -> Path:
 
     A kept copy takes the original name; with "both", it gets a numbered variant of that name. The discarded version
     stays in the history of its key. Returns the path of the kept file, or the copy's new path with "both". Raises
-    FileUnusable if a file is missing or cannot be changed. Does blocking I/O.
+    FileUnusable if a file is missing, cannot be changed, or is a database that is open. Does blocking I/O.
     """
     current = original_of(copy)
     try:
         if kept == "current":
             disk.lstat(current)  # fail if it was deleted in the meantime
+        for path in (copy, current) if kept == "copy" else (copy,):
+            if sqlite.is_database(path):
+                sqlite.require_closed(path, _CLOSE_FIRST)
+        if kept == "current":
+            _detach_journals(copy)
             disk.unlink(copy)
-        elif kept == "copy":
+            return current
+        if is_database := sqlite.is_database(copy):
+            apply_journals(copy)
+        if kept == "copy":
+            disk.lstat(copy)
+            _detach_journals(current)
             disk.replace(copy, current)
         else:
-            current = next(free for free in numbered(current) if rename_no_replace(copy, free))
+            names = (name for name in numbered(current) if not (is_database and sqlite.side_files(name)))
+            current = next(free for free in names if rename_no_replace(copy, free))
     except OSError as error:
         raise FileUnusable(error.filename or str(copy), error.strerror or str(error)) from error
     return current
+
+
+def _detach_journals(path: Path) -> None:
+    """Leave no journal beside a file that is about to be discarded. The file stays complete until then."""
+    if sqlite.is_database(path):
+        with contextlib.suppress(FileUnusable):  # a damaged database can be discarded too
+            apply_journals(path)
+        sqlite.require_closed(path, _CLOSE_FIRST)
+    set_journals_aside(path, sqlite.live_journals(path))
+
+
+def database_advice(copy: Path) -> str:
+    """Return how to resolve a conflict of databases by hand, or "" for other files. Does blocking I/O."""
+    paths = [path for path in (original_of(copy), copy) if sqlite.is_database(path) or sqlite.live_journals(path)]
+    if not paths:
+        return ""
+    names = ", ".join(one.name for path in paths for one in sqlite.side_files(path))
+    rule = f". Delete or rename each version together with its journal files, or it gets damaged: {names}"
+    return f"this is a database: close its program first{rule if names else ''}"

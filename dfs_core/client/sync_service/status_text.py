@@ -7,6 +7,7 @@ from pathlib import Path
 
 from dfs_core.client.filename_key_mapping import original_name
 from dfs_core.client.sync_service.config import SyncedFolder
+from dfs_core.client.sync_service.conflicts import database_advice
 from dfs_core.client.sync_service.state import FolderState
 from dfs_core.util.format import counted, format_size, shell_word
 
@@ -62,6 +63,7 @@ def details(folder: SyncedFolder, state: FolderState) -> Iterator[str]:
     for copy in state.conflicts[:_NAMES_SHOWN]:
         path = Path(copy)
         yield f"conflict, both versions were kept: {original_name(path.name)} and {path.name} in {path.parent}"
+        yield from filter(None, [database_advice(path)])
     if state.conflicts and folder.direction == "down":
         yield "this folder only downloads, so the cluster's version keeps the name: delete or rename the conflict copy"
     elif state.conflicts:

@@ -15,7 +15,8 @@ from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.sqlite_files import JOURNAL_MAGIC
-from dfs_core.errors import Unconfirmed
+from dfs_core.client.sync_service.conflicts import database_advice, resolve_conflict
+from dfs_core.errors import FileUnusable, Unconfirmed
 from tests.support.sync_machines import Machine
 
 from .conftest import Watcher, fill, on_disk, write
@@ -332,3 +333,108 @@ async def test_a_restored_database_with_a_journal_gets_its_newer_rows_back(sync,
     assert (await sync(a, brings_back=True)).problems == []
     assert (await sync(a, only=["x"])).acts == []
     assert ((a / "x").read_text(), rows(a / "db")) == ("newer", "12")
+
+
+@pytest.fixture
+def conflict(sync, start, a, b):
+    """`await conflict(mode)` leaves b with row "b" and a journal, and returns its program and the copy with row "a"."""
+
+    async def conflict(mode="wal"):
+        start(a, mode).add(1).close()
+        await sync(a, b)
+        start(a, mode).add("a").close()
+        program = start(b, mode).add("b").run(*UNFINISHED)
+        await sync(b, a, b)
+        return program, next(b.glob("db.conflict-*"))
+
+    return conflict
+
+
+@both_modes
+@pytest.mark.parametrize(("kept", "expected"), [("copy", ["1ac"]), ("current", ["1b"]), ("both", ["1ac", "1b"])])
+async def test_resolving_a_conflict_keeps_each_database_with_its_journal(sync, conflict, a, b, mode, kept, expected):
+    program, copy = await conflict(mode)
+    other = Program(copy, mode).add("c").run(*UNFINISHED)
+    for one, choice in ((other, kept), (program, "copy")):
+        before = on_disk(b)
+        try:
+            with pytest.raises(FileUnusable, match="is open in"):
+                resolve_conflict(copy, choice)
+            assert on_disk(b) == before
+        finally:
+            one.crash()
+    resolve_conflict(copy, kept)
+    assert not list(b.glob("db.*"))
+    await sync(b, a)
+    assert databases(a) == expected
+
+
+@both_modes
+@pytest.mark.parametrize("how", ["rename", "overwrite", "backup", "unseen"])
+async def test_a_journal_is_not_applied_to_a_file_that_replaced_its_database(sync, start, conflict, a, b, mode, how):
+    program, copy = await conflict(mode)
+    if how == "unseen":
+        program.close()
+        program = start(b, mode).add("c").run(*UNFINISHED)
+    program.crash()
+    assert ("db-wal" if mode == "wal" else "db-journal") in database_advice(copy)
+    if how == "backup":
+        Program(copy, mode).add("c").close()
+    while how == "unseen" and copy.stat().st_ctime_ns <= max(one.stat().st_ctime_ns for one in b.glob("db-*")):
+        copy.touch()  # file times are coarse
+    shutil.copyfile(copy, b / "db") if how == "overwrite" else copy.replace(b / "db")
+    copy.unlink(missing_ok=True)
+    assert [(await sync(folder)).problems for folder in (b, b, a)] == [[], [], []]
+    assert databases(a) == [rows(b / "db")] == ["1ac" if how == "backup" else "1a"]
+    assert len(list(b.glob("db.orphaned-*"))) == 1
+
+
+async def test_a_database_that_is_replaced_under_its_program_waits(sync, conflict, a, b):
+    program, copy = await conflict()
+    copy.replace(b / "db")
+    assert ["until you close" in one.text for one in (await sync(b)).problems] == [True]
+    program.crash()
+    await sync(b, a)
+    assert databases(a) == ["1a"]
+
+
+async def test_a_checkpoint_does_not_separate_a_database_from_its_journal(sync, start, a, b):
+    program = start(a).add(1)
+    await sync(a)
+    program.add(2).run("PRAGMA wal_checkpoint").crash()
+    await sync(a, b)
+    assert (databases(b), (a / "db-wal").exists()) == (["12"], True)
+
+
+async def test_a_damaged_database_does_not_replace_the_stored_one(sync, start, a, b):
+    start(a).add(1).close()
+    await sync(a)
+    (a / "db").write_bytes((a / "db").read_bytes()[:4096] + b"x" * 4096)
+    assert ["is damaged" in one.text for one in (await sync(a)).problems] == [True]
+    await sync(b)
+    assert databases(b) == ["1"]
+
+
+async def test_an_orphaned_journal_is_reported_and_not_uploaded(sync, start, a, b):
+    start(a).add(1).close()
+    start(a).add(2).crash()
+    await sync(a)
+    (a / "db").rename(a / "new")
+    for _ in range(2):
+        assert ["is orphaned" in one.text for one in (await sync(a)).problems] == [True]
+    (a / "db-wal").rename(a / "new-wal")
+    assert (await sync(a)).problems == []
+    await sync(b)
+    assert databases(b) == ["12"]
+
+
+async def test_the_rows_of_a_stored_journal_stay_until_the_upload_happens(world, sync, start, a, b, tmp_path):
+    start(a).add(1).crash()
+    await store_roots(world.client, Root(str(a), world.key("k"), folder=True), Watcher())
+    await sync(b)
+    start(b).add(2).close()
+    await sync(b, on_plan=list.clear)  # as if the scheduler had delayed the upload
+    await sync(tmp_path / "c")
+    assert databases(tmp_path / "c") == ["1"]
+    await sync(b, a)
+    assert databases(a) == ["12"]

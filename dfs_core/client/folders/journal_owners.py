@@ -1,0 +1,55 @@
+"""Notice that an SQLite database was replaced while its journal stayed, as after `mv other.db notes.db`.
+
+A journal does not say which file it belongs to, so the sync base remembers that. A checkpoint also changes the file,
+but in place, and does not give it the content of a conflict copy.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from dfs_core.client import confined_disk as disk
+from dfs_core.client import sqlite_files as sqlite
+from dfs_core.client.filename_key_mapping import CONFLICT_MARK, original_name
+from dfs_core.client.folders.state_db import JournalOwner, SyncBase
+from dfs_core.client.sqlite_snapshot import hash_file
+
+_SALT = slice(12, 24)  # in both kinds of journal, these bytes include a random number
+
+
+def has_foreign_journal(sync_base: SyncBase, key: str, path: Path, journals: list[str], *, remember: bool) -> bool:
+    """Return whether the `journals` beside the database at `path` belong to another file. Does blocking I/O.
+
+    If they do not, and `remember` is set, this file is recorded as their owner.
+    """
+    known = sync_base.journal_owner(key)
+    if not journals:
+        if known is not None and remember:
+            sync_base.write_journal_owner(key, None)
+        return False
+    try:
+        with disk.reader(sqlite.side_file(path, journals[0])) as file:
+            journal_stat, salt = os.fstat(file.fileno()), file.read(_SALT.stop)[_SALT]
+    except FileNotFoundError:
+        return False  # its program has finished with it
+    file_stat = disk.lstat(path)
+    journal, inode = f"{journal_stat.st_ino} {salt.hex()}", str(file_stat.st_ino)
+    stamp = f"{file_stat.st_size} {file_stat.st_mtime_ns} {file_stat.st_ctime_ns}"
+    if known is not None and (known.journal, known.inode, known.stamp) == (journal, inode, stamp):
+        return False
+    content = hash_file(path)
+    if known is not None and known.journal == journal:
+        is_foreign = content != known.hash and (inode != known.inode or _is_conflict_copy(sync_base, key, content))
+    else:
+        is_foreign = file_stat.st_ctime_ns > journal_stat.st_ctime_ns and _is_conflict_copy(sync_base, key, content)
+    if remember and not is_foreign:
+        sync_base.write_journal_owner(key, JournalOwner(journal, inode, stamp, content))
+    return is_foreign
+
+
+def _is_conflict_copy(sync_base: SyncBase, key: str, content: str) -> bool:
+    """Return whether a conflict copy of `key` had the hash `content` at the last sync."""
+    folder, _, name = key.rpartition("/")
+    copies = sync_base.keys_with_hash(f"{folder}/{Path(name).stem}{CONFLICT_MARK}", content)
+    return any(original_name(copy) == key for copy in copies)
