@@ -42,7 +42,7 @@ from dfs_core.client.folders.safe_replace import is_unchanged, make_conflict_cop
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.folders.tree_diff import IgnoredKeys
-from dfs_core.client.local_writer import FinalName, SupportedNames
+from dfs_core.client.local_writer import FinalName, SupportedNames, set_metadata
 from dfs_core.client.sqlite_journals import apply_journals, install, set_journals_aside, was_set_aside
 from dfs_core.client.sqlite_snapshot import (
     hash_copy,
@@ -328,8 +328,8 @@ class DatabaseUnits:
         with private_path() as copy:
             await self._retrieve_combined(unit, entry, copy)
             with disk.confined_to():
-                await asyncio.to_thread(os.utime, copy, ns=(entry.mtime_ns, entry.mtime_ns))
-                await asyncio.to_thread(copy.chmod, stat.S_IMODE(entry.mode) | stat.S_IRUSR if entry.mode else 0o600)
+                mode = (entry.mode or stat.S_IFREG | stat.S_IWUSR) | stat.S_IRUSR
+                await asyncio.to_thread(set_metadata, copy, mode=mode, mtime_ns=entry.mtime_ns)
                 new = await run.client.store_path(copy, entry.key, expects=entry.version)
         entry = msgspec.structs.replace(entry, version=new.version, size=new.size, hash=new.hash)
         if (base := step.base) is not None:

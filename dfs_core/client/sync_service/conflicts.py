@@ -65,13 +65,3 @@ def _detach_journals(path: Path) -> None:
             apply_journals(path)
         sqlite.require_closed(path, _CLOSE_FIRST)
     set_journals_aside(path, sqlite.live_journals(path))
-
-
-def database_advice(copy: Path) -> str:
-    """Return how to resolve a conflict of databases by hand, or "" for other files. Does blocking I/O."""
-    paths = [path for path in (original_of(copy), copy) if sqlite.is_database(path) or sqlite.live_journals(path)]
-    if not paths:
-        return ""
-    names = ", ".join(one.name for path in paths for one in sqlite.side_files(path))
-    rule = f". Delete or rename each version together with its journal files, or it gets damaged: {names}"
-    return f"this is a database: close its program first{rule if names else ''}"

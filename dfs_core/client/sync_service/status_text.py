@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
+from dfs_core.client import sqlite_files as sqlite
 from dfs_core.client.filename_key_mapping import original_name
 from dfs_core.client.sync_service.config import SyncedFolder
-from dfs_core.client.sync_service.conflicts import database_advice
 from dfs_core.client.sync_service.state import FolderState
 from dfs_core.util.format import counted, format_size, shell_word
 
@@ -68,3 +68,14 @@ def details(folder: SyncedFolder, state: FolderState) -> Iterator[str]:
         yield "this folder only downloads, so the cluster's version keeps the name: delete or rename the conflict copy"
     elif state.conflicts:
         yield "keep one version under the original name and delete the other; 'dfs-tui' shows both side by side"
+
+
+def database_advice(copy: Path) -> str:
+    """Return how to resolve a conflict of databases by hand, or "" for other files. Does blocking I/O."""
+    versions = (copy.with_name(original_name(copy.name) or copy.name), copy)
+    paths = [path for path in versions if sqlite.is_database(path) or sqlite.live_journals(path)]
+    if not paths:
+        return ""
+    names = ", ".join(one.name for path in paths for one in sqlite.side_files(path))
+    rule = f". Delete or rename each version together with its journal files, or it gets damaged: {names}"
+    return f"this is a database: close its program first{rule if names else ''}"

@@ -15,7 +15,8 @@ from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.sqlite_files import JOURNAL_MAGIC
-from dfs_core.client.sync_service.conflicts import database_advice, resolve_conflict
+from dfs_core.client.sync_service.conflicts import resolve_conflict
+from dfs_core.client.sync_service.status_text import database_advice
 from dfs_core.errors import FileUnusable, Unconfirmed
 from tests.support.sync_machines import Machine
 
