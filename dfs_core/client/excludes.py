@@ -117,6 +117,11 @@ class Rules(NamedTuple):
         included = _Patterns(folder, _parsed(excluded.includes)) if excluded.includes else None
         return cls((), own, excluded.caches, included)
 
+    @classmethod
+    def of_file(cls, folder: str, patterns: Sequence[Pattern]) -> Rules:
+        """Return the rules of a single ignore file with these patterns in the directory `folder`."""
+        return cls(own=(_Patterns(folder, patterns[::-1]),))
+
     def entering(self, folder: str, names: Collection[str]) -> Rules | None:
         """Return the rules that apply inside the directory `folder`, whose entries are `names`.
 

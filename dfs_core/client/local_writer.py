@@ -73,6 +73,11 @@ def random_partial_name(target_name: str) -> str:
     return partial_name(target_name, os.urandom(16).hex())
 
 
+def partial_prefix(target_name: str) -> str:
+    """Return the beginning that the names of all temporary files for a target share, up to and excluding the "-"."""
+    return f".{_name_hash(target_name)}"
+
+
 def _name_hash(target_name: str) -> str:
     return blake3(os.fsencode(target_name)).digest(length=8).hex()
 
@@ -333,7 +338,7 @@ class Afterwards:
         if left := self._leftovers[folder]:
             for old in left.pop(_name_hash(name), ()):
                 with contextlib.suppress(OSError):
-                    _remove_unused(Path(folder, old))
+                    remove_unused_partial(Path(folder, old))
 
 
 def _partial_files(folder: str) -> dict[str, list[str]]:
@@ -346,7 +351,8 @@ def _partial_files(folder: str) -> dict[str, list[str]]:
     return found
 
 
-def _remove_unused(path: Path) -> None:
+def remove_unused_partial(path: Path) -> None:
+    """Delete a temporary file. Raises OSError if that fails, or if a download has locked it."""
     if disk.is_link(path):  # left behind by an interrupted replacement of a symlink
         disk.unlink(path)
         return

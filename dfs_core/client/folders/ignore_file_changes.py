@@ -25,7 +25,7 @@ from blake3 import blake3
 
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.connection import with_reconnect
-from dfs_core.client.excludes import IGNORE_BYTES_MAX, KEPT_PREFIX, is_ignore_file
+from dfs_core.client.excludes import IGNORE_BYTES_MAX, KEPT_PREFIX, Rules, is_ignore_file
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_below, is_folder_key
 from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.state_db import SyncBase
@@ -65,7 +65,7 @@ class IgnoreFileChanges:
                 newer = await with_reconnect(partial(run.client.retrieve, key, version=entry.version))
                 exposed = await asyncio.to_thread(self._excluded_by, newer, found, files)
                 if exposed and not run.dry_run:
-                    copy = await asyncio.to_thread(_write_copy, found.path, newer)
+                    copy = await asyncio.to_thread(write_kept_copy, found.path, newer)
                     text = f"{found.path} went back to an older version, but the newer patterns still apply"
                     run.watcher.noted(found.path, f"{text}. To sync the files that they exclude, delete {copy}")
                 held = exposed
@@ -185,6 +185,28 @@ class IgnoreFileChanges:
         return all(key in changed for key, row in rows.items() if _is_content(key) and not row.was_excluded)
 
 
+async def excluded_in_cluster(run: SyncRun, steps: Sequence[Step], keys: Collection[str]) -> set[str]:
+    """Return those of `keys` that the stored version of an ignore file among `steps` excludes, or may exclude."""
+    excluded: set[str] = set()
+    for (key, _, entry), _, _ in steps:
+        if entry is None or not is_ignore_file(key):
+            continue
+        top = _folder(key)
+        below = {one for one in keys if is_below(one, top) and one != key}
+        if below and not stat.S_ISLNK(entry.mode) and entry.size <= IGNORE_BYTES_MAX:
+            with run.per_file_errors(run.disk_path(key)), contextlib.suppress(TypingMistake):
+                content = await with_reconnect(partial(run.client.retrieve, key, version=entry.version))
+                rules = Rules.of_file(run.disk_path(top), parse_ignore_file(content, run.disk_path(top)))
+                below = {
+                    one
+                    for one in below
+                    for part in (one, *folders_above(one))
+                    if is_below(part, top) and rules.leave_out(run.disk_path(part), is_folder=part != one)
+                }
+        excluded |= below
+    return excluded
+
+
 def _uploads_older_rules(step: Step) -> bool:
     """Return whether the step replaces a stored ignore file by one with an earlier mtime than at the last sync."""
     (key, found, entry), action, base = step
@@ -209,10 +231,10 @@ def _uploads_below(steps: Sequence[Step], folders: Collection[str], allowed: Col
 def _keep_copy(path: str) -> str:
     """Make a kept copy of the ignore file at `path`, and return the path of the copy. Does blocking I/O."""
     with os.fdopen(open_followed(path, within_root=True), "rb") as source:
-        return _write_copy(path, source.read())
+        return write_kept_copy(path, source.read())
 
 
-def _write_copy(path: str, content: bytes) -> str:
+def write_kept_copy(path: str, content: bytes) -> str:
     """Write `content` as a kept copy of the ignore file at `path`, and return the copy's path. Does blocking I/O."""
     copy = path.removesuffix(_name(path)) + KEPT_PREFIX + blake3(content).hexdigest()[:8]
     with contextlib.suppress(FileNotFoundError):

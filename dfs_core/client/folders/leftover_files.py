@@ -1,8 +1,8 @@
 """Take care of the excluded files in a directory that another machine has renamed or deleted.
 
 They follow a renamed directory if they are excluded there too and their names are free. Otherwise they stay, and the
-directory that holds them is not stored again. They are never deleted or overwritten. All keys here are spelled as on
-disk.
+directory that holds them is not stored again; it is renamed if a stored file needs its name. They are never deleted or
+overwritten, unlike the temporary files of abandoned downloads. All keys here are spelled as on disk.
 """
 
 # ruff: noqa: PTH120 - exclude rules need paths as the walk spells them, which `Path` would normalize
@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import re
 import stat
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
@@ -20,14 +21,16 @@ from pathlib import Path
 
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.connection import with_reconnect
-from dfs_core.client.excludes import is_ignore_file, is_kept_copy
+from dfs_core.client.excludes import IGNORE_BYTES_MAX, is_ignore_file, is_kept_copy
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_below, is_folder_key
+from dfs_core.client.folders.comparison_policy import Direction
+from dfs_core.client.folders.ignore_file_changes import write_kept_copy
 from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.folders.tree_diff import IgnoredKeys
-from dfs_core.client.local_writer import rename_no_replace
+from dfs_core.client.local_writer import numbered, partial_prefix, remove_unused_partial, rename_no_replace
 from dfs_core.client.sqlite_files import database_key, is_database
-from dfs_core.client.tree import Found, Problem, Root, Walked, has_files, walk
+from dfs_core.client.tree import Found, Problem, Root, Walked, has_files, is_partial, walk
 from dfs_core.errors import FileUnusable
 
 
@@ -45,6 +48,40 @@ def without_leftover_folders(run: SyncRun, steps: list[Step]) -> list[Step]:
         if key not in filled and found is not None and tree.has_only_excluded(found.key.rpartition("/")[0])
     }
     return [step for step in steps if step.pair.key not in dropped]
+
+
+async def move_leftover_aside(run: SyncRun, path: Path) -> bool:
+    """Rename the directory at `path` if it holds only excluded files, and return whether it was renamed."""
+    moved = await asyncio.to_thread(_LocalTree(run).move_aside, path)
+    if moved is None:
+        return False
+    aside, copies = moved
+    for copy in copies:
+        with run.per_file_errors(copy):
+            await _review_copy(run, copy, is_new=False)
+    if await asyncio.to_thread(disk.lexists, aside):  # it is gone if it held only kept ignore files
+        text = f"another machine has stored a file with this name, so the directory was renamed to {aside.name}"
+        run.watcher.noted(str(path), f"{path}: {text}. Its files exist only on this machine and stay excluded")
+    return True
+
+
+async def remove_abandoned_downloads(run: SyncRun, planned: Sequence[Step]) -> None:
+    """Delete the temporary files that the comparison found, unless a download uses them or is among `planned`."""
+    compared = run.planner.comparison
+    paths = [path for path in map(Path, compared.left_out) if is_partial(path.name)]
+    if not paths or run.dry_run or compared.stale or run.options.policy.direction is Direction.UP:
+        return
+    downloads = (step for step in planned if step.action in (SyncAction.RETRIEVE, SyncAction.CONFLICT))
+    targets = (Path(run.disk_path(step.pair.key)) for step in downloads if not step.is_folder)
+    wanted, removed = {(target.parent, partial_prefix(target.name)) for target in targets}, set()
+    for path in paths:
+        if (path.parent, path.name.partition("-")[0]) not in wanted:
+            with contextlib.suppress(OSError):
+                await asyncio.to_thread(remove_unused_partial, path)
+                removed.add(path)
+    for folder in sorted({path.parent for path in removed}, reverse=True):
+        await _remove_unstored_folders(run, run.disk_key(str(folder)))
+    run.planner.comparison = compared._replace(left_out=[one for one in compared.left_out if Path(one) not in removed])
 
 
 class LeftoverFiles:
@@ -123,6 +160,11 @@ async def _review_copy(run: SyncRun, path: str, *, is_new: bool) -> None:
         return
     await asyncio.to_thread(disk.unlink, path)
     run.needs_repeat |= not is_new  # the copy may have excluded stored files
+    await _remove_unstored_folders(run, key)
+
+
+async def _remove_unstored_folders(run: SyncRun, key: str) -> None:
+    """Remove the directory `key` and those above it, as far as they are empty and the cluster does not have them."""
     for above in (key, *folders_above(key)):
         if not is_below(above, run.root.key) or await _is_stored(run, above):
             return
@@ -168,6 +210,23 @@ class _LocalTree:
         """Return whether the file or directory `source` would be excluded at `path`, disregarding one ignore file."""
         rules = self._ignored.folder(self._run.disk_key(os.path.dirname(path)))[1]
         return rules is not None and rules.without(without).exclude(path, is_folder=disk.is_dir(source))
+
+    def move_aside(self, path: Path) -> tuple[Path, list[str]] | None:
+        """Give the directory a free name if it holds only excluded files, and keep them excluded. Else return None.
+
+        Returns its new path, and the paths of its kept ignore files, beginning with the one that this call adds.
+        """
+        key, excluded = self._run.disk_key(str(path)), list[str]()
+        if not self.has_only_excluded(key) or not list(self._walk(key, excluded)) or not excluded:
+            return None
+        # A pattern above the directory may contain its name. "*" stands for characters that might need escaping.
+        names = [one.removeprefix(self._run.disk_path(key)) for one in excluded]
+        patterns = "".join(re.sub(r"[^A-Za-z0-9/._-]+", "*", name) + "\n" for name in names).encode()
+        copy = write_kept_copy(f"{path}/", patterns if len(patterns) <= IGNORE_BYTES_MAX else b"*\n")
+        aside = next(free for free in numbered(path.with_name(f"{path.name}-excluded")) if not disk.lexists(free))
+        disk.replace(path, aside)
+        copies = [copy.removeprefix(str(path)), *sorted(filter(is_kept_copy, names), reverse=True)]
+        return aside, [f"{aside}{name}" for name in copies]
 
     def move_excluded(self, old: str, new: str) -> None:
         """Move the excluded files of the directory `old` to `new`, as far as that is safe."""

@@ -21,6 +21,7 @@ from dfs_core.client.folders.batch_listing_and_hashing import as_async, run_conc
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.content_comparison import hash_files
 from dfs_core.client.folders.delete_confirmation import keys_digest
+from dfs_core.client.folders.ignore_file_changes import excluded_in_cluster
 from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.folders.tree_diff import is_at_or_below
@@ -69,7 +70,9 @@ class RevertGuard:
             if options.brings_back:
                 deleted = await self._in_history([step._replace(base=None) for step in added if not step.is_folder])
                 self._replaced = dict.fromkeys(back, SyncAction.RETRIEVE) | dict.fromkeys(deleted, SyncAction.DELETE)
-                records = self._downloads = dict.fromkeys(back, (now_s, True))
+                excluded = await excluded_in_cluster(run, steps, self._replaced)
+                self._replaced |= dict.fromkeys(excluded, SyncAction.KEEP)
+                records = self._downloads = dict.fromkeys(set(back) - excluded, (now_s, True))
             elif options.confirmed or options.confirmation.covers(records):
                 records = {}
             elif run.dry_run:

@@ -34,6 +34,7 @@ from dfs_core.client.folders.batch_listing_and_hashing import (
 from dfs_core.client.folders.change_detection import attributes_match
 from dfs_core.client.folders.comparison_policy import SymlinkPolicy
 from dfs_core.client.folders.content_comparison import recorded_hash
+from dfs_core.client.folders.leftover_files import move_leftover_aside
 from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.state_db import SyncBaseEntry
@@ -162,7 +163,7 @@ async def make_conflict_copy(run: SyncRun, pair: Pair, found: Found) -> Step | N
 async def resolve_name_clashes(run: SyncRun, steps: list[Step]) -> list[Step]:
     """Resolve name clashes between a file on one side and a directory on the other by renaming the file.
 
-    Returns the updated steps.
+    A directory that holds only excluded files is renamed instead. Returns the updated steps.
     """
     wanted = {above for step in steps if step.action is SyncAction.RETRIEVE for above in folders_above(step.pair.key)}
     if run.dry_run or not wanted:
@@ -195,6 +196,9 @@ async def _rename_clashing_key(run: SyncRun, renamed: set[str], step: Step) -> N
     path = run.folder / key.removeprefix(f"{run.root.key}/")
     if run.planner.overlap.has_keys_below(key) or not await asyncio.to_thread(is_folder, path):
         return
+    with contextlib.suppress(OSError):  # the file then gives way, as for any other directory
+        if await move_leftover_aside(run, path):
+            return
     copy = path.with_name(conflict_name(path.name))
     renamed.add(key)
     try:

@@ -31,7 +31,7 @@ from dfs_core.client.folders.database_units import DatabaseUnits
 from dfs_core.client.folders.delete_guard import DeleteGuard, first_removal_time
 from dfs_core.client.folders.delete_propagation import delete_files, remove_empty, remove_keys
 from dfs_core.client.folders.ignore_file_changes import IgnoreFileChanges
-from dfs_core.client.folders.leftover_files import LeftoverFiles, without_leftover_folders
+from dfs_core.client.folders.leftover_files import LeftoverFiles, remove_abandoned_downloads, without_leftover_folders
 from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.folders.plan import ComparisonSummary, Step, SyncAction, SyncOptions
 from dfs_core.client.folders.readonly_dirs import ReadOnlyDirs
@@ -226,7 +226,7 @@ class _SyncPass:
         started = monotonic()
         if self._scheduler is not None:
             self._scheduler.comparison_begins()
-        steps = await self._scope.plan(run, self._sync_base, only, changed)
+        steps = planned = await self._scope.plan(run, self._sync_base, only, changed)
         databases = DatabaseUnits(run)
         steps = await databases.plan(steps)
         self.took_s = monotonic() - started - self._scope.waited_s
@@ -257,6 +257,7 @@ class _SyncPass:
             await asyncio.to_thread(self._make_writable, steps)
             steps = await ignore_files.prepare(steps, self._scope.unsettled)
             steps = await asyncio.to_thread(without_leftover_folders, run, steps)
+            await remove_abandoned_downloads(run, planned)
             await asyncio.to_thread(self._leftovers.note_new_folders, run, steps)
             steps = await databases.prepare(steps)
             if self._scheduler is not None:

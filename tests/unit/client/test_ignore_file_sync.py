@@ -10,6 +10,7 @@ from dfs_core.client.folders import ignore_file_changes, ignore_file_saves
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
 from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.client.local_writer import PartialFile, partial_name
 from dfs_core.errors import Unconfirmed
 from tests.world import until
 
@@ -150,6 +151,52 @@ async def test_a_directory_that_outlives_its_deletion_keeps_its_rules(world, a, 
     assert on_disk(b / "p")[".env"] == b"secret"
 
 
+@pytest.mark.parametrize(
+    ("ignore_file", "patterns"), [("p/.dfsignore", ".env\nmodules/\n"), (".dfsignore", "/p/**/.env\n/p/modules/\n")]
+)
+async def test_a_directory_with_only_excluded_files_gives_way_to_a_file(world, a, b, ignore_file, patterns):
+    await share_project(a, b, ignore_file, patterns)
+    write(b / "p/[ä] #\\/.env", "secret")
+    shutil.rmtree(a / "p")
+    write(a / "p", "file")
+    await a.sync()
+    assert any("renamed to p-excluded" in note for note in (await b.sync("p")).notes)
+    await settle(world, a, b)
+    assert (a / "p").read_text() == (b / "p").read_text() == "file"
+    assert {path.name for path in a.path.iterdir()} - {".dfsignore"} == {"other", "p"}
+    assert list(on_disk(b / "p-excluded").values()).count(b"secret") == 4
+
+
+async def test_a_directory_without_excluded_files_leaves_nothing_when_a_file_replaces_it(world, a, b):
+    fill(a.path, "other", "p/main", "p/.dfsignore")
+    await settle(world, a, b)
+    shutil.rmtree(a / "p")
+    write(a / "p", "file")
+    await a.sync()
+    assert (await b.sync("p")).notes == []
+    assert {path.name for path in b.path.iterdir()} == {"other", "p"}
+
+
+async def test_temporary_files_that_no_download_can_use_are_deleted(world, a, b):
+    fill(a.path, "other", "p/deep/main")
+    await settle(world, a, b)
+    shutil.rmtree(a / "p")
+    write(a / "pending")
+    await a.sync()
+    renamed, pending, _ = (
+        write(b / folder / partial_name(name, "0" * 64))
+        for folder, name in (("", "renamed"), ("", "pending"), ("p/deep", "film"))
+    )
+    running = PartialFile.create(b / "running")
+    damage(world)
+    await b.sync()
+    assert [path.exists() for path in (renamed, b / "p", pending, running.path)] == [False, False, True, True]
+    running.discard()
+    world.changes.clear()
+    await settle(world, b, a)
+    assert not (a / "p").exists()
+
+
 async def test_an_ignore_file_stays_if_it_cannot_be_kept(world, a, b, monkeypatch):
     await share_project(a, b)
     shutil.rmtree(a / "p")
@@ -282,3 +329,25 @@ async def test_a_restored_ignore_file_exposes_nothing_on_any_machine(world, a, b
         kept.unlink()
         await a.sync()
         assert b"secret" in (await in_store(world)).values()
+
+
+async def test_bringing_back_newer_files_deletes_none_that_the_cluster_excludes(world, a):
+    fill(a.path, *"123", ".env", "private/key", "deleted")
+    await a.sync()
+    shutil.copytree(a.path, backup := a.path.with_name("backup"))
+    for name in (".env", "private/key", "deleted"):
+        (a / name).unlink()
+    await a.sync()
+    for name in (".dfsignore", *"123"):
+        write(a / name, ".env\nprivate/\n")
+    await a.sync()
+    (a / ".dfsignore").unlink()
+    shutil.copytree(backup, a.path, dirs_exist_ok=True)
+    with pytest.raises(Unconfirmed):
+        await a.sync()
+    a.synchroniser.options = sync_options(Direction.BOTH, delete=False, brings_back=True)
+    await a.sync()
+    a.restart()
+    await settle(world, a)
+    assert set(await in_store(world)) == {".dfsignore", *"123"}
+    assert a.files() == {".dfsignore", *"123", ".env", "private/key"}
