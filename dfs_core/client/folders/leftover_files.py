@@ -61,7 +61,7 @@ async def move_leftover_aside(run: SyncRun, path: Path) -> bool:
             await _review_copy(run, copy, is_new=False)
     if await asyncio.to_thread(disk.lexists, aside):  # it is gone if it held only kept ignore files
         text = f"another machine has stored a file with this name, so the directory was renamed to {aside.name}"
-        run.watcher.noted(str(path), f"{path}: {text}. Its files exist only on this machine and stay excluded")
+        run.watcher.noted(run.root.path, f"{path}: {text}. Its files exist only on this machine and stay excluded")
     return True
 
 
