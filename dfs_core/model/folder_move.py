@@ -16,7 +16,10 @@ def check_folders(source: str, target: str) -> None:
 
 
 def copies_at(numbers: Mapping[str, int], key: str) -> int:
-    """Return the number of copies of `key` or of its nearest folder in `numbers`, which has the default under ""."""
+    """Return the number of copies that applies to `key`: its own, or else that of the nearest folder above it.
+
+    `numbers` maps keys and folders to their numbers. Its entry for the empty string is the cluster's default.
+    """
     while key not in numbers:
         key = key.rpartition("/")[0]
     return numbers[key]

@@ -30,7 +30,10 @@ class Entry(NamedTuple):
 
 
 class Totals(NamedTuple):
-    """The totals of the index. `unconfirmed_bytes` is the size of the chunks that may or may not exist."""
+    """The number and total size of the chunks in object storage.
+
+    `unconfirmed_bytes` is the size of the chunks for which it is not known whether the object storage has them.
+    """
 
     chunks: int
     stored_bytes: int

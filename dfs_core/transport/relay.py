@@ -61,7 +61,7 @@ class RelayServer:
         link_to: Callable[[NodeId], Link | None],
         accept: Callable[[Exchange], Coroutine[Any, Any, None]],
     ) -> None:
-        """`handler` handles all other requests, and `link_to` looks up this node's link to a member.
+        """Requests other than `Relay` are passed on to `handler`. `link_to` looks up this node's link to a member.
 
         `accept(exchange)` serves a tunnel that ends at this node, and returns when it closes.
         """

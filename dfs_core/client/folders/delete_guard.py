@@ -235,7 +235,10 @@ class DeleteGuard:
     def _missing_files_error(
         self, mount: Path, before: set[Path], after: set[Path], gone: Sequence[Step]
     ) -> Unconfirmed:
-        """Build the error for a disk that lacks these files. `before` and `after` are as in `_changed_mounts`."""
+        """Build the error for the disk at `mount`, which lacks the files in `gone`.
+
+        `before` and `after` are the folder's mount points at the last run and now.
+        """
         state = "was mounted after" if mount in after else "is not mounted, but was mounted during"
         if before == after:
             state = "may be a different disk than in"

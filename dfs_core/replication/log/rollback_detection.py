@@ -144,7 +144,7 @@ class StartCounter:
             log.mark_possibly_incomplete((), term)
 
     def begin(self, log: LogStore | None = None) -> None:
-        """Record the number of this start of the node in the log, the stamp, `node.start` and state.sqlite.
+        """Record the number of this start of the node in the log, `node.stamp`, `node.start` and state.sqlite.
 
         Raises StoreError if the log or state.sqlite cannot be written.
         """

@@ -117,8 +117,9 @@ def chunks_to_import(
         return chunks_in_object_storage(ObjectUrl.parse(url))
     if (directory / OBJECTS_NAME).exists():
         raise InvalidInput(
-            f"the chunks of {directory} are in object storage, but its {CONFIG_NAME} does not say where. Write"
-            f' chunks = "URL" into a {CONFIG_NAME} in an empty directory, and import that directory'
+            f"the chunks of {directory} are in object storage, but its {CONFIG_NAME} does not say where. Create an"
+            f' empty directory, write chunks = "URL" with the URL of that object storage into a {CONFIG_NAME} there,'
+            " and import that directory"
         )
     if not any((directory / name).is_dir() for name in CHUNK_DIRECTORIES):
         raise InvalidInput(f"{directory} is not a node's data directory: it has no subdirectory 'chunks' or 'packs'")
