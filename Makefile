@@ -84,7 +84,7 @@ run: $(INSTALLED)
 	@$(BIN)/dfs-tui
 
 test: $(INSTALLED_TEST)
-	$(PYTEST) -m 'not slow'
+	@$(PYTEST) -m 'not slow'
 
 slow: $(INSTALLED_TEST)
 	$(PYTEST) -m slow

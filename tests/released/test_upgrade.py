@@ -41,6 +41,9 @@ async def test_nodes_and_clients_of_both_versions_work_in_one_cluster(program, t
     last = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(released(LAST_COMMIT))})
     new = LocalCluster(tmp_path / "local")
     running = contextlib.ExitStack()
+    # The first start of a program blocks the event loop while it is compiled, which would time out a handshake.
+    for source in (program, released(LAST_COMMIT)):
+        run("dfs_core", source, "--version")
 
     async def run_both_clients(*names: str) -> None:
         """Run the old and the new client concurrently through these nodes, and wait until all catalogs agree."""
