@@ -26,15 +26,27 @@ def original_of(copy: Path) -> Path:
     return copy.with_name(original_name(copy.name) or copy.name)
 
 
+def is_side_file(copy: Path) -> bool:
+    """Return whether `copy` is a journal or -shm file of a conflict copy, not a version. Does blocking I/O."""
+    name = sqlite.database_key(copy.name)
+    if not original_name(name):
+        return False
+    main = copy.with_name(name)
+    return disk.lexists(main) or copy.name.removeprefix(name) in sqlite.orphaned_side_files(main)
+
+
 def resolve_conflict(copy: Path, kept: ConflictChoice) -> Path:
     """Resolve a conflict by keeping the original file ("current"), the conflict copy ("copy"), or "both".
 
     A kept copy takes the original name; with "both", it gets a numbered variant of that name. The discarded version
     stays in the history of its key. Returns the path of the kept file, or the copy's new path with "both". Raises
-    FileUnusable if a file is missing, cannot be changed, or is a database that is open. Does blocking I/O.
+    FileUnusable if a file is missing, cannot be changed, or is an open database or a journal. Does blocking I/O.
     """
     current = original_of(copy)
     try:
+        if is_side_file(copy):
+            text = "belongs to a database, so nothing was changed. Resolve the conflict of the database itself"
+            raise FileUnusable(str(copy), text)
         if kept == "current":
             disk.lstat(current)  # fail if it was deleted in the meantime
         for path in (copy, current) if kept == "copy" else (copy,):

@@ -34,7 +34,9 @@ from dfs_core.client.folders.transfer_queue import transfer_size
 from dfs_core.client.folders.watch import PendingChanges, watch_changes
 from dfs_core.client.gateway_sync_registration import FolderAnnouncement
 from dfs_core.client.read_confirmation import unconfirmed_error
+from dfs_core.client.sqlite_files import database_key
 from dfs_core.client.sync_service.config import FolderRequest, SyncedFolder, now_ms
+from dfs_core.client.sync_service.conflicts import is_side_file
 from dfs_core.client.sync_service.connections import Connections
 from dfs_core.client.sync_service.state import LISTED_MAX, FolderState, PendingFile, Question, RecentAction
 from dfs_core.client.tree import Problem, is_folder
@@ -268,11 +270,12 @@ class FolderWorker:
         """Update the folder's state while no run is in progress. This is the only way to the status "same"."""
         assert self._loop is not None and self._changes is not None
         loop, count, self._file_count_change = self._loop, self._file_count_change, 0
+        new_copies = {path for path in self._conflict_copies if not database_key(path)}  # a journal is no conflict
         self._set(
             state="waits" if questions else "working" if not loop.is_idle else "trouble" if loop.failed else "same",
             files=self.state.files + count,
             questions=questions,
-            conflicts=tuple(sorted(self._conflict_copies.union(conflicts))),
+            conflicts=tuple(sorted(new_copies.union(conflicts))),
             problems=tuple(map(_problem_text, islice(loop.failed.values(), LISTED_MAX))),
             unwatched=max(self._changes.unwatched, int(self._changes.has_skipped)),
             **changes,
@@ -379,4 +382,5 @@ def _existing_conflict_copies(folder: str, paths: Collection[str]) -> tuple[str,
     Copies on an unmounted disk are dropped; a later comparison finds them again.
     """
     with disk.confined_to(folder):
-        return tuple(path for path in sorted(paths) if original_name(Path(path).name) and disk.lexists(path))
+        existing = (path for path in sorted(paths) if original_name(Path(path).name) and disk.lexists(path))
+        return tuple(path for path in existing if not is_side_file(Path(path)))

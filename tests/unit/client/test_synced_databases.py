@@ -17,6 +17,7 @@ from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.sqlite_files import JOURNAL_MAGIC
 from dfs_core.client.sync_service.conflicts import resolve_conflict
 from dfs_core.client.sync_service.status_text import database_advice
+from dfs_core.client.sync_service.worker import _existing_conflict_copies
 from dfs_core.errors import FileUnusable, Unconfirmed
 from tests.support.sync_machines import Machine
 
@@ -368,6 +369,24 @@ async def test_resolving_a_conflict_keeps_each_database_with_its_journal(sync, c
     assert not list(b.glob("db.*"))
     await sync(b, a)
     assert databases(a) == expected
+
+
+@both_modes
+async def test_the_journals_of_a_conflict_copy_are_no_conflicts(conflict, b, mode):
+    program, copy = await conflict(mode)
+    program.crash()
+    Program(copy, mode).add("c").run(*UNFINISHED).crash()
+    journals, before = list(b.glob(f"{copy.name}-*")), on_disk(b)
+    assert journals
+    for journal in journals:
+        for kept in ("copy", "current", "both"):
+            with pytest.raises(FileUnusable, match="belongs to a database"):
+                resolve_conflict(journal, kept)
+    assert on_disk(b) == before
+    write(text := copy.with_name(f"{copy.name}.travel-journal"), "no database")
+    assert _existing_conflict_copies(str(b), [str(path) for path in b.iterdir()]) == (str(copy), str(text))
+    copy.unlink()
+    assert _existing_conflict_copies(str(b), [str(path) for path in journals]) == ()
 
 
 @both_modes
