@@ -6,7 +6,8 @@ Only a user may make a file lose its exclusion:
 - Before an ignore file is deleted because it is gone from the cluster, a "kept" copy of it is made, which still applies
   and is never uploaded. `leftover_files` removes the copy when it no longer excludes anything.
 - An ignore file that goes back to an earlier mtime was restored, not edited. Each machine makes a kept copy of the
-  newer version.
+  newer version. The same holds for one that is replaced or deleted in a restore that `revert_guard` has recognized.
+  The restored machine records that in an attribute of the directory's folder entry.
 - No copy is made if a user deleted the ignore file on purpose. The listing cannot show that, because a directory that
   is being renamed or deleted also loses its keys one by one. So the machine on which the file was deleted, and its
   directory was not, records that in an attribute of the directory's folder entry.
@@ -39,7 +40,8 @@ from dfs_core.errors import FileUnusable, KeyNotFound, Refused
 from dfs_core.util.typed_text import TypingMistake
 
 _DELETED = "dfs-deleted:"  # stored, followed by the name of an ignore file; the value is the version that was deleted
-_RECORDS_MAX = 20  # the number of earlier deletions that a folder entry keeps
+_RESTORED = "dfs-restored:"  # the same, for the version that a restore from a backup replaced or deleted
+_RECORDS_MAX = 20  # the number of earlier records that a folder entry keeps
 _UPLOADS = (SyncAction.STORE, SyncAction.CONFLICT)
 _DOWNLOADS = (SyncAction.RETRIEVE, SyncAction.CONFLICT)
 _REMOVALS = (SyncAction.REMOVE, SyncAction.DELETE)
@@ -51,44 +53,69 @@ class IgnoreFileChanges:
     def __init__(self, run: SyncRun, sync_base: SyncBase) -> None:
         self._run, self._sync_base = run, sync_base
         self.kept: list[str] = []  # the paths of the copies that this pass has made
+        self._restored: set[str] = set()  # the keys of the ignore files that a restore replaces or deletes
         self._watched: dict[str, object] = {}  # by path: the state of ignore files whose change needs another pass
 
-    async def without_exposed(self, steps: list[Step]) -> list[Step]:
-        """Drop the uploads that only the restore of an older ignore file allows, and keep their files excluded."""
+    async def without_exposed(self, steps: list[Step], *, is_restore: bool = False) -> list[Step]:
+        """Drop the uploads that only the restore of an older ignore file allows, and keep their files excluded.
+
+        With `is_restore`, each ignore file that was changed or deleted here counts as restored, whatever its mtime.
+        """
         run = self._run
-        for (key, found, entry), _, _ in [step for step in steps if _uploads_older_rules(step)]:
-            assert found is not None and entry is not None
+        for (key, found, entry), _, _ in list(filter(_drops_rules if is_restore else _uploads_older_rules, steps)):
+            assert entry is not None
+            path = found.path if found is not None else run.disk_path(key)
             uploads = [one for one in steps if one.action in _UPLOADS and is_below(one.pair.key, _folder(key))]
             files = [one.pair.found for one in uploads if one.pair.found is not None]
             held = {one.key for one in files}
-            with run.per_file_errors(found.path):
+            if not files:
+                continue
+            with run.per_file_errors(path):
                 newer = await with_reconnect(partial(run.client.retrieve, key, version=entry.version))
-                exposed = await asyncio.to_thread(self._excluded_by, newer, found, files)
+                exposed = await asyncio.to_thread(self._excluded_by, newer, key, path, files)
                 if exposed and not run.dry_run:
-                    copy = await asyncio.to_thread(write_kept_copy, found.path, newer)
-                    text = f"{found.path} went back to an older version, but the newer patterns still apply"
-                    run.watcher.noted(found.path, f"{text}. To sync the files that they exclude, delete {copy}")
+                    copy = await asyncio.to_thread(write_kept_copy, path, newer)
+                    text = f"{path} went back to an older version, but the newer patterns still apply"
+                    if found is None:
+                        text = f"{path} is missing after a restore, but its patterns still apply"
+                    run.watcher.noted(path, f"{text}. To sync the files that they exclude, delete {copy}")
                 held = exposed
             steps = [one for one in steps if one.pair.found is None or one.pair.found.key not in held]
         return steps
 
-    def _excluded_by(self, content: bytes, ignore_file: Found, files: Sequence[Found]) -> set[str]:
-        """Return the keys of the `files` that a copy of `ignore_file` with this content excludes. Does blocking I/O."""
-        top = _folder(ignore_file.key)
+    async def record_restore(self, steps: list[Step]) -> list[Step]:
+        """Record in the cluster that these steps of a restore replace or delete ignore files. Return the steps left."""
+        run, held = self._run, set[str]()
+        for step in filter(_drops_rules, () if run.dry_run else steps):
+            key = step.pair.key
+            self._restored.add(key)
+            held.add(key)
+            with run.per_file_errors(run.disk_path(key)):
+                if await asyncio.to_thread(disk.is_dir, run.disk_path(_folder(key))):
+                    await self._record(_RESTORED, step, steps, held)
+                held.remove(key)
+        return [step for step in steps if step.pair.key not in held]
+
+    def _excluded_by(self, content: bytes, ignore_key: str, ignore_path: str, files: Sequence[Found]) -> set[str]:
+        """Return the keys of the `files` that this content of an ignore file would exclude. Does blocking I/O."""
+        top = _folder(ignore_key)
         try:
-            patterns = parse_ignore_file(content, os.path.dirname(ignore_file.path))  # noqa: PTH120
+            patterns = parse_ignore_file(content, os.path.dirname(ignore_path))  # noqa: PTH120
         except TypingMistake:  # that version never applied
             return set()
         ignored = IgnoredKeys(self._run.root, Walked(excluded=self._run.options.excluded))
+        alone = None if disk.lexists(ignore_path) else Rules.of_file(self._run.disk_path(top), patterns)
 
         @cache
         def excludes(key: str, *, is_folder: bool) -> bool:
             rules, path = ignored.folder(_folder(key))[1], self._run.disk_path(key)
-            return rules is None or rules.with_copy(ignore_file.path, patterns).leave_out(path, is_folder=is_folder)
+            if alone is not None:  # `with_copy` needs the original
+                return alone.leave_out(path, is_folder=is_folder)
+            return rules is None or rules.with_copy(ignore_path, patterns).leave_out(path, is_folder=is_folder)
 
         return {
             key
-            for key in (found.key for found in files if found.key != ignore_file.key)
+            for key in (found.key for found in files if found.key != ignore_key)
             if any(excludes(above, is_folder=True) for above in folders_above(key) if is_below(above, top))
             or (not is_folder_key(key) and excludes(key, is_folder=False))
         }
@@ -116,7 +143,8 @@ class IgnoreFileChanges:
             held.add(key)
             with run.per_file_errors(run.disk_path(key)):
                 if step.action is SyncAction.REMOVE:
-                    await self._record_deletion(step, steps, held)
+                    if key not in self._restored:
+                        await self._record_deletion(step, steps, held)
                 elif found is not None and await self._loses_rules(step, steps):
                     self.kept.append(await asyncio.to_thread(_keep_copy, found.path))
                 held.remove(key)
@@ -133,26 +161,33 @@ class IgnoreFileChanges:
         if step.action is SyncAction.RETRIEVE:
             entry, base = step.pair.entry, step.base
             is_older = entry is not None and base is not None and 0 < entry.mtime_ns < base.last_stored_mtime_ns
-            return is_older or await asyncio.to_thread(self._was_replaced, _folder(key), steps)
-        if step.action is not SyncAction.DELETE:
+            if is_older or await asyncio.to_thread(self._was_replaced, _folder(key), steps):
+                return True
+        elif step.action is not SyncAction.DELETE:
             return False
         entry = await self._folder_entry(_folder(key))
-        deleted = entry.attributes.get(_DELETED + _name(key), "") if entry is not None else ""
-        return not (deleted.isdecimal() and step.base is not None and 0 < step.base.version <= int(deleted))
+        if _is_recorded(_RESTORED, step, entry):
+            return True
+        return step.action is SyncAction.DELETE and not _is_recorded(_DELETED, step, entry)
 
     async def _record_deletion(self, step: Step, steps: Sequence[Step], held: set[str]) -> None:
-        """Record in the cluster that the user has deleted an ignore file, unless its whole directory is gone.
+        """Record in the cluster that the user has deleted an ignore file, unless its whole directory is gone."""
+        folder = _folder(step.pair.key)
+        path = self._run.disk_path(folder)
+        if await asyncio.to_thread(lambda: disk.is_dir(path) and not self._was_replaced(folder, steps)):
+            await self._record(_DELETED, step, steps, held)
+
+    async def _record(self, prefix: str, step: Step, steps: Sequence[Step], held: set[str]) -> None:
+        """Record the stored version of the step's ignore file in the attribute that begins with `prefix`.
 
         This stores the directory's folder entry, so its key is added to `held`.
         """
         run, (key, _, removed) = self._run, step.pair
         assert removed is not None
-        folder, path = _folder(key), run.disk_path(_folder(key))
-        if not await asyncio.to_thread(lambda: disk.is_dir(path) and not self._was_replaced(folder, steps)):
-            return
+        folder = _folder(key)
         entry = await self._folder_entry(folder)
         attributes = dict(list(entry.attributes.items())[-_RECORDS_MAX:]) if entry is not None else {}
-        attributes[_DELETED + _name(key)] = str(removed.version)
+        attributes[prefix + _name(key)] = str(removed.version)
         mode = entry.mode if entry is not None else stat.S_IFDIR | FOLDER_MODE
         own = next((one for one in steps if one.pair.key == folder_key(folder)), None)
         if own is not None and own.action is SyncAction.STORE and own.pair.found is not None:
@@ -207,13 +242,24 @@ async def excluded_in_cluster(run: SyncRun, steps: Sequence[Step], keys: Collect
     return excluded
 
 
+def _is_recorded(prefix: str, step: Step, folder: KeyEntry | None) -> bool:
+    """Return whether the folder entry has a record with `prefix` that covers the ignore file as it was last synced."""
+    version = folder.attributes.get(prefix + _name(step.pair.key), "") if folder is not None else ""
+    return version.isdecimal() and step.base is not None and 0 < step.base.version <= int(version)
+
+
+def _drops_rules(step: Step) -> bool:
+    """Return whether the step replaces or removes a stored ignore file."""
+    (key, _, entry), action, _ = step
+    if action not in (SyncAction.STORE, SyncAction.REMOVE) or entry is None:
+        return False
+    return is_ignore_file(_name(key)) and not stat.S_ISLNK(entry.mode) and entry.size <= IGNORE_BYTES_MAX
+
+
 def _uploads_older_rules(step: Step) -> bool:
     """Return whether the step replaces a stored ignore file by one with an earlier mtime than at the last sync."""
-    (key, found, entry), action, base = step
-    if action is not SyncAction.STORE or found is None or entry is None or base is None:
-        return False
-    has_patterns = is_ignore_file(_name(key)) and not stat.S_ISLNK(entry.mode) and entry.size <= IGNORE_BYTES_MAX
-    return has_patterns and found.facts.st_mtime_ns < base.mtime_ns
+    found, base = step.pair.found, step.base
+    return _drops_rules(step) and found is not None and base is not None and found.facts.st_mtime_ns < base.mtime_ns
 
 
 def _uploads_below(steps: Sequence[Step], folders: Collection[str], allowed: Collection[str]) -> set[str]:

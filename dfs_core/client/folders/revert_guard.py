@@ -45,6 +45,7 @@ class RevertGuard:
         self._replaced: dict[str, SyncAction] = {}  # the actions that take the place of planned ones, by key
         self._downloads: dict[str, tuple[int, bool]] = {}  # the records of the files that get their newer version back
         self.question: Unconfirmed | None = None  # set if steps wait for the user's confirmation
+        self.is_restore = False  # whether the folder looks restored, whatever the user has answered
 
     async def examine(self, steps: Sequence[Step]) -> None:
         """Decide which steps must wait. Call this before the delete guard, for which the same confirmation counts."""
@@ -62,6 +63,7 @@ class RevertGuard:
         records |= dict.fromkeys(back, (now_s, False))
         waiting = {key for key, (at_s, held) in records.items() if held and at_s}.union(back)
         if waiting and (is_open or await self._are_many(len(records)) or await self._restores_branch(steps, back)):
+            self.is_restore = True
             # A removal is recorded without a time, since it alone is no reason to ask.
             removed = {step.pair.key for step in steps if step.action is SyncAction.REMOVE and not step.is_folder}
             removed |= {key for key, (at_s, held) in records.items() if held and not at_s}

@@ -331,6 +331,34 @@ async def test_a_restored_ignore_file_exposes_nothing_on_any_machine(world, a, b
         assert b"secret" in (await in_store(world)).values()
 
 
+@pytest.mark.parametrize("restored", ["new mtime", "missing"])
+async def test_an_ignore_file_in_a_confirmed_restore_exposes_nothing_on_any_machine(world, a, b, restored):
+    fill(a.path, *"1234")
+    if restored == "new mtime":
+        write(a / ".dfsignore", "*.tmp")
+    await settle(world, a, b)
+    shutil.copytree(a.path, backup := a.path.with_name("backup"))
+    for name in (".dfsignore", *"1234"):
+        write(a / name, ".env\nprivate/\n")
+    await settle(world, a, b)
+    for path in (a / "private/key", b / ".env"):
+        write(path, "secret")
+    (a / ".dfsignore").unlink()
+    copy = shutil.copy if restored == "new mtime" else shutil.copy2
+    shutil.copytree(backup, a.path, dirs_exist_ok=True, copy_function=copy)
+    with pytest.raises(Unconfirmed, match="went back") as question:
+        await a.sync()
+    a.synchroniser.options = a.synchroniser.options._replace(confirmation=DeleteConfirmation([question.value.about]))
+    await a.sync()
+    a.restart()
+    await settle(world, a, b)
+    assert (await in_store(world)).get(".dfsignore") == (b"*.tmp" if restored == "new mtime" else None)
+    assert ".dfsignore.kept" in a.files() & b.files()
+    next(b.path.glob(".dfsignore.kept-*")).unlink()
+    await b.sync()
+    assert (await in_store(world))[".env"] == b"secret"
+
+
 async def test_bringing_back_newer_files_deletes_none_that_the_cluster_excludes(world, a):
     fill(a.path, *"123", ".env", "private/key", "deleted")
     await a.sync()
