@@ -42,7 +42,7 @@ from dfs_core.client.sync_service.config import (
     with_request,
 )
 from dfs_core.client.sync_service.move import move as move_in_list
-from dfs_core.client.sync_service.state import FolderState, current_state, question_digests
+from dfs_core.client.sync_service.state import FolderState, Question, current_state, question_digests
 from dfs_core.client.sync_service.status_text import STOPPED, details, summary
 from dfs_core.errors import InvalidInput
 from dfs_core.paths import node_data_dir, operator_dir
@@ -230,9 +230,11 @@ def resume(names: tuple[str, ...], delete: bool, bring_back: bool) -> int:
         raise click.UsageError("--delete and --bring-back cannot be combined")
     if (delete or bring_back) and len(names) != 1:
         raise click.UsageError("--delete and --bring-back need exactly one FOLDER")
+    asked: list[Question] = []
 
     def change(one: SyncedFolder) -> SyncedFolder:
         questions = current_state(one).questions
+        asked.extend(questions)
         if (delete or bring_back) and not questions:
             raise InvalidInput(f"{one.path} has nothing to confirm; 'dfs-core folder list' shows its status")
         if delete and not any(question.wish for question in questions):
@@ -247,6 +249,8 @@ def resume(names: tuple[str, ...], delete: bool, bring_back: bool) -> int:
 
     for one in _change(names, change):
         effect = "; the missing files are being " + ("deleted everywhere" if delete else "copied back")
+        if any(question.went_back for question in asked):
+            effect = f"; all machines get the {'older' if delete else 'newer'} state of the folder"
         out(f"{printable(tilde(one.path))} is being compared{effect if delete or bring_back else ''}")
     return _keep_running()
 

@@ -25,7 +25,10 @@ from dfs_core.util.format import shell_line
 
 _OPTIONS = ("direction", "delete", "excludes", "includes", "exclude_caches", "links", "outside_links")
 _FIRST_SYNC_NOTES = {
-    "both": "each side gets the other's files; where a file differs, both versions are kept",
+    "both": (
+        "each side gets the other's files; where a file differs, both versions are kept, unless dfs knows that only"
+        " one side changed it"
+    ),
     "up": "local files are uploaded and replace stored ones that differ; other stored files stay",
     "down": "stored files are downloaded; local files are kept, as conflict copies where they differ",
 }
