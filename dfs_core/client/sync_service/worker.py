@@ -252,7 +252,7 @@ class FolderWorker:
         else:
             conflicts.update(self.state.conflicts)
         conflicts, self._conflict_copies = conflicts | self._conflict_copies, set()
-        existing = await asyncio.to_thread(_existing_conflict_copies, self._folder.path, conflicts)
+        existing = await asyncio.to_thread(existing_conflict_copies, self._folder.path, conflicts)
         self._pending = {key: one for key, one in self._pending.items() if key in self._loop.failed}
         self._bytes_left = sum(one.size for one in self._pending.values())
         if not self._loop.scheduler.has_transfers:  # otherwise the error of a transfer may come back
@@ -376,7 +376,7 @@ def _question(error: Unconfirmed) -> Question:
     return Question(error.path, error.fact, error.wish, error.count, error.about, error.went_back)
 
 
-def _existing_conflict_copies(folder: str, paths: Collection[str]) -> tuple[str, ...]:
+def existing_conflict_copies(folder: str, paths: Collection[str]) -> tuple[str, ...]:
     """Return those of `paths` that are conflict copies and still exist, sorted. Does blocking I/O.
 
     Copies on an unmounted disk are dropped; a later comparison finds them again.

@@ -528,6 +528,8 @@ class Consensus:
         Returns False if no leader responds or this node does not catch up in time; local reads may then be stale.
         """
         deadline = self._clock.now() + CATCH_UP_S
+        if self.leads and len(self.configuration.voters) == 1:  # no other node is asked, so a delay proves nothing
+            leader_wait_s = max(leader_wait_s, CATCH_UP_S)
         leader_deadline = self._clock.now() + leader_wait_s
         while True:
             with suppress(DfsError, TimeoutError):  # no read index yet: retry until the deadline

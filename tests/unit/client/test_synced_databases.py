@@ -17,7 +17,7 @@ from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.sqlite_files import JOURNAL_MAGIC
 from dfs_core.client.sync_service.conflicts import resolve_conflict
 from dfs_core.client.sync_service.status_text import database_advice
-from dfs_core.client.sync_service.worker import _existing_conflict_copies
+from dfs_core.client.sync_service.worker import existing_conflict_copies
 from dfs_core.errors import FileUnusable, Unconfirmed
 from tests.support.sync_machines import Machine
 
@@ -384,9 +384,9 @@ async def test_the_journals_of_a_conflict_copy_are_no_conflicts(conflict, b, mod
                 resolve_conflict(journal, kept)
     assert on_disk(b) == before
     write(text := copy.with_name(f"{copy.name}.travel-journal"), "no database")
-    assert _existing_conflict_copies(str(b), [str(path) for path in b.iterdir()]) == (str(copy), str(text))
+    assert existing_conflict_copies(str(b), [str(path) for path in b.iterdir()]) == (str(copy), str(text))
     copy.unlink()
-    assert _existing_conflict_copies(str(b), [str(path) for path in journals]) == ()
+    assert existing_conflict_copies(str(b), [str(path) for path in journals]) == ()
 
 
 @both_modes

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import time
 from contextlib import asynccontextmanager
 
 import pytest
@@ -22,6 +23,7 @@ from dfs_core.limits import (
     MESSAGE_BYTES_MAX,
     PAGE_CHUNKS_MAX,
 )
+from dfs_core.replication.log.consensus import LEADER_WAIT_S
 from dfs_core.server.api import file_transfers as files_api
 from dfs_core.server.api import key_operations as keys_api
 from dfs_core.server.api.key_operations import CHUNKS_LISTED_MAX, HISTORY_MAX, UNKNOWN
@@ -381,3 +383,8 @@ async def test_keys_are_found_although_a_content_is_slow_to_arrive(world, monkey
     monkeypatch.setattr(files_api, "PREFETCH_TIMEOUT_S", 0.01)
     entry, content = await world.client.find(key, small=True)
     assert (entry.size, content) == (5000, b"")
+
+
+async def test_the_only_voter_confirms_a_read_although_its_process_was_held_up(world):
+    asyncio.get_running_loop().call_soon(time.sleep, 2 * LEADER_WAIT_S)  # as a long garbage collection does
+    assert await world.node.full.consensus.catch_up()
