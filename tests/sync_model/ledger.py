@@ -39,7 +39,7 @@ def excluding_patterns(tree: Tree, name: str) -> set[str]:
 
 
 class Ledger:
-    """What the users of all machines have done."""
+    """A record of the changes that users made on all machines, against which the model checks the sync."""
 
     def __init__(self) -> None:
         self.diary: list[str] = []

@@ -1,4 +1,4 @@
-"""What a synced folder keeps: the local attributes of files, a confirmation of deletions, and its base after a move."""
+"""Tests for local file attributes after an update, confirmed mass deletions, and moved synced folders."""
 
 import os
 import shutil
