@@ -50,7 +50,6 @@ def test_the_command_line_accepts_all_released_commands_and_options(today):
         for command, parameters in RELEASED["dfs-core"]["verbs"].items()
         for problem in refused(parameters, today["dfs-core"]["verbs"].get(command))
     ]
-    wrong.remove("dfs-core folder add: --links: its default was 'follow', is 'keep'")  # on purpose: docs/upgrading.md
     wrong += [f"dfs-tui: {problem}" for problem in refused(RELEASED["dfs-tui"], today["dfs-tui"])]
     assert not wrong, "\n".join(wrong)
     assert RELEASED["dfs-core"]["aliases"].items() <= today["dfs-core"]["aliases"].items()

@@ -21,7 +21,7 @@ from tests.support.cli import Cli, draw_base_port
 from ..process.helpers import eventually
 from .archives import node_running
 from .client_workload import act
-from .program import LAST_COMMIT, run
+from .program import EIGHTH_COMMIT, LAST_COMMIT, run
 from .program import program as released
 from .user_files import save, tree
 
@@ -191,9 +191,9 @@ async def test_parts_that_the_released_program_stored_are_composed_once_all_node
         await new.down()
 
 
-async def test_next_to_a_node_of_the_last_release_a_rename_is_not_recorded(tmp_path):
+async def test_next_to_a_node_of_0_8_0_a_rename_is_not_recorded(tmp_path):
     """Starts a node of each version."""
-    last = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(released(LAST_COMMIT))})
+    last = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(released(EIGHTH_COMMIT))})
     new = LocalCluster(tmp_path / "local")
     try:
         await last.up(1, base_port=draw_base_port())
