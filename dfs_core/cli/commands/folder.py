@@ -93,7 +93,8 @@ def add(
     """Start syncing the local FOLDER with the folder KEY in the cluster.
 
     KEY defaults to the name of FOLDER. Run the same command on each of your machines. The first sync merges the files
-    of all machines. If a file differs between them, both versions are kept, one of them as NAME.conflict-…
+    of all machines. If a file differs between them, both versions are kept, one of them as NAME.conflict-…, unless dfs
+    has stored or retrieved this directory before and only one side has changed since.
 
     Example: dfs-core folder add ~/Documents
     """

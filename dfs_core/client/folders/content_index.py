@@ -40,6 +40,11 @@ async def hash_lookalikes(run: SyncRun, local: Sequence[Step], stored: Sequence[
     )
 
 
+def rename_signature(step: Step) -> tuple[int, int]:
+    """Return the size and rounded mtime of the local file, or else of the stored version. A rename keeps both."""
+    return next(_signatures(step), (0, 0))
+
+
 def _lookalikes(steps: Sequence[Step], others: Sequence[Step]) -> list[Step]:
     near = {(size, tick + step) for other in others for size, tick in _signatures(other) for step in (-1, 0, 1)}
     return [step for step in steps if step.size and not near.isdisjoint(_signatures(step))]

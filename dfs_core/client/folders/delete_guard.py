@@ -23,13 +23,14 @@ from typing import NamedTuple
 
 from dfs_core.client.client import Client
 from dfs_core.client.filename_key_mapping import folders_above, is_below, key_part
+from dfs_core.client.folders.content_index import rename_signature
 from dfs_core.client.folders.delete_confirmation import keys_digest
 from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.plan import Step, SyncAction, SyncOptions
 from dfs_core.client.folders.restore import removed_below
 from dfs_core.client.folders.state_db import SyncBase
 from dfs_core.client.folders.tree_overlap import MASS_DELETION_MIN, Overlap
-from dfs_core.client.tree import TIME_STEP_MAX_NS, Root, has_files, has_mtime
+from dfs_core.client.tree import Root, has_files, has_mtime
 from dfs_core.disk.mounts import mounts_of
 from dfs_core.errors import DfsError, Unconfirmed
 from dfs_core.util.format import counted, shell_line
@@ -45,13 +46,11 @@ def net_removals(steps: Sequence[Step], action: SyncAction) -> list[Step]:
     its directory.
     """
     adds = SyncAction.STORE if action is SyncAction.REMOVE else SyncAction.RETRIEVE
-    new = {
-        step.pair.key: step.pair for step in steps if step.action is adds and None in step.pair and not step.is_folder
-    }
+    new = {step.pair.key: step for step in steps if step.action is adds and None in step.pair and not step.is_folder}
     folders = {above for key in new for above in folders_above(key)}
     candidates: defaultdict[tuple[int, int], list[Pair]] = defaultdict(list)
-    for pair in new.values():
-        candidates[_rename_signature(pair)].append(pair)
+    for step in new.values():
+        candidates[rename_signature(step)].append(step.pair)
     found = []
     for step in steps:
         key = step.pair.key
@@ -62,22 +61,13 @@ def net_removals(steps: Sequence[Step], action: SyncAction) -> list[Step]:
             or any(above in new for above in folders_above(key))
         ):
             continue
-        others = candidates.get(_rename_signature(step.pair), [])
+        others = candidates.get(rename_signature(step), [])
         same = next((number for number, other in enumerate(others) if _may_be_renamed(step.pair, other)), None)
         if same is None:
             found.append(step)
         else:
             others.pop(same)
     return found
-
-
-def _rename_signature(pair: Pair) -> tuple[int, int]:
-    """Return the size and rounded mtime of a file, as a dictionary key for finding renamed files quickly."""
-    _, found, entry = pair
-    if found is not None:
-        return found.facts.st_size, found.facts.st_mtime_ns // TIME_STEP_MAX_NS
-    assert entry is not None
-    return entry.size, entry.mtime_ns // TIME_STEP_MAX_NS
 
 
 def _may_be_renamed(one: Pair, other: Pair) -> bool:

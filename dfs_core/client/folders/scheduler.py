@@ -26,12 +26,13 @@ from dfs_core.client.client import Client
 from dfs_core.client.excludes import is_ignore_file
 from dfs_core.client.filename_key_mapping import folder_key, folders_above
 from dfs_core.client.folders.changing_files import ChangingFiles
+from dfs_core.client.folders.content_index import rename_signature
 from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.folders.transfer_queue import Batch, TransferQueue, transfer_size
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.local_writer import Afterwards
-from dfs_core.client.tree import TIME_STEP_MAX_NS, Found, has_mtime
+from dfs_core.client.tree import Found, has_mtime
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import KIB, MIB
 
@@ -136,12 +137,12 @@ class Scheduler:
         """Turn the steps of local files that are still changing into KEEP, and schedule their next comparison."""
         if not self.may_delay:
             return steps
-        gone = {_signature(step): step.pair.entry for step in steps if step.pair.found is None}
+        gone = {rename_signature(step): step.pair.entry for step in steps if step.pair.found is None}
         waits = {}
         for step in filter(_has_local_change, steps):
             key, found, entry = step.pair
             assert found is not None
-            old = gone.get(_signature(step)) if gone and entry is None else None
+            old = gone.get(rename_signature(step)) if gone and entry is None else None
             if old is not None and has_mtime(found, old):  # it was renamed
                 continue
             age_s = (self._began_ns - found.facts.st_mtime_ns) / 1e9
@@ -348,9 +349,3 @@ def _locks_folder(step: Step) -> bool:
 def _identity(found: Found | None) -> tuple[int, int]:
     assert found is not None
     return found.facts.st_dev, found.facts.st_ino
-
-
-def _signature(step: Step) -> tuple[int, int]:
-    _, found, entry = step.pair
-    mtime_ns = found.facts.st_mtime_ns if found is not None else entry.mtime_ns if entry is not None else 0
-    return step.size, mtime_ns // TIME_STEP_MAX_NS
