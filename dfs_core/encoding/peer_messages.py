@@ -542,6 +542,9 @@ class NodeReport(msgspec.Struct, frozen=True):
     abandoned_files: int = 0  # files that were lost in a forced recovery, but that one of its old catalogs lists
     awaited: list[RawId] = []  # nodes that it must reach before it votes, because its log may lack entries
     moving: list[str] = []  # folder moves that its clients are carrying out (`server/api/unfinished_moves.py`)
+    dead: int = 0  # bytes of deleted chunks that are still inside its packs; not included in `bytes`
+    metadata: int = 0  # disk space of its log and catalog
+    reserve: int = 0  # disk space that its chunks must leave free; 0 if unknown, or if they are in object storage
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):

@@ -509,7 +509,13 @@ class ChunkFiles:
         on_disk = max(0, free_above_reserve(disk, capacity_bytes) - writing_bytes)
         free_bytes = max(0, min(below_capacity, on_disk))
         return Usage(
-            count.chunks, count.stored_bytes, capacity_bytes, free_bytes, disk=self._disk_id, disk_free_bytes=on_disk
+            count.chunks,
+            count.stored_bytes,
+            capacity_bytes,
+            free_bytes,
+            disk=self._disk_id,
+            disk_free_bytes=on_disk,
+            reserve_bytes=reserve_bytes(capacity_bytes),
         )
 
 

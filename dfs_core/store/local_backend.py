@@ -13,7 +13,7 @@ import logging
 import sys
 import threading
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from dfs_core.disk.io_error_classification import is_damage, translate_os_errors
@@ -189,7 +189,7 @@ class FileChunkStore(ChunkStore):
         # Other nodes see this usage and send no chunks, so no write would trigger compaction.
         if self._chunks.is_low_on_space(found):
             self.compact_soon()
-        return found
+        return replace(found, dead_bytes=self._chunks.packs.wasted_bytes)
 
     async def recount(self) -> None:
         await finish_in_thread(self._chunks.recount)

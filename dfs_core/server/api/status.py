@@ -55,6 +55,7 @@ from dfs_core.server.api.unfinished_moves import MOVES_MAX, is_running
 from dfs_core.server.cluster_space import cluster_capacity
 from dfs_core.server.config import NodeConfig
 from dfs_core.store.base import ChunkStore, Usage
+from dfs_core.store.directory_usage import metadata_bytes
 from dfs_core.transport.exchange import Exchange
 
 
@@ -202,6 +203,7 @@ class StatusSource:
         # Read this before the free space, so that bytes written in between are briefly counted twice instead of missed.
         coming = self._coming()
         usage = await self._store.usage()
+        metadata = await asyncio.to_thread(metadata_bytes, info.config.data_dir)
         info.own_report = NodeReport(
             node=info.node.digest,
             boot=info.boot,
@@ -251,6 +253,9 @@ class StatusSource:
                 :FOLDERS_MAX
             ],
             awaited=[node.digest for node in self._awaited_voters()],
+            dead=usage.dead_bytes,
+            metadata=metadata,
+            reserve=usage.reserve_bytes,
         )
         return info.own_report
 

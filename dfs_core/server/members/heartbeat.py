@@ -126,6 +126,8 @@ def _relevant(report: NodeReport) -> NodeReport:
         coming=0,
         left_over=0,
         held=0,
+        dead=0,
+        metadata=0,
         stored_bytes=0,
         served_bytes=0,
         resync_length=min(report.resync_length, 1),
