@@ -37,18 +37,12 @@ def sync_daemon(cli: Cli) -> Iterator[None]:
             daemon.communicate()
 
 
-async def make(directory: Path) -> None:
-    home = directory / "home"
-    cli, cluster, documents = Cli(home), LocalCluster(home / "local"), home / "Documents"
-    await cluster.up(3, base_port=BASE_PORT)
+async def sync_documents(home: Path) -> None:
+    """Create the directory `Documents` below `home`, and sync it once with the local cluster, which must run."""
+    cli, documents = Cli(home), home / "Documents"
     documents.mkdir()
     for name, content in DOCUMENTS.items():
         (documents / name).write_bytes(content)
-    key_id, secret = IMPORTED_KEY
-    cli.ok("access", "create", "imported", "--key-id", key_id, "--secret-file", "-", given=secret.encode())
-    async with await Client.connect(cluster.node("n1").control) as client:
-        await client.set_copies("Films", 2)
-        await client.store(*FILM)
 
     async def daemon_runs() -> bool:
         pid_file = home / "client" / "synced" / "runner"
@@ -61,6 +55,18 @@ async def make(directory: Path) -> None:
         await until(daemon_runs)
         cli.ok("folder", "add", documents, "--yes")
         await until(in_sync)
+
+
+async def make(directory: Path) -> None:
+    home = directory / "home"
+    cluster = LocalCluster(home / "local")
+    await cluster.up(3, base_port=BASE_PORT)
+    key_id, secret = IMPORTED_KEY
+    Cli(home).ok("access", "create", "imported", "--key-id", key_id, "--secret-file", "-", given=secret.encode())
+    async with await Client.connect(cluster.node("n1").control) as client:
+        await client.set_copies("Films", 2)
+        await client.store(*FILM)
+    await sync_documents(home)
     await cluster.down()
     shutil.copytree(home, directory / "kept" / "synced", ignore=lambda _, names: LEFT_OUT.intersection(names))
 

@@ -23,6 +23,7 @@ from .archives import WRITTEN, node_running, unpacked
 from .client_workload import content
 from .make_buckets import BUCKET, LOCKED, RULES, TAGS, UNTIL
 from .make_buckets import KEPT as HELD
+from .make_renamed import NEW_NAME, OLD_NAME, VERSIONS
 from .make_synced import DOCUMENTS, FILM, IMPORTED_KEY, sync_daemon
 
 KEPT, PURGED = ("kept/of-0", "kept/of-700", "kept/of-5000"), ("purged/of-5001", "purged/of-70000")  # held.tar.xz
@@ -163,36 +164,59 @@ def _same_bucket(endpoint: Endpoint) -> None:
 
 
 async def test_folder_copies_imported_keys_and_synced_folders_of_0_8_0_are_intact(tmp_path):
-    """Deletions propagate only if the state of the last sync is still read; without it, both files would return."""
+    """Starts three nodes and the sync service."""
     home = await asyncio.to_thread(unpacked, "synced", tmp_path)
-    cli, cluster, documents = Cli(home), LocalCluster(home / "local"), _relocate_synced_folder(home)
-    (status_file,) = (home / "client" / "synced").glob("*.state")
-    listed = json.loads(cli.run("folder", "list", "--json").stdout)
-    assert listed.keys() >= {*json.loads(status_file.read_text()), "path", "key", "direction", "delete"}
-    (documents / "deleted-here").unlink()
-    (documents / "edited").write_bytes(b"another text")
-
-    async def both_sides() -> tuple[set[str], dict[str, bytes]]:
-        entries = [entry async for entry in client.keys("Documents/")]
-        on_disk = {path.name for path in documents.iterdir()}
-        return on_disk, {each.key: await client.retrieve(each.key) for each in entries}
-
+    cluster = LocalCluster(home / "local")
     try:
         await cluster.up(3)
         async with clients_of(cluster, "n1") as (client,):
             assert await client.retrieve(FILM[0]) == FILM[1]
             assert [folder.copies for folder in (await client.copies("Films")).folders] == [2]
             assert (await client.find_access(IMPORTED_KEY[0])).secret_access_key == IMPORTED_KEY[1]
-            await client.remove("Documents/deleted-there")
-            in_cluster = {"Documents/kept": DOCUMENTS["kept"], "Documents/edited": b"another text"}
-            with sync_daemon(cli):
-                await eventually(both_sides, lambda found: found == ({"kept", "edited"}, in_cluster))
+            await _sync_continues(home, client)
     finally:
         await cluster.down()
 
 
+@pytest.mark.slow
+async def test_renamed_files_skipped_numbers_and_synced_folders_of_0_9_0_are_intact(tmp_path):
+    """Starts three nodes and the sync service."""
+    home = await asyncio.to_thread(unpacked, "renamed", tmp_path)
+    cluster = LocalCluster(home / "local")
+    try:
+        await cluster.up(3)
+        async with clients_of(cluster, "n1") as (client,):
+            earlier = [entry async for entry in client.history(NEW_NAME) if entry.key == OLD_NAME and not entry.removed]
+            assert [await client.retrieve(NEW_NAME, version=each.version) for each in earlier[::-1]] == [*VERSIONS]
+            skipped = (await client.status()).versions_lost[0]
+            assert skipped.last < (await client.stat("Documents/kept")).entry.version
+            await _sync_continues(home, client)
+    finally:
+        await cluster.down()
+
+
+async def _sync_continues(home: Path, client: Client) -> None:
+    """Deletions propagate only if the state of the last sync is still read; without it, both files would return."""
+    cli, documents = Cli(home), _relocate_synced_folder(home)
+    (status_file,) = (home / "client" / "synced").glob("*.state")
+    listed = json.loads(cli.run("folder", "list", "--json").stdout)
+    assert listed.keys() >= {*json.loads(status_file.read_text()), "path", "key", "direction", "delete"}
+    (documents / "deleted-here").unlink()
+    (documents / "edited").write_bytes(b"another text")
+    await client.remove("Documents/deleted-there")
+
+    async def both_sides() -> tuple[set[str], dict[str, bytes]]:
+        entries = [entry async for entry in client.keys("Documents/")]
+        on_disk = {path.name for path in documents.iterdir()}
+        return on_disk, {each.key: await client.retrieve(each.key) for each in entries}
+
+    in_cluster = {"Documents/kept": DOCUMENTS["kept"], "Documents/edited": b"another text"}
+    with sync_daemon(cli):
+        await eventually(both_sides, lambda found: found == ({"kept", "edited"}, in_cluster))
+
+
 def _relocate_synced_folder(home: Path) -> Path:
-    """Point the folder list at the unpacked directory, and rename its sync state as 0.8.0 would have named it."""
+    """Point the folder list at the unpacked directory, and rename its sync state as the release would have named it."""
     documents, config = (home / "Documents").resolve(), home / "client" / "synced" / "folders.json"
     (folder,) = json.loads(config.read_text())
     config.write_text(json.dumps([{**folder, "path": str(documents)}]))
