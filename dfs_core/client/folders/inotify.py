@@ -53,6 +53,7 @@ class FolderEvents:
         """
         self._folder, self._walk_dirs = folder, walk_dirs
         self._paths: dict[int, Path] = {}
+        self._children: dict[Path, dict[Path, int]] = {}  # the watches by parent, so that a move need not search all
         self._watch_errors: dict[Path, str] = {}
         self._written: set[Path] = set()  # files that were written to since the last `read` and not closed yet
         self._mounts = mounts_of(folder)
@@ -91,7 +92,7 @@ class FolderEvents:
         for path in self._walk_dirs(folder):
             try:
                 if self._inotify is not None:
-                    self._paths[self._inotify.add_watch(path, _MASK | flags.DONT_FOLLOW)] = path
+                    self._record(self._inotify.add_watch(path, _MASK | flags.DONT_FOLLOW), path)
             except OSError as error:
                 if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.EACCES):  # the comparison reports EACCES
                     self._watch_errors[path] = _reason(error)
@@ -116,7 +117,7 @@ class FolderEvents:
     def _handle_event(self, wd: int, mask: int, name: str) -> ChangedPaths:
         path = self._paths[wd] / name
         if mask & flags.IGNORED:
-            del self._paths[wd]
+            self._forget(wd)
         elif not name:
             return ChangedPaths(frozenset((path,)), ended=path == self._folder and bool(mask & _END))
         elif mask & flags.ISDIR:
@@ -132,11 +133,25 @@ class FolderEvents:
 
     def _unwatch(self, folder: Path) -> None:
         """Remove the watches of a directory that was moved away, and of its subdirectories."""
-        for wd in [wd for wd, path in self._paths.items() if path.is_relative_to(folder)]:
-            del self._paths[wd]
-            with contextlib.suppress(OSError):
-                if self._inotify is not None:
+        left = [folder]
+        while left:
+            path = left.pop()
+            left += self._children.get(path, ())
+            if (wd := self._children.get(path.parent, {}).get(path)) is not None and self._inotify is not None:
+                self._forget(wd)
+                with contextlib.suppress(OSError):
                     self._inotify.rm_watch(wd)
+
+    def _record(self, wd: int, path: Path) -> None:
+        self._forget(wd)  # a directory keeps its watch when it is renamed
+        self._paths[wd] = path
+        self._children.setdefault(path.parent, {})[path] = wd
+
+    def _forget(self, wd: int) -> None:
+        if (path := self._paths.pop(wd, None)) is not None and self._children.get(path.parent, {}).get(path) == wd:
+            del self._children[path.parent][path]
+            if not self._children[path.parent]:
+                del self._children[path.parent]
 
     def _poll(self) -> ChangedPaths:
         """Return the unwatched directories, which may have changed without an event.
