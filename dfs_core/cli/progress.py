@@ -14,7 +14,7 @@ from dfs_core.cli.terminal import ProgressBarState, say
 from dfs_core.client.client import Client
 from dfs_core.errors import DfsError
 from dfs_core.util.format import counted, format_duration, format_size, short_id
-from dfs_core.util.rate_estimator import SETTLED_S, STALLED_S, WINDOW_S
+from dfs_core.util.rate_estimator import Rate, format_file_rate, work, work_rate
 
 if TYPE_CHECKING:
     from rich.progress import Progress
@@ -30,20 +30,18 @@ _FRAMES_PER_S = 8
 _PRINT_EVERY_S = 10.0
 
 
-def format_progress(moved: int, total: int | None, rate: float | None, *, elapsed_s: float, still_s: float) -> str:
-    """Format a transfer's rate and remaining time. Unknown values are omitted or shown as a dash.
-
-    `moved` is the number of bytes done, and `still_s` is the time since it last changed.
-    """
-    if total is not None and moved >= total > 0:
+def format_progress(byte_rate: Rate, file_rate: Rate, total_work: int | None, now: float) -> str:
+    """Format a transfer's rates and remaining time. Unknown values are omitted or shown as a dash."""
+    done = work_rate(byte_rate, file_rate)
+    if total_work is not None and done.total >= total_work > 0:
         return "confirming"
-    if still_s >= STALLED_S:
+    if (still_s := done.stalled_s(now)) is not None:
         return f"stalled {format_duration(still_s)}"
-    rate_text = f"{format_size(round(rate))}/s" if rate else ""
-    if elapsed_s < SETTLED_S:
-        return rate_text
-    left = f"{format_duration((total - moved) / rate)} left" if rate and total is not None else "—"
-    return f"{rate_text}  {left}".strip()
+    parts = [f"{format_size(round(byte_rate.per_s))}/s" if byte_rate.per_s else "", format_file_rate(file_rate.per_s)]
+    if done.settled(now):
+        left_s = done.remaining_s(-1 if total_work is None else total_work, now)
+        parts.append("—" if left_s is None else f"{format_duration(left_s)} left")
+    return "  ".join(filter(None, parts))
 
 
 class PeriodicProgress:
@@ -75,10 +73,11 @@ class ProgressBar:
         """
         self._hidden = data_on_stdout and sys.stdout.isatty()
         self._what, self._total = what, total
-        self._moved = 0
+        self._moved = self._files_done = 0
+        self._files = 0  # the total number of files, or 0 if only bytes are counted
         self._bar: Progress | None = None
         self._timer: asyncio.TimerHandle | None = None
-        self._begun_at = self._moved_at = time.monotonic()
+        self._byte_rate = self._file_rate = Rate.begin(time.monotonic())
 
     def __enter__(self) -> Self:
         if sys.stderr.isatty() and not self._hidden:
@@ -99,41 +98,57 @@ class ProgressBar:
         """Whether the bar will be displayed. If not, callers can skip computing the total."""
         return self._timer is not None
 
-    def set_total(self, total: int) -> None:
-        self._total = total
+    def set_total(self, total: int, files: int = 0) -> None:
+        """Set the size of the transfer. If it has several `files`, the caller reports each one with `file_done`."""
+        self._total, self._files = total, files if files > 1 else 0
         self._update()
 
     def moved(self, count: int) -> None:
         """Advance the bar by `count` bytes."""
         self.set_position(self._moved + count)
 
+    def file_done(self) -> None:
+        """Advance the bar by one file, which was transferred, was skipped or has failed."""
+        self._files_done += 1
+        self._update()
+
     def set_position(self, so_far: int) -> None:
         """Set the bar's position to `so_far` bytes."""
-        if so_far != self._moved:
-            self._moved_at = time.monotonic()
         self._moved = so_far
         self._update()
 
+    def _total_work(self) -> int | None:
+        return None if self._total is None else work(self._total, self._files)
+
+    def _counted_files(self) -> int:
+        return self._files_done if self._total is None else min(self._files_done, self._files)
+
     def _update(self) -> None:
         if self._bar is not None:
-            self._bar.update(self._bar.task_ids[0], completed=self._moved, total=self._total)
+            done = work(self._moved, self._counted_files())
+            self._bar.update(self._bar.task_ids[0], completed=done, total=self._total_work())
 
-    def _rate_text(self, rate: float | None) -> str:
+    def _status_text(self) -> str:
+        """Measure the rates, and return the text after the bar."""
         now = time.monotonic()
-        since = (now - self._begun_at, now - self._moved_at)
-        return format_progress(self._moved, self._total, rate, elapsed_s=since[0], still_s=since[1])
+        self._byte_rate = self._byte_rate.observe(now, self._moved)
+        self._file_rate = self._file_rate.observe(now, self._counted_files())
+        amount = f"{format_size(self._moved)} / {'?' if self._total is None else format_size(self._total)}"
+        if self._files:
+            amount = f"{self._counted_files():,} of {self._files:,} files"
+        return f"{amount}  {format_progress(self._byte_rate, self._file_rate, self._total_work(), now)}"
 
     def _appear(self) -> None:
         from rich.console import Console
-        from rich.progress import BarColumn, DownloadColumn, Progress, ProgressColumn, Task, TextColumn
+        from rich.progress import BarColumn, Progress, ProgressColumn, Task, TextColumn
         from rich.table import Column
         from rich.text import Text
 
         class RateColumn(ProgressColumn):
-            """The column of the progress bar that shows the current rate and remaining time."""
+            """The column of the progress bar that shows the amount done, the rates and the remaining time."""
 
             def render(_, task: Task) -> Text:  # noqa: N805 - `self` is the enclosing ProgressBar
-                return Text(self._rate_text(task.speed))
+                return Text(self._status_text())
 
             def get_table_column(self) -> Column:
                 return Column(no_wrap=True)  # the bar must fit one line, so that printed text can replace it
@@ -141,16 +156,15 @@ class ProgressBar:
         self._bar = Progress(
             TextColumn("{task.description}", markup=False),
             BarColumn(),
-            DownloadColumn(binary_units=True),
             RateColumn(),
             console=Console(stderr=True),
             transient=True,
             redirect_stdout=False,  # `terminal.out` handles lines that are printed while the bar is shown
             redirect_stderr=False,
             refresh_per_second=_FRAMES_PER_S,
-            speed_estimate_period=WINDOW_S,
         )
-        self._bar.add_task(self._what, total=self._total, completed=self._moved)
+        self._bar.add_task(self._what, total=None)
+        self._update()
         self._bar.start()
         ProgressBarState.shown = self._bar.console.is_terminal and not self._bar.console.is_dumb_terminal
 
@@ -167,6 +181,7 @@ class Report:
 
     def failed(self, problem: Problem) -> None:
         self.errors.append(problem.error)
+        self.bar.file_done()
         say(problem.text)
 
     def noted(self, _path: str, text: str) -> None:

@@ -10,6 +10,8 @@ from msgspec.structs import replace
 WINDOW_S = 5.0  # short enough to show a lost node, long enough to be readable
 SETTLED_S = 2.0  # seconds of data before a remaining time is shown
 STALLED_S = 3.0  # seconds without progress before a transfer counts as stalled
+# Every file must be opened, recorded and flushed, which takes about as long as transferring this many bytes.
+FILE_COST_BYTES = 64 << 10
 _NEVER = -math.inf
 
 
@@ -66,3 +68,28 @@ class Rate(msgspec.Struct, frozen=True):
         """Return the seconds since the counter last grew, or None if that pause is too short to report as a stall."""
         still = now - self.moved_at
         return still if still >= STALLED_S else None
+
+
+def work(size_bytes: int, files: int) -> int:
+    """Return the work of transferring `files` files of `size_bytes` in total, in bytes.
+
+    Progress and remaining time are computed from the work. Bytes alone would predict days for a transfer that begins
+    with thousands of small files.
+    """
+    return size_bytes + FILE_COST_BYTES * files
+
+
+def work_rate(byte_rate: Rate, file_rate: Rate) -> Rate:
+    """Return the rate of a transfer's `work`, given the rates of its bytes and of its finished files."""
+    return replace(
+        byte_rate,
+        total=work(byte_rate.total, file_rate.total),
+        first=work(byte_rate.first, file_rate.first),
+        moved_at=max(byte_rate.moved_at, file_rate.moved_at),
+        per_s=byte_rate.per_s + FILE_COST_BYTES * file_rate.per_s,
+    )
+
+
+def format_file_rate(per_s: float) -> str:
+    """Format a rate such as "190 files/s". Returns "" below one file per second, where bytes are the better measure."""
+    return "" if per_s < 1 else "1 file/s" if round(per_s) == 1 else f"{per_s:,.0f} files/s"

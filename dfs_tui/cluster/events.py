@@ -134,6 +134,7 @@ class TransferAdvanced(msgspec.Struct, frozen=True):
     done_bytes: int
     files_done: int
     stored_bytes: int = 0
+    current: str = ""  # the key of a file that is being transferred
 
 
 class TransferEnded(msgspec.Struct, frozen=True):

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client import KeyEntry
 from dfs_core.client.change_preview_text import SYNC_ACTION_WORDS
-from dfs_core.client.filename_key_mapping import key_part
+from dfs_core.client.filename_key_mapping import is_folder_key, key_part
 from dfs_core.util.format import shell_word
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.events import KeysListed, TransferAdvanced, TransferEnded, TransferQueued
@@ -22,6 +22,7 @@ from dfs_tui.cluster.source import SourceError
 from dfs_tui.files.state import KeyIndex, Order
 from dfs_tui.files.tasks import load_preview
 from dfs_tui.local_pane.state import CompareResult, Comparison
+from dfs_tui.transfers.progress import ReportProgress
 from dfs_tui.widgets import format as fmt
 
 if TYPE_CHECKING:
@@ -214,12 +215,13 @@ class _SyncWatcher:
     `report` is called with the number of bytes transferred so far.
     """
 
-    def __init__(self, report: Callable[[int], None]) -> None:
+    def __init__(self, report: ReportProgress) -> None:
         self.steps: list[SyncOutcome] = []
         self.counts: Counter[str] = Counter()
         self.notes: list[str] = []
         self.problems: list[str] = []
         self._report, self._moved, self._shown = report, 0, 0
+        self._files, self._current = 0, ""
 
     def begin(self) -> None:
         """Reset for a new attempt, as after a pause. Completed steps are kept, because they are not reported again."""
@@ -230,6 +232,9 @@ class _SyncWatcher:
     def synced(self, done: SyncOutcome, sent: int) -> None:
         self.counts[done.act] += 1
         self.steps.append(done)
+        if done.act in ("store", "retrieve") and not is_folder_key(done.key):
+            self._files, self._current = self._files + 1, done.key
+            self.moved(0)
 
     def failed(self, problem: Problem) -> None:
         self.problems.append(problem.text)
@@ -237,13 +242,13 @@ class _SyncWatcher:
     def noted(self, path: str, text: str) -> None:
         self.notes.append(without_advice(text))
 
-    def begins(self, total: int) -> None:
-        """Do nothing. The size of the sync, `total`, is already known from the preview."""
+    def begins(self, total: int, files: int) -> None:
+        """Do nothing. The size of the sync is already known from the preview."""
 
     def moved(self, count: int) -> None:
         self._moved += count
         self._shown = max(self._shown, self._moved)
-        self._report(self._shown)
+        self._report(self._shown, self._files, 0, self._current)
 
 
 def _synchroniser(
@@ -269,7 +274,7 @@ async def preview_sync(bridge: Bridge, pair: FolderPair, request: SyncRequest) -
     """Do a dry run of the sync and return what it would change, or an error message."""
     from dfs_core.client.folders.change_detection import newer_side
 
-    watcher = _SyncWatcher(lambda _: None)
+    watcher = _SyncWatcher(lambda *_: None)
     planned: list[Step] = []
 
     async def run(client: Client) -> None:
@@ -304,7 +309,7 @@ async def synchronise(
     shown = fmt.tilde(pair.path)
     size_bytes, files = sum(sizes.values()), max(len(sizes), 1)
     bridge.receive(TransferQueued(name, way, pair.key, size_bytes, files, frozenset(sizes), shown))
-    watcher = _SyncWatcher(lambda moved: bridge.receive(TransferAdvanced(name, moved, 0)))
+    watcher = _SyncWatcher(lambda *progress: bridge.receive(TransferAdvanced(name, *progress)))
     questions: list[Unconfirmed] = []
     began = time.monotonic()
 

@@ -29,9 +29,8 @@ if TYPE_CHECKING:
     from dfs_tui.transfers.state import DownloadRequest
     from dfs_tui.transfers.upload_plan import PlannedFile
 
-ReportProgress = Callable[
-    [int, int, int], None
-]  # called with: bytes transferred, files completed, bytes of the stored files
+# Called with the bytes transferred, the files completed, the bytes of the stored files, and the current key.
+ReportProgress = Callable[[int, int, int, str], None]
 Advice = Sequence[tuple[type[DfsError] | tuple[type[DfsError], ...], str]]
 _RETRY_HINT = "R retries and sends only what is missing"
 UPLOAD_ADVICE: Advice = (
@@ -57,6 +56,29 @@ def with_advice(error: object, text: str, advice: Advice) -> str:
     """Return the error message `text`, followed by the first entry of `advice` that matches the type of `error`."""
     hint = next((text for kinds, text in advice if isinstance(error, kinds)), "")
     return f"{text.rstrip('.')}. {hint}" if hint else text.rstrip(".")
+
+
+class CurrentFile:
+    """Chooses the file that a transfer of many files shows as its current one.
+
+    That is the file that has been in progress longest. Small files travel in batches and are reported only when they
+    are done, so the last of those is shown if no other file is in progress.
+    """
+
+    def __init__(self) -> None:
+        self._in_progress: dict[str, None] = {}
+        self._last = ""
+
+    @property
+    def key(self) -> str:
+        return next(iter(self._in_progress), self._last)
+
+    def start(self, key: str) -> None:
+        self._in_progress[key] = None
+
+    def finish(self, key: str) -> None:
+        self._in_progress.pop(key, None)
+        self._last = key
 
 
 class UploadTracker:
@@ -91,6 +113,7 @@ class UploadTracker:
         self._report = report
         self._stored: set[str] = set()
         self._stored_bytes = 0
+        self._current = CurrentFile()
         self._moved = self._shown = 0  # bytes resent after a pause are counted again, but `_shown` never decreases
 
     @property
@@ -104,7 +127,7 @@ class UploadTracker:
     def begin(self) -> list[tuple[str, str]]:
         """Reset the counters for a new attempt, and return the (path, key) pairs that remain to be uploaded."""
         self.failures.clear()
-        self._moved = self._stored_bytes
+        self._moved, self._current = self._stored_bytes, CurrentFile()
         return [(file.path, file.key) for file in (*self.remaining(), *self._folders)]
 
     async def run(self, client: Client) -> None:
@@ -118,11 +141,14 @@ class UploadTracker:
 
         await store_named(client, self.begin(), self, compare=self.compare, turn=self.turn, roots=self._roots)
 
+    def started(self, key: str) -> None:
+        self._current.start(key)
+
     def moved(self, count: int) -> None:
         """Record that `count` more bytes were sent or did not need to be sent, and report the progress."""
         self._moved += count
         self._shown = max(self._shown, self._moved)
-        self._report(self._shown, self.files_done, self._stored_bytes)
+        self._report(self._shown, self.files_done, self._stored_bytes, self._current.key)
 
     def stored(self, found: Found, outcome: FileStored) -> None:
         """Record that a file was stored as a new version of its key."""
@@ -131,6 +157,7 @@ class UploadTracker:
 
     def _count(self, found: Found) -> None:
         self._stored.add(found.key)
+        self._current.finish(found.key)
         self._stored_bytes += self.files[found.key].size_bytes
         self.moved(0)
 
@@ -141,6 +168,7 @@ class UploadTracker:
 
     def failed(self, problem: Problem) -> None:
         """Record the error of a file that could not be stored. The upload of the other files continues."""
+        self._current.finish(problem.key)
         self.failures[problem.key] = with_advice(
             problem.error, with_names(str(problem.error), self._names), UPLOAD_ADVICE
         )
@@ -160,6 +188,7 @@ class FolderDownloadTracker:
         self.failures: list[tuple[str, str]] = []  # pairs of key and error message
         self._report, self._names = report, names
         self._bytes = 0
+        self._current = CurrentFile()
 
     async def run(self, client: Client) -> None:
         """Download everything below the folder, including permissions and empty directories.
@@ -170,6 +199,7 @@ class FolderDownloadTracker:
 
         request = self.request
         self.files = self._bytes = 0
+        self._current = CurrentFile()
         self.failures.clear()
         if_exists = IfExists.SKIP if request.if_exists is IfExists.SKIP else IfExists.REPLACE
         at = datetime.fromtimestamp(request.at_s, UTC) if request.at_s else None
@@ -184,17 +214,22 @@ class FolderDownloadTracker:
             leave_base=True,
         )
 
+    def started(self, key: str) -> None:
+        self._current.start(key)
+
     def retrieved(self, outcome: Retrieved) -> None:
         """Count a file that has been downloaded, or skipped because it already exists."""
         self.files += 1
+        self._current.finish(outcome.entry.key)
         self.moved(outcome.entry.size if outcome.skipped else 0)
 
     def failed(self, problem: Problem) -> None:
         """Record the error of a file that could not be downloaded."""
         why = with_advice(problem.error, with_names(str(problem.error), self._names), DOWNLOAD_ADVICE)
+        self._current.finish(problem.name)
         self.failures.append((problem.name, why))
 
     def moved(self, count: int) -> None:
         """Record that `count` more bytes have arrived, and report the progress."""
         self._bytes += count
-        self._report(self._bytes, self.files, 0)
+        self._report(self._bytes, self.files, 0, self._current.key)

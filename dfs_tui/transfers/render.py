@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
+from dfs_core.util.rate_estimator import format_file_rate
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.shared_value_types import Direction, TransferState
 from dfs_tui.files.render import keys_empty
@@ -34,10 +35,10 @@ if TYPE_CHECKING:
 BAR_CELLS = 12
 DURATION_SHOWN_MIN_S = 1.0  # a transfer that fails sooner than this is shown without a duration
 TRANSFER_COLUMNS = (
-    Column("name", "NAME", 26, flex=3),
+    Column("name", "NAME", 24, flex=3),
     Column("what", "WHAT", 10, priority=6),  # dropped first: the arrow before the name shows the direction too
     Column("progress", "PROGRESS", BAR_CELLS + 5),
-    Column("size", "DONE / SIZE", 20, align="right", priority=3),
+    Column("size", "DONE / SIZE", 22, align="right", priority=3),
     Column("rate", "RATE", 10, align="right", priority=2),
     Column("left", "TIME LEFT", 12, align="right", priority=1),
     Column("place", "FROM / TO", 16, flex=2, priority=5),
@@ -66,9 +67,12 @@ def transfer_cells(
     first = f"{transfer.priority:+d} " if transfer.priority and not transfer.ended else ""
     if name_width:
         name = fmt.clip_middle(name, name_width - 2 - len(first), glyphs.ellipsis)
-    quiet: Tone = "dim" if transfer.ended else ""
     head: Row = {
-        "name": ((f"{sign} ", quiet or "accent"), *(((first, "accent"),) if first else ()), (name, quiet)),
+        "name": (
+            (f"{sign} ", "dim" if transfer.ended else "accent"),
+            *(((first, "accent"),) if first else ()),
+            (name, ""),
+        ),
         "what": cell(transfer.direction, "dim"),
         "=name": cell(whole),
         "=size": cell(fmt.size(max(transfer.size_bytes, 0))),
@@ -100,22 +104,24 @@ def _progress(transfer: Transfer, glyphs: Glyphs) -> Cell:
     if transfer.state is TransferState.QUEUED:
         return cell(f"{glyphs.queued} queued", "dim")
     if transfer.state is TransferState.PAUSED:
-        done = fmt.percent(transfer.done_bytes, transfer.size_bytes)
-        return cell(f"{glyphs.stopped} paused {done}", "warn")
+        return cell(f"{glyphs.stopped} paused {percent_done(transfer)}", "warn")
     if transfer.size_bytes < 0:
         return cell(fmt.size(transfer.done_bytes), "accent")
-    share = transfer.done_bytes / transfer.size_bytes if transfer.size_bytes else 0.0
-    return (
-        *_bar(transfer, min(share, 0.999), glyphs),
-        (f" {fmt.percent(transfer.done_bytes, transfer.size_bytes):>4}", ""),
-    )
+    share = transfer.progress.total / transfer.work if transfer.work else 0.0
+    return (*_bar(transfer, min(share, 0.999), glyphs), (f" {percent_done(transfer):>4}", ""))
+
+
+def percent_done(transfer: Transfer) -> str:
+    """Return the progress of an unfinished transfer, such as "51%", or "" if its size is unknown."""
+    return fmt.percent(transfer.progress.total, transfer.work)
 
 
 def _bar(transfer: Transfer, share: float, glyphs: Glyphs) -> Cell:
     """Return the progress bar. For an upload it has three layers: fully replicated, durable and sent bytes."""
     if transfer.direction is not Direction.STORE or not transfer.size_bytes:
         return charts.bar(share, BAR_CELLS, glyphs)
-    replicated, durable = (done / transfer.size_bytes for done in (transfer.copied_bytes, transfer.durable_bytes))
+    sent = max(transfer.done_bytes, 1)
+    replicated, durable = (share * done / sent for done in (transfer.copied_bytes, transfer.durable_bytes))
     shares: list[tuple[float, str, Tone]] = [
         (replicated, glyphs.full, "good"),
         (durable, glyphs.durable, "accent"),
@@ -140,15 +146,36 @@ def _acknowledged(transfer: Transfer, names: Mapping[str, str]) -> str:
 
 def _amount(transfer: Transfer) -> str:
     if transfer.files > 1:
-        return f"{transfer.files_done} of {fmt.plural(transfer.files, 'file')}"
+        amount = f"{fmt.count(transfer.files_done)} of {fmt.count(transfer.files)}"
+        return f"{amount} files" if transfer.files < 100_000 else amount  # a longer text would not fit the column
     if transfer.size_bytes < 0 or transfer.state is TransferState.QUEUED:
         return fmt.size(max(transfer.size_bytes, 0))
     return f"{fmt.size(transfer.done_bytes)} / {fmt.size(transfer.size_bytes)}"
 
 
 def _rate(transfer: Transfer, now: float) -> str:
-    still = transfer.state is not TransferState.ACTIVE or transfer.rate.stalled_s(now) is not None
-    return "" if still or not transfer.done_bytes else fmt.rate(transfer.rate.per_s)
+    return fmt.rate(transfer.rate.per_s) if _is_moving(transfer, now) and transfer.done_bytes else ""
+
+
+def _is_moving(transfer: Transfer, now: float) -> bool:
+    return transfer.state is TransferState.ACTIVE and transfer.progress.stalled_s(now) is None
+
+
+def file_rate(transfer: Transfer, now: float) -> str:
+    """Return a text such as "190 files/s", or "" if the transfer does not finish at least one file per second."""
+    return format_file_rate(transfer.file_rate.per_s) if transfer.files > 1 and _is_moving(transfer, now) else ""
+
+
+def activity_line(transfer: Transfer, now: float, glyphs: Glyphs, width: int) -> Cell:
+    """Return the files per second and the current file of a running transfer of several files, or else ()."""
+    if transfer.state is not TransferState.ACTIVE or transfer.files < 2 or not transfer.current:
+        return ()
+    rate = file_rate(transfer, now)
+    before = f"{rate} {glyphs.dot} now " if rate else "now "
+    return (
+        (before, "dim"),
+        (fmt.clip_middle(fmt.printable(transfer.current), width - len(before), glyphs.ellipsis), ""),
+    )
 
 
 def time_left(transfer: Transfer, now: float, glyphs: Glyphs) -> Cell:
@@ -160,15 +187,16 @@ def time_left(transfer: Transfer, now: float, glyphs: Glyphs) -> Cell:
         return cell("p resumes", "dim")
     if transfer.state is TransferState.QUEUED:
         return ()
-    if transfer.size_bytes >= 0 and transfer.done_bytes >= transfer.size_bytes > 0:
+    progress = transfer.progress
+    if progress.total >= transfer.work > 0:
         return cell("confirming" if transfer.direction is Direction.STORE else "checking", "accent")
-    stalled = transfer.rate.stalled_s(now)
+    stalled = progress.stalled_s(now)
     if stalled is not None:
         return cell(f"stalled {fmt.age(stalled)}", "warn")
-    left = transfer.rate.remaining_s(transfer.size_bytes, now)
+    left = progress.remaining_s(transfer.work, now)
     if left is not None:
         return cell(fmt.duration(left))
-    return cell(glyphs.dash, "dim") if transfer.rate.settled(now) else ()
+    return cell(glyphs.dash, "dim") if progress.settled(now) else ()
 
 
 def _outcome(transfer: Transfer, glyphs: Glyphs, width: int) -> Cell:
@@ -191,7 +219,7 @@ def _outcome(transfer: Transfer, glyphs: Glyphs, width: int) -> Cell:
     done = f"{glyphs.done} {_DONE_WORDS[transfer.direction]}"
     variants = [f"{many}{size} in {fmt.duration(took)}{rate}", f"{many}{size}{rate}", f"{size}{rate}"]
     fitting = (variant for variant in variants if not width or len(done) + 2 + len(variant) <= width)
-    spans: list[Span] = [(done, "good"), (f"  {next(fitting, variants[-1])}", "dim")]
+    spans: list[Span] = [(done, "good"), (f"  {next(fitting, variants[-1])}", "")]
     if transfer.text:
         spans.append((f"  {fmt.printable(transfer.text)}", "warn"))
     if transfer.place and transfer.direction is Direction.RETRIEVE:
@@ -234,6 +262,8 @@ def transfer_lines(transfer: Transfer, now: float, glyphs: Glyphs, names: Mappin
     lines = [_field("what", f"{transfer.direction} {fmt.printable(transfer.name)}")]
     if transfer.files > 1:
         lines.append(_field("files", f"{fmt.count(transfer.files_done)} of {fmt.count(transfer.files)}"))
+        if transfer.current and transfer.state is TransferState.ACTIVE:
+            lines.append(_field("now", fmt.printable(transfer.current)))
     if transfer.place:
         lines.append(
             _field("to" if transfer.direction is Direction.RETRIEVE else "from", fmt.printable(transfer.place))
@@ -278,7 +308,7 @@ def _timing(transfer: Transfer, now: float, glyphs: Glyphs) -> list[Cell]:
     rate = fmt.rate(transfer.rate.per_s) if transfer.done_bytes else glyphs.dash
     return [
         _field("elapsed", took),
-        _field("rate", rate),
+        _field("rate", ", ".join(filter(None, (rate, file_rate(transfer, now))))),
         _field("time left", text_of(time_left(transfer, now, glyphs))),
     ]
 
@@ -315,10 +345,15 @@ def dock_lines(
     moving = [transfer for transfer in in_order(transfers) if not transfer.ended][:ROWS]
     placed = fit(TRANSFER_COLUMNS, width - 2)
     name_width = next(each.width for each in placed if each.column.name == "name")
-    rows = [transfer_cells(transfer, now, glyphs, name_width=name_width, names=names) for transfer in moving]
     lines: list[Cell] = [((" ", ""), *summary)]
-    lines += [((" ", ""), *_join_cells(row, placed, glyphs.ellipsis)) for row in rows]
-    return [*lines, *[()] * (ROWS - len(rows))]
+    spare = ROWS - len(moving)
+    for transfer in moving:
+        row = transfer_cells(transfer, now, glyphs, name_width=name_width, names=names)
+        lines.append(((" ", ""), *_join_cells(row, placed, glyphs.ellipsis)))
+        if spare and (activity := activity_line(transfer, now, glyphs, width - 4)):
+            lines.append((("   ", ""), *activity))
+            spare -= 1
+    return [*lines, *[()] * spare]
 
 
 def _join_cells(row: Row, placed: Sequence[SizedColumn], ellipsis: str) -> Cell:

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from dfs_core.client import IfExists
 from dfs_core.client import Transfer as NodeTransfer
 from dfs_core.client.excludes import Excluded
-from dfs_core.util.rate_estimator import Rate
+from dfs_core.util.rate_estimator import Rate, work, work_rate
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import ENDED, Direction, TransferState
 from dfs_tui.files.state import leaf_of
@@ -86,6 +86,8 @@ class Transfer(msgspec.Struct, frozen=True):
     own: bool
     files: int = 1
     files_done: int = 0
+    file_rate: Rate = Rate()  # of `files_done`, if the transfer has several files
+    current: str = ""  # the key of a file that is being transferred
     ended_at: float = 0.0
     text: str = ""
     place: str = ""
@@ -100,6 +102,16 @@ class Transfer(msgspec.Struct, frozen=True):
     @property
     def done_bytes(self) -> int:
         return self.rate.total
+
+    @property
+    def work(self) -> int:
+        """The work of the whole transfer, which counts files as well as bytes, or -1 if the size is unknown."""
+        return work(self.size_bytes, self.files) if self.files > 1 and self.size_bytes >= 0 else self.size_bytes
+
+    @property
+    def progress(self) -> Rate:
+        """The work that is done, and its rate. The percentage and the remaining time follow from it."""
+        return work_rate(self.rate, self.file_rate) if self.files > 1 else self.rate
 
     @property
     def durable_bytes(self) -> int:
@@ -157,7 +169,7 @@ def apply_event(transfers: Transfers, event: events.TransferEvent, now: float) -
             transfer = _ended(transfer, event, now)
         case events.TransferHeld():
             state = TransferState.PAUSED if event.paused else TransferState.QUEUED  # a resumed transfer is queued again
-            transfer = replace(transfer, state=state, rate=Rate.begin(now, transfer.done_bytes))
+            transfer = _restarted(transfer, state, now)
         case events.TransferPrioritised():
             transfer = replace(transfer, priority=event.priority)
     return _trim_finished({**transfers, event.id: transfer})
@@ -184,10 +196,21 @@ def _advanced(transfer: Transfer, event: events.TransferAdvanced, now: float) ->
     if transfer.state is TransferState.PAUSED:
         return transfer
     if transfer.state is TransferState.QUEUED:
-        begun = Rate.begin(now, transfer.done_bytes)
-        transfer = replace(transfer, state=TransferState.ACTIVE, begun_at=now, rate=begun)
-    rate = transfer.rate.observe(now, event.done_bytes)
-    return replace(transfer, rate=rate, files_done=event.files_done, stored_bytes=event.stored_bytes)
+        transfer = replace(_restarted(transfer, TransferState.ACTIVE, now), begun_at=now)
+    return replace(
+        transfer,
+        rate=transfer.rate.observe(now, event.done_bytes),
+        file_rate=transfer.file_rate.observe(now, event.files_done),
+        files_done=event.files_done,
+        stored_bytes=event.stored_bytes,
+        current=event.current,
+    )
+
+
+def _restarted(transfer: Transfer, state: TransferState, now: float) -> Transfer:
+    """Return `transfer` in the new `state`, with rates that are measured from `now`."""
+    rate, file_rate = Rate.begin(now, transfer.done_bytes), Rate.begin(now, transfer.files_done)
+    return replace(transfer, state=state, rate=rate, file_rate=file_rate)
 
 
 def _ended(transfer: Transfer, event: events.TransferEnded, now: float) -> Transfer:
@@ -217,7 +240,7 @@ def apply_report(transfers: Transfers, link: str, report: NodeTransfer, now: flo
     base = known or Transfer(
         id=name,
         direction=_parse_enum(Direction, report.direction, Direction.REPAIR),
-        name=report.key,
+        name="small files in several folders" if report.key == "/" else report.key,
         state=state,
         size_bytes=report.bytes_total,
         rate=Rate.begin(now - report.elapsed_s),
@@ -345,7 +368,7 @@ class Summary(msgspec.Struct, frozen=True):
     left_bytes: int
     store_rate: float
     retrieve_rate: float
-    share: float  # the completed fraction of the bytes of all unfinished transfers, from 0 to 1
+    share: float  # the completed fraction of the work of all unfinished transfers, from 0 to 1
     remaining_s: float | None
 
     @property
@@ -358,11 +381,12 @@ def summarise(transfers: Iterable[Transfer], now: float) -> Summary:
     every = list(transfers)
     states = Counter(transfer.state for transfer in every)
     sized = [transfer for transfer in every if not transfer.ended and transfer.size_bytes >= 0]
-    size = sum(transfer.size_bytes for transfer in sized)
+    total = sum(transfer.work for transfer in sized)
+    done = sum(min(transfer.progress.total, transfer.work) for transfer in sized)
     left = sum(max(transfer.size_bytes - transfer.done_bytes, 0) for transfer in sized)
-    moving = [t for t in every if t.state is TransferState.ACTIVE and t.rate.stalled_s(now) is None]
+    moving = [t for t in every if t.state is TransferState.ACTIVE and t.progress.stalled_s(now) is None]
     rates = {way: sum(t.rate.per_s for t in moving if t.direction is way) for way in Direction}
-    rate = sum(rates.values())
+    rate = sum(transfer.progress.per_s for transfer in moving)
     settled = any(transfer.rate.settled(now) for transfer in moving)
     return Summary(
         active=states[TransferState.ACTIVE],
@@ -372,8 +396,8 @@ def summarise(transfers: Iterable[Transfer], now: float) -> Summary:
         left_bytes=left,
         store_rate=rates[Direction.STORE],
         retrieve_rate=rates[Direction.RETRIEVE],
-        share=sum(transfer.done_bytes for transfer in sized) / size if size else 0.0,
-        remaining_s=left / rate if settled and rate > 0 and left else None,
+        share=done / total if total else 0.0,
+        remaining_s=(total - done) / rate if settled and rate > 0 and done < total else None,
     )
 
 

@@ -259,7 +259,7 @@ class OwnTransfers:
             except SourceError as error:
                 fatal_error = with_advice(error.__cause__, str(error), UPLOAD_ADVICE)
             except asyncio.CancelledError:
-                stored = f"{tracker.files_done} of {many} files were stored" if many > 1 else "nothing was stored"
+                stored = f"{tracker.files_done:,} of {many:,} files were stored" if many > 1 else "nothing was stored"
                 self.bridge.receive(events.TransferEnded(name, TransferState.CANCELLED, stored))
                 raise
             finally:
@@ -270,7 +270,7 @@ class OwnTransfers:
                 self.bridge.note(Level.ERROR, f"{key} was not stored: {why}")
             if left:
                 first = fatal_error or next(iter(tracker.failures.values()))
-                action.outcome = first if many == 1 else f"{len(left)} of {many} files were not stored: {first}"
+                action.outcome = first if many == 1 else f"{len(left):,} of {many:,} files were not stored: {first}"
                 action.failed = True
                 if fatal_error or len(left) > 1:
                     self.bridge.note(Level.ERROR, f"{plan.name}: {action.outcome}")
@@ -335,10 +335,10 @@ class OwnTransfers:
     async def _write(self, name: str, request: DownloadRequest, path: str) -> str:
         report = self._progress_callback(name)
         async with self._slot(name, request.size_bytes):
-            report(0, 0, 0)
+            report(0, 0, 0, "")
             if request.is_folder:
                 return await self._write_folder(request, path, report)
-            if_exists, progress = request.if_exists, lambda moved: report(moved, 0, 0)
+            if_exists, progress = request.if_exists, lambda moved: report(moved, 0, 0, "")
             done = await self.bridge.source.call(
                 lambda client: client.retrieve_path(
                     request.key, path, version=request.version, progress=progress, if_exists=if_exists, follow=False
@@ -356,7 +356,7 @@ class OwnTransfers:
             self.bridge.note(Level.ERROR, f"{key} was not retrieved: {why}")
         if failed:
             every = fmt.plural(tracker.files + len(failed), "file")
-            raise SourceError(f"{tracker.files} of {every} were retrieved. {failed[0][0]}: {failed[0][1]}")
+            raise SourceError(f"{tracker.files:,} of {every} were retrieved. {failed[0][0]}: {failed[0][1]}")
         return path
 
     @contextmanager

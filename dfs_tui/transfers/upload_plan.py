@@ -93,7 +93,7 @@ class Plan(msgspec.Struct, frozen=True):
     files: tuple[PlannedFile, ...]
     skipped: tuple[SkippedPath, ...]
     size_bytes: int
-    name: str  # the name of the transfer: the key, or the common folder
+    name: str  # the name of the transfer: see `_name`
     existing: int = 0
     renamed: tuple[PlannedFile, ...] = ()  # files that got a new key because theirs exists
     first_existing: str = ""
@@ -201,10 +201,15 @@ def _clash(files: Sequence[PlannedFile]) -> str:
 
 
 def _name(files: Sequence[PlannedFile]) -> str:
+    """Return the name of a transfer: its only key, its common folder, or else the top-level names, folders first."""
     if len(files) == 1:
         return files[0].key
-    shared = posixpath.commonpath([file.key for file in files]) if files else ""
-    return f"{shared}/" if shared else f"{len(files)} files"
+    if shared := posixpath.commonpath([file.key for file in files]) if files else "":
+        return f"{shared}/"
+    tops = dict.fromkeys("".join(file.key.partition("/")[:2]) for file in files)
+    names = sorted(tops, key=lambda name: not name.endswith("/"))
+    more = f" and {fmt.count(len(names) - 2)} more" if len(names) > 2 else ""
+    return ", ".join(names[:2]) + more
 
 
 NAME_CELLS = 26

@@ -11,6 +11,7 @@ from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.state import node_names
 from dfs_tui.transfers.render import (
     TRANSFER_COLUMNS,
+    activity_line,
     counts,
     remaining_phrases,
     summary_line,
@@ -98,10 +99,18 @@ class TransfersPane(Pane):
         self.tabs.set_lines([tab_line(every, self.tab)])
         total = summary_line(summary, view_model.glyphs, self.total.size.width, pointer="")
         self.total.set_class(bool(total), "-on")
-        self.total.set_lines([((" all  ", "dim"), *total)] if total else [])
+        self.total.set_lines([*self._activity(view_model, every), ((" all  ", "dim"), *total)] if total else [])
         shown, folders = in_tab(every, self.tab), self.tab in ("all", "active")
         self._unfinished = [transfer.id for transfer in shown if not transfer.ended]
         list_transfers(self.table, view_model, shown, self._empty(view_model), folders=folders)
+
+    def _activity(self, view_model: ViewModel, transfers: Sequence[Transfer]) -> list[Cell]:
+        """Return the current file of the selected transfer or, if it has none, of the first transfer that has one."""
+        selected_first = sorted(transfers, key=lambda transfer: transfer.id != self.table.cursor_id)
+        width = self.size.width - 8
+        lines = (activity_line(transfer, view_model.now, view_model.glyphs, width) for transfer in selected_first)
+        line = next(filter(None, lines), None)
+        return [(("      ", ""), *line)] if line else []
 
     def _empty(self, view_model: ViewModel) -> list[Cell]:
         if self.tab == "all" or not view_model.transfers:

@@ -105,6 +105,7 @@ def transfers():
     """Yield the lines of transfers.txt: a transfer in each of its states, drawn at a given time."""
     begun, some = (0.0, events.TransferAdvanced("own/1", 0, 0)), (5.0, events.TransferAdvanced("own/1", 25 * MIB, 7))
     every = (5.0, events.TransferAdvanced("own/1", 100 * MIB, 0))
+    small = events.TransferAdvanced("own/1", 50_000, 10_208, 50_000)
     copies = {"a" * 64: 50, "b" * 64: 49, "c" * 64: 50}
     report = transfer_of("t", Direction.STORE, "beach.raw", TransferState.ACTIVE, 20 * MIB, 100 * MIB)
     report = replace(report, bytes_copied=10 * MIB, copies=copies)
@@ -127,6 +128,8 @@ def transfers():
         ("all bytes are sent", moved(begun, every), 5.0),
         ("all bytes are here", moved(begun, every, way=Direction.RETRIEVE), 5.0),
         ("a folder", moved(begun, some, files=14), 5.0),
+        ("small files before a film", moved(begun, (5.0, small), files=20_003), 5.0),
+        ("empty files", moved(begun, (5.0, replace(small, done_bytes=0)), files=200_000, size=0), 5.0),
         ("of unknown length", moved(begun, some, size=-1), 5.0),
         ("stored", ended(TransferState.DONE), 9.0),
         ("retrieved", ended(TransferState.DONE, place="/dl/beach.raw"), 9.0),

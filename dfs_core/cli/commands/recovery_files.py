@@ -325,7 +325,7 @@ async def _download_missing(client: Client, comparison: Comparison, target: Path
     from dfs_core.client.folders.retrieve import LocalFiles, retrieve_entries
 
     with ProgressBar("reading") as report.bar:
-        report.bar.set_total(sum(entry.size for entry in comparison.missing))
+        report.bar.set_total(sum(entry.size for entry in comparison.missing), len(comparison.missing))
         if comparison.missing:
             await retrieve_entries(client, "", target, comparison.missing, report, LocalFiles({}, {}))
     if comparison.same:
@@ -347,7 +347,8 @@ async def _download(client: Client, key: str, target: Path, report: RetrieveRepo
     path = path_below(target, "", key) if key else target
     with ProgressBar("reading") as report.bar:
         if report.bar.visible:
-            report.bar.set_total(sum(one.bytes for one in (await client.folder_totals(key)).totals))
+            totals = (await client.folder_totals(key)).totals
+            report.bar.set_total(sum(one.bytes for one in totals), sum(one.files for one in totals))
         try:
             await retrieve_folder(client, key, path, report, if_exists=IfExists.FAIL, keep_same=True)
         except KeyNotFound:

@@ -232,7 +232,7 @@ async def _retrieve_folder(
             if report.bar.visible:
                 with contextlib.suppress(Refused):  # older nodes do not support this request
                     totals = (await client.folder_totals(prefix, at=at)).totals
-                    report.bar.set_total(sum(one.bytes for one in totals))
+                    report.bar.set_total(sum(one.bytes for one in totals), sum(one.files for one in totals))
             await retrieve_folder(
                 client,
                 prefix,
@@ -278,6 +278,7 @@ class RetrieveReport(Report):
         self.files = self.bytes = self.existing = self.differing = 0
 
     def retrieved(self, outcome: Retrieved) -> None:
+        self.bar.file_done()
         if outcome.renamed:
             self.renamed.append(outcome)
         if outcome.skipped:

@@ -195,16 +195,21 @@ async def _store_paths(client: Client, paths: Sequence[str], options: StoreOptio
 
 
 async def _set_total(roots: Sequence[Root], bar: ProgressBar, excluded: Excluded) -> None:
-    """Add up the sizes of all files, and set the sum as the total of the progress bar.
+    """Count all files and add up their sizes, and set the result as the total of the progress bar.
 
     This runs in a thread during the upload, so that it does not delay the start.
     """
-    bar.set_total(await asyncio.to_thread(_bytes_of, roots, excluded))
+    bar.set_total(*await asyncio.to_thread(_bytes_and_files, roots, excluded))
 
 
-def _bytes_of(roots: Sequence[Root], excluded: Excluded) -> int:
+def _bytes_and_files(roots: Sequence[Root], excluded: Excluded) -> tuple[int, int]:
     walk_options = Walked(excluded=excluded)
-    return sum(item.facts.st_size for root in roots for item in walk(root, walk_options) if isinstance(item, Found))
+    size_bytes = files = 0
+    for root in roots:
+        for item in walk(root, walk_options):
+            size_bytes += item.facts.st_size if isinstance(item, Found) else 0
+            files += 1
+    return size_bytes, files
 
 
 class StoreReport(Report):
@@ -219,6 +224,7 @@ class StoreReport(Report):
     def stored(self, found: Found, outcome: FileStored) -> None:
         if self._options.as_json or not self._options.recursive:
             _print_stored(outcome, found.path, self._options)
+        self.bar.file_done()
         self._files += 1
         self._bytes += outcome.size
         self._sent += outcome.sent_bytes
@@ -227,6 +233,7 @@ class StoreReport(Report):
         if self._options.as_json:
             outcome = FileStored(entry.key, entry.version, entry.size, "", entry.chunks, 0, 0, entry.copies)
             out_json(outcome, path=found.path, unchanged=True)
+        self.bar.file_done()
         self._unchanged += 1
 
     def left_out(self, path: str) -> None:

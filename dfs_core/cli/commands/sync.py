@@ -187,6 +187,8 @@ class SyncReport(Report):
         if is_folder_key(done.key):  # an empty folder or a folder's permissions; only files are listed and counted
             return
         self.publish(changed=done.key, changed_ms=_now_ms())
+        if done.act in ("store", "retrieve"):
+            self.bar.file_done()
         self._counts[done.act] += 1
         self._bytes[done.act] += done.size
         self._sent += sent
@@ -221,8 +223,8 @@ class SyncReport(Report):
             self.publish(problem=text)
         say(text)
 
-    def begins(self, total: int) -> None:
-        self.bar.set_total(total)
+    def begins(self, total: int, files: int) -> None:
+        self.bar.set_total(total, files)
 
     def print_summary(self) -> None:
         """Print the totals of the sync run."""

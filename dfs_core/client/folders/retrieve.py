@@ -189,7 +189,10 @@ def _restrict(path: Path, permissions: int) -> None:
 
 
 class RetrieveWatcher(Protocol):
-    """Callbacks that receive the results of `retrieve_folder`. They run in the event loop and must not block."""
+    """Callbacks that receive the results of `retrieve_folder`. They run in the event loop and must not block.
+
+    An optional method `started(key)` reports that a file is being downloaded on its own (not in a batch).
+    """
 
     def retrieved(self, outcome: Retrieved) -> None: ...
     def failed(self, problem: Problem) -> None: ...
@@ -594,6 +597,7 @@ class _TreeDownloader:
         if_exists = IfExists.FAIL if destination.existing is _ExistingKind.NOTHING and not numbers else self._if_exists
         if replaces is not None:
             if_exists = IfExists.REPLACE
+        getattr(self._watcher, "started", lambda _: None)(entry.key)
         moved = ProgressDelta(self._watcher.moved)
         return await with_reconnect(
             lambda: self._client.retrieve_path(

@@ -81,9 +81,9 @@ PASSES_MAX = 3  # passes over a directory, if files are renamed during the uploa
 class StoreWatcher(Protocol):
     """Callbacks that receive the results of `store_roots`. They run in the event loop and must not block.
 
-    Three more methods are optional: `noted(path, text)` receives remarks about an uploaded file, `left_out(path)`
-    reports dfs's own data, which is never uploaded, and `stored_folder(found, outcome)` reports an uploaded folder
-    entry (the key that represents a directory).
+    Four more methods are optional: `started(key)` reports that a file is being uploaded on its own (not in a batch),
+    `noted(path, text)` receives remarks about an uploaded file, `left_out(path)` reports dfs's own data, which is never
+    uploaded, and `stored_folder(found, outcome)` reports an uploaded folder entry (the key of a directory).
     """
 
     def stored(self, found: Found, outcome: FileStored) -> None: ...
@@ -491,6 +491,7 @@ class FolderUploader:
         """Upload one file. Retry if it changes while being read, or if the connection to the node is lost."""
         changes, waits = 1, self._node_waits_for_peers
         lost: list[PeerUnreachable] = []
+        _call_optional(self._watcher, "started", found.key)
         while True:
             moved = ProgressDelta(self._watcher.moved)
             try:

@@ -403,8 +403,8 @@ class _SyncPass:
         steps = await resolve_name_clashes(run, steps)
         if self._scheduler is not None:
             steps, self._later = self._scheduler.split(run, steps, self._readonly_keys)
-        transfers = (step for step in steps if step.action in (SyncAction.RETRIEVE, SyncAction.STORE))
-        run.watcher.begins(sum(map(transfer_size, transfers)))
+        transfers = [step for step in steps if step.action in (SyncAction.RETRIEVE, SyncAction.STORE)]
+        run.watcher.begins(sum(map(transfer_size, transfers)), sum(not step.is_folder for step in transfers))
         await self._retrieve([step for step in steps if step.action is SyncAction.RETRIEVE])
         await remove_empty(run)  # directories that renames have left empty
         await self._store([step for step in steps if step.action is SyncAction.STORE])

@@ -53,8 +53,8 @@ class SyncWatcher(Protocol):
 
     def failed(self, problem: Problem) -> None: ...
     def noted(self, path: str, text: str) -> None: ...
-    def begins(self, total: int) -> None:
-        """Report that the transfers are about to start, and that they add up to `total` bytes."""
+    def begins(self, total: int, files: int) -> None:
+        """Report that the transfers are about to start, and that they are `files` files of `total` bytes."""
 
     def moved(self, count: int) -> None:
         """Report that `count` more bytes were uploaded or downloaded."""

@@ -331,7 +331,7 @@ class FolderWorker:
         if path in self._root_paths:
             self._set(notes=(text, *self.state.notes))
 
-    def begins(self, total: int) -> None:
+    def begins(self, total: int, files: int) -> None:
         self._bytes_left = total
 
     def moved(self, count: int) -> None:

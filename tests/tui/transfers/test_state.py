@@ -76,7 +76,10 @@ def test_what_others_store_later_under_the_same_name_has_its_own_row(key):
     book = state.apply_report(mine, "n1", told(key=key), 60.0)
     book = state.apply_report(book, "n1", told(TransferState.DONE, key, 100), 61.0)
     assert book["own/1"] == mine["own/1"]
-    assert (book["n1/t1"].name, book["n1/t1"].state) == (key, TransferState.DONE)
+    assert (book["n1/t1"].name, book["n1/t1"].state) == (
+        "small files in several folders" if key == "/" else key,
+        TransferState.DONE,
+    )
 
 
 def test_a_report_about_another_clients_transfer_or_the_other_direction_adds_a_row():

@@ -107,21 +107,25 @@ FILES = [PlannedFile(f"/d/{name}", name, 10) for name in "abcd"]
 
 
 def test_upload_progress_counts_files_and_never_decreases():
-    told: list[tuple[int, int, int]] = []
+    told: list[tuple[int, int, int, str]] = []
     tally = UploadTracker(FILES, [PlannedFile("/d", "folder", 0)], lambda *through: told.append(through), no_turn, {})
     assert len(tally.begin()) == 5
     tally.moved(10)
     tally.stored(FoundFile("/d/a", "a", Path("/").stat()), entry_of("a", 1, 10, 0.0))
+    assert told[-1][3] == "a", "a file of a batch is reported only when it is done"
+    tally.started("b")
+    tally.started("c")
     tally.moved(7)
+    assert told[-1][3] == "b"
     tally.failed(Problem("/d/c", DfsError("unreadable"), "c"))
     assert tally.failures == {"c": "unreadable"}
     assert len(tally.begin()) == 4  # a pause, or a lost link: what was in the middle is counted again
     assert tally.failures == {}
     tally.moved(5)
-    assert told[-1] == (17, 1, 10)
+    assert told[-1][:3] == (17, 1, 10)
     tally.moved(5)
     tally.unchanged(FoundFile("/d/b", "b", Path("/").stat()), entry_of("b", 1, 10, 0.0))
-    assert told[-1] == (20, 2, 20)
+    assert told[-1][:3] == (20, 2, 20)
     assert tally.remaining() == FILES[2:]
     assert tally.same == {"b"}
 

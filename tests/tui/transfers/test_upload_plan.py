@@ -52,7 +52,7 @@ def test_the_plan_counts_what_it_will_do():
     assert (made.size_bytes, made.existing, made.name, made.problem) == (30, 1, "p/2024/", "")
     assert [left.why for left in made.skipped] == ["not readable"]
     two = Scan(("/a", "/b"), (ScannedFile("/a", "a", 1), ScannedFile("/b", "b", 1)))
-    assert plan(two, "", ()).name == "2 files", "they have no folder in common"
+    assert plan(two, "", ()).name == "a, b", "they have no folder in common"
 
 
 def test_changed_files_or_all_of_them_get_a_new_version():

@@ -27,6 +27,7 @@ from dfs_core.cli.terminal import StatusLine, confirm_with_yes, confirmed, out, 
 from dfs_core.encoding.admin_messages import ChangeLayout, PreviewLayout
 from dfs_core.encoding.control_messages import ChangeSetting, CollectNow, CopyKey, GetStatus, RemoveKeys
 from dfs_core.util.format import escaped
+from dfs_core.util.rate_estimator import Rate, work
 
 
 class Tagged(msgspec.Struct, tag="a_tag"):
@@ -76,7 +77,7 @@ async def test_a_long_run_on_a_terminal_shows_its_progress(monkeypatch):
         bar.moved(20 * 2**20)
     shown = said.getvalue()
     assert "storing [red]a[/red]" in shown, "a name is no markup"
-    assert "60.0/80.0 MiB" in shown
+    assert "60.0 MiB / 80.0 MiB" in shown
     assert "left" not in shown, "it is too early for an estimate"
 
 
@@ -95,7 +96,14 @@ async def test_a_long_run_on_a_terminal_shows_its_progress(monkeypatch):
     ],
 )
 def test_progress_shows_rate_and_remaining_time_when_known(moved, total, rate, elapsed_s, still_s, said):
-    assert format_progress(moved, total, rate, elapsed_s=elapsed_s, still_s=still_s) == said
+    measured = Rate(begun_at=0.0, at=elapsed_s, total=moved, moved_at=elapsed_s - still_s, per_s=rate or 0.0)
+    assert format_progress(measured, Rate(), total, elapsed_s) == said
+
+
+def test_the_remaining_time_counts_files_as_well_as_bytes():
+    """2,000 of 6,000 tiny files took 4 s, and a film of 100 MiB follows them. By its bytes, that would take hours."""
+    size, files = Rate.begin(0.0).observe(4.0, 10_000), Rate.begin(0.0).observe(4.0, 2000)
+    assert format_progress(size, files, work(100 << 20, 6001), 4.0) == "2.44 KiB/s  500 files/s  11 s left"
 
 
 async def test_a_printed_line_replaces_the_progress_bar(monkeypatch):

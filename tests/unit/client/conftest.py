@@ -83,7 +83,7 @@ class Watcher:
     def noted(self, path: str, text: str) -> None:
         self.notes.append(text)
 
-    def begins(self, total: int) -> None: ...
+    def begins(self, total: int, files: int) -> None: ...
 
     def moved(self, count: int) -> None:
         self.bytes += count
