@@ -89,11 +89,18 @@ class Controller:
         self.show_dialog(dialog, closed, missed=missed)
 
     def confirm(
-        self, title: str, text: Sequence[str | Cell], *answers: Answer, danger: bool = False, missed: str = ""
+        self,
+        title: str,
+        text: Sequence[str | Cell],
+        *answers: Answer,
+        danger: bool = False,
+        accepts_yes: bool = True,
+        missed: str = "",
     ) -> None:
         """Show a confirmation dialog and run the callback of the answer that the user chooses."""
         callbacks = {key: callback for key, _, callback in answers}
-        dialog = ConfirmDialog(title, text, [answer[:2] for answer in answers], self.glyphs, danger=danger)
+        choices = [answer[:2] for answer in answers]
+        dialog = ConfirmDialog(title, text, choices, self.glyphs, danger=danger, accepts_yes=accepts_yes)
         self.ask(dialog, lambda key: callbacks[key](), missed=missed)
 
     def show_dialog(

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
 from dfs_tui.files.key_index import KeyTable
+from dfs_tui.files.natural_order import sorted_naturally
 from dfs_tui.files.state import KeyIndex, Order, leaf_of, parent_of
 from dfs_tui.files.target_copies_lookup import TargetCopies
 from dfs_tui.widgets import charts
@@ -113,7 +114,7 @@ class FolderList:
         self._rows = [*([PARENT] if self.path else []), *self._sorted(order)]
 
     def _sorted(self, order: Order) -> list[str]:
-        rows = sorted(self.totals, reverse=order.reverse)
+        rows = sorted_naturally(self.totals, reverse=order.reverse)
         if order.column not in _VALUES:
             return folders_first(rows)
         descending, value = _VALUES[order.column]

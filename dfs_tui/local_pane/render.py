@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from dfs_tui.files.file_types import tone_of
 from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.files.state import KeyIndex
 from dfs_tui.local_pane.state import CompareResult, Comparison
@@ -59,7 +60,7 @@ def local_cells(
     name = fmt.printable(row.rstrip("/"))
     shown = fmt.clip_middle(name, width - is_folder, glyphs.ellipsis) if width else name
     return {
-        "key": cell(f"{shown}/", "strong") if is_folder else cell(shown),
+        "key": cell(shown + "/" * is_folder, tone_of(row)),
         "like": comparison_cell(like, machine=True),
         "size": EMPTY_CELL if is_folder else cell(fmt.size(entry.size)),
         "age": cell(fmt.age(max(wall_s - entry.stored_ms / 1000, 0.0)), "dim"),

@@ -9,6 +9,7 @@ from enum import Flag, auto
 
 from dfs_core.client.filename_key_mapping import file_name, key_part
 from dfs_tui.files.folder_listing import PARENT, folders_first
+from dfs_tui.files.natural_order import sorted_naturally
 from dfs_tui.files.state import KeyIndex, leaf_of, parent_of
 
 SORTS = ("key", "size", "age")
@@ -35,7 +36,9 @@ class LocalListing:
         if self._cached_visible is not index.visible:  # `visible` is replaced by a new object after each change
             self._cached_visible = index.visible
             above = self.path not in ("", "/") and not index.filter
-            shown = folders_first(index.visible) if index.order.column == "key" else index.visible
+            shown = index.visible
+            if index.order.column == "key":
+                shown = folders_first(sorted_naturally(shown, reverse=index.order.reverse))
             self._rows = [PARENT, *shown] if above else shown
         return self._rows
 

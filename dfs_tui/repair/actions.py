@@ -139,7 +139,7 @@ class RepairActions(Controller):
 
         answers = [("F", "Free without losing files", partial(delete, harmless))] if harmless else []
         answers += [("A", "Free all", partial(delete, available))] if len(harmless) < len(available) else []
-        self.confirm("Free up space?", lines, *answers, danger=True)
+        self.confirm("Free up space?", lines, *answers, danger=True, accepts_yes=bool(harmless))
 
     def run_worker_command(self, name: str, words: tuple[str, ...]) -> None:
         """Run the command `:workers ACTION WORKER [NODE]`, `:scrub [NODE]`, `:collect` or `:free`."""

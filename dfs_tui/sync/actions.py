@@ -101,7 +101,7 @@ class SyncedFolders(Controller):
 
             text += [(), f"Restored on purpose? O will {wanted}.", (), f"By mistake? N will {NEWER_VERSIONS_BACK}."]
             answers = [("O", "Use older versions", send("remove")), ("N", "Use newer versions", send("keep"))]
-            self.confirm("Which versions should all machines have?", text, *answers, danger=True)
+            self.confirm("Which versions should all machines have?", text, *answers, danger=True, accepts_yes=False)
             return
         if wanted:
             text += [(), f"Deleted on purpose? D will {wanted}."]
@@ -112,7 +112,7 @@ class SyncedFolders(Controller):
             text += [(), "Deleted by mistake? B copies the files back from the side that still has them."]
             answers.append(("B", "Bring back", send("keep")))
         text += [(), "If the files are on an unmounted disk, just mount it; no answer is needed."]
-        self.confirm("What happened to these files?", text, *answers, danger=True)
+        self.confirm("What happened to these files?", text, *answers, danger=True, accepts_yes=False)
 
     async def _compare(self, copy: str) -> None:
         from dfs_tui.sync.view import ConflictDialog

@@ -17,7 +17,8 @@ from rich.style import Style
 
 from dfs_tui.widgets.format import clip
 
-Tone = Literal["", "strong", "dim", "good", "warn", "bad", "accent"]
+FileKind = Literal["folder", "image", "video", "audio", "archive", "document", "code"]
+Tone = Literal["", "strong", "dim", "good", "warn", "bad", "accent", FileKind]
 SpanStyle = Tone | Style  # a literal Style only where the theme does not apply: images and highlighted code
 Span = tuple[str, SpanStyle]
 Cell = tuple[Span, ...]
@@ -64,13 +65,14 @@ class SizedColumn:
 
 
 GAP = 2  # blank cells between columns
+_SHRUNK_WIDTH = 8  # a flexible column never shrinks below this width
 
 
 def fit(columns: Sequence[Column], width: int) -> tuple[SizedColumn, ...]:
     """Lay out the columns that fit in `width` cells, in order. If any column is flexible, they fill the width exactly.
 
-    Columns are dropped by `priority`, highest number first. Columns with priority 0 are never dropped, so the caller
-    may have to clip them.
+    Columns are dropped by `priority`, highest number first. Columns with priority 0 are never dropped. If they do not
+    fit, the flexible ones shrink, and the caller may have to clip the rest.
     """
     kept = list(columns)
     while _total_width(kept) > width:
@@ -78,13 +80,13 @@ def fit(columns: Sequence[Column], width: int) -> tuple[SizedColumn, ...]:
         if not droppable:
             break
         kept.remove(max(droppable, key=lambda column: column.priority))
-    spare = max(width - _total_width(kept), 0)
+    spare = width - _total_width(kept)
     shares = sum(column.flex for column in kept)
     placed: list[SizedColumn] = []
     for column in kept:
         extra = 0
         if column.flex:
-            extra = spare * column.flex // shares
+            extra = max(spare * column.flex // shares, min(_SHRUNK_WIDTH - column.width, 0))
             spare -= extra
             shares -= column.flex
         placed.append(SizedColumn(column, column.width + extra))

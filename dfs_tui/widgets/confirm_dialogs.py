@@ -20,7 +20,8 @@ class ConfirmDialog(Dialog[str]):
     """A confirmation dialog. Its result is the shortcut of the chosen answer, or None if it was cancelled.
 
     `answers` holds (shortcut, label) pairs. Enter never selects an answer, because the user may have pressed it before
-    the dialog opened.
+    the dialog opened. `y` selects the first answer, and `n` cancels. Set `accepts_yes` to False if the title is not a
+    question that "yes" answers, or if the first answer destroys data.
     """
 
     def __init__(
@@ -31,10 +32,12 @@ class ConfirmDialog(Dialog[str]):
         glyphs: Glyphs,
         *,
         danger: bool = False,
+        accepts_yes: bool = True,
     ) -> None:
         super().__init__(glyphs)
         self.heading = title
         self._answers = tuple(answers)
+        self._yes = self._answers[0][0] if accepts_yes and self._answers else ""  # the shortcut that `y` stands for
         self._danger = danger
         self._text, self._below = Prose("confirm-text", text), Prose("confirm-below")
 
@@ -43,16 +46,19 @@ class ConfirmDialog(Dialog[str]):
         yield self.frame(self.heading, self._text, self._below, danger=self._danger)
 
     def _show_hint(self, hint: Cell) -> None:
-        self._below.set_lines([hint, self.buttons([*self._answers, ("esc", "Cancel")])])
+        answers = [(f"y/{key}" if key == self._yes != "y" else key, label) for key, label in self._answers]
+        self._below.set_lines([hint, self.buttons([*answers, ("n/esc" if self._yes else "esc", "Cancel")])])
 
     def on_key(self, event: events.Key) -> None:
         if event.key == "enter":
             keys = " or ".join(f"{key} ({label})" for key, label in self._answers)
             self._show_hint(cell(f"Enter does not confirm: press {keys}.", "warn"))
-        for key, _ in self._answers:
+        results: dict[str, str | None] = {"y": self._yes, "n": None} if self._yes else {}
+        results |= {key: key for key, _ in self._answers}
+        for key, result in results.items():
             if key in (event.key, event.character):
                 event.stop()
-                self.dismiss(key)
+                self.dismiss(result)
                 return
 
 

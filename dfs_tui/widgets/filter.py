@@ -9,6 +9,7 @@ from __future__ import annotations
 import operator
 import re
 from collections.abc import Callable, Sequence
+from fnmatch import translate
 from typing import TYPE_CHECKING, Self, TypeVar
 
 import msgspec
@@ -60,6 +61,31 @@ Test = tuple[str, Callable[[int, float], bool]]
 T = TypeVar("T")
 
 
+class NamePattern:
+    """A filter term with wildcards, such as `*.jpg`. It matches a file's name, or its path if the term has a slash.
+
+    A text that contains the term literally also matches, because names may contain `*` and `?`.
+    """
+
+    def __init__(self, term: str) -> None:
+        self._term = term.removeprefix("!")
+        self._excludes = term.startswith("!")
+        self._match = re.compile(translate(f"*/{self._term.lstrip('/')}" if "/" in term else self._term)).match
+
+    @property
+    def required(self) -> list[str]:
+        """Substrings that every accepted text contains. Searching for them is much faster than matching."""
+        return [] if self._excludes else re.findall(r"[^*?]+", self._term.partition("[")[0].lstrip("/"))
+
+    def accepts(self, *texts: str) -> bool:
+        """Return whether one of `texts` matches, or for a term with `!`, whether none does."""
+        return any(map(self._matches, texts)) != self._excludes
+
+    def _matches(self, text: str) -> bool:
+        name = f"/{text}" if "/" in self._term else text.rstrip("/").rpartition("/")[2]
+        return self._term in text or self._match(name) is not None
+
+
 class Filter(msgspec.Struct, frozen=True):
     """A parsed filter for the list of keys. An empty filter matches everything."""
 
@@ -69,17 +95,19 @@ class Filter(msgspec.Struct, frozen=True):
     fuzzy: tuple[re.Pattern[str], ...] = ()
     tests: tuple[Test, ...] = ()
     nodes: tuple[str, ...] = ()  # nodes that must hold a copy; not checked by `select`, but by `KeyIndex`
+    patterns: tuple[NamePattern, ...] = ()
 
-    def matches_words(self, text: str) -> bool:
-        """Return whether `text` matches the filter's words (`word`, `!word`, `~fuzzy`).
+    def matches_words(self, *texts: str) -> bool:
+        """Return whether a name, or the cells of a row, match the filter's words (`word`, `!word`, `~fuzzy`, `*.jpg`).
 
         Terms that compare a value, such as `size>1g`, are not checked here.
         """
-        text = search_form(text)
+        text = search_form(" ".join(texts))
         return (
             all(word in text for word in self.words)
             and not any(word in text for word in self.without)
             and all(pattern.search(text) for pattern in self.fuzzy)
+            and all(pattern.accepts(*map(search_form, texts)) for pattern in self.patterns)
         )
 
     @property
@@ -89,17 +117,17 @@ class Filter(msgspec.Struct, frozen=True):
 
     def select(self, entries: KeyTable, wall_s: float) -> Sequence[int]:
         """Return the positions of the matching entries. `wall_s` is the current time, for age comparisons."""
-        found = entries.search(self.words)
+        found = entries.search([*self.words, *(part for pattern in self.patterns for part in pattern.required)])
         for column, test in self.tests:
             values = list(entries.column(column))
             found = [at for at in found if test(values[at], wall_s)]
-        if self.without or self.fuzzy:
+        if self.without or self.fuzzy or self.patterns:
             names = list(entries)
             found = [at for at in found if self.matches_words(names[at])]
         return found
 
     def __bool__(self) -> bool:
-        return bool(self.words or self.without or self.fuzzy or self.tests or self.nodes)
+        return bool(self.words or self.without or self.fuzzy or self.patterns or self.tests or self.nodes)
 
 
 def parse(text: str) -> Filter:
@@ -119,11 +147,14 @@ def split_terms(text: str, comparison: Callable[[str], T | None]) -> tuple[Filte
     words: list[str] = []
     without: list[str] = []
     fuzzy: list[re.Pattern[str]] = []
+    patterns: list[NamePattern] = []
     tests: list[T] = []
     for part in search_form(text).split():
         test = comparison(part)
         if test is not None:
             tests.append(test)
+        elif ("*" in part or "?" in part) and not part.startswith("~"):
+            patterns.append(NamePattern(part))
         elif part.startswith("!"):
             if part[1:]:
                 without.append(part[1:])
@@ -132,7 +163,7 @@ def split_terms(text: str, comparison: Callable[[str], T | None]) -> tuple[Filte
                 fuzzy.append(re.compile(".*?".join(re.escape(char) for char in part[1:]), re.DOTALL))
         else:
             words.append(part)
-    return Filter(text.strip(), tuple(words), tuple(without), tuple(fuzzy)), tuple(tests)
+    return Filter(text.strip(), tuple(words), tuple(without), tuple(fuzzy), patterns=tuple(patterns)), tuple(tests)
 
 
 def _comparison(part: str) -> Test | None:
@@ -253,7 +284,7 @@ class RowFilter(msgspec.Struct, frozen=True):
 
     def passes(self, row: Row) -> bool:
         columns = dict.fromkeys(name.lstrip(">=") for name in row)
-        return self.words.matches_words(" ".join(column_text(row, name) for name in columns)) and all(
+        return self.words.matches_words(*(column_text(row, name) for name in columns)) and all(
             t(row) for t in self.tests
         )
 

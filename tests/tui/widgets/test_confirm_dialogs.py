@@ -1,5 +1,7 @@
 """Confirmation dialogs and menus."""
 
+import pytest
+
 from dfs_tui.widgets.cells import UNICODE, MenuItem
 from dfs_tui.widgets.confirm_dialogs import ConfirmDialog, MenuDialog, ask_name
 from tests.tui.dialog_host import shown
@@ -20,6 +22,16 @@ async def test_a_question_is_answered_by_its_letter_and_not_by_enter():
         assert dialog.app.answers == []
         await dialog.press("s")
         assert dialog.app.answers == ["s"]
+
+
+@pytest.mark.parametrize(
+    ("key", "accepts_yes", "answers"), [("y", True, ["k"]), ("n", True, [None]), ("y", False, []), ("n", False, [])]
+)
+async def test_y_and_n_answer_an_ordinary_question(key, accepts_yes, answers):
+    async with shown(lambda: ConfirmDialog("Quit?", [], CHOICES, UNICODE, accepts_yes=accepts_yes)) as dialog:
+        assert ("y/k Keep running" in dialog.text) == accepts_yes
+        await dialog.press(key)
+        assert dialog.app.answers == answers
 
 
 async def test_long_text_is_wrapped_without_control_characters():
